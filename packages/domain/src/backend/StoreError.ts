@@ -157,8 +157,9 @@ export class InvalidInput extends Schema.TaggedError<InvalidInput>()("InvalidInp
    * - `IdempotencyKeyReused`: an earlier call had the same key and another payload.
    * - `NotEmpty`: a restore needs `replace`, because the store has data.
    * - `NeedsForce`: a move is refused unless it is forced.
+   * - `NoStore`: the address names a store that does not exist, and the caller may not create one.
    */
-  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty", "NeedsForce"])),
+  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty", "NeedsForce", "NoStore"])),
   cause: Schema.optionalKey(Schema.Defect()),
   key: Schema.optionalKey(Schema.String)
 }) {

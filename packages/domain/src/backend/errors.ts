@@ -49,6 +49,9 @@ type Code = { [R in Reasons.Reason as R["_tag"]]: CodeOf<R> }[Reasons.Reason["_t
 export const hasCode = (error: unknown, code: Code): boolean =>
   Reasons.StoreError.is(error) && "code" in error.reason && error.reason.code === code
 
+/** Whether a value is the final error for a tenant that was removed, or never created. */
+export const isNoSuchTenant = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
+
 /** Whether a value is a `StoreError` that can pass by itself. */
 export const isOutage = (error: unknown): boolean => Reasons.StoreError.is(error) && error.isOutage
 

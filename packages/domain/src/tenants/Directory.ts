@@ -13,7 +13,8 @@ import { SessionNames } from "../stm/client/SessionNames.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import { WakeUps } from "./WakeUps.ts"
 
-const states = ["creating", "ready", "removing", "removed"] as const
+/** `refused` is `creating` after a final error. Nothing is unfinished then, and the next call keeps the token. */
+const states = ["refused", "creating", "ready", "removing", "removed"] as const
 
 export const Entry = Schema.Struct({
   state: Schema.Literals(states),
@@ -74,6 +75,12 @@ export class Directory<D> {
     return Effect.flatMap(Effect.flatten(SessionNames), (token) =>
       this.entries.getOrSet(name, () => ({ state: "creating", token }))
     )
+  }
+
+  /** Notes that a `create` or `adopt` was refused, unless another call has gone further. */
+  giveUp(name: string): Effect.Effect<void, StoreError, D> {
+    const refused = (entry: Entry): Entry => (entry.state === "creating" ? { ...entry, state: "refused" } : entry)
+    return Effect.asVoid(this.entries.modify(name, refused))
   }
 
   /** Brings an entry to a state, unless it is in a later one. */

@@ -82,7 +82,8 @@ export interface Tenants<out E, out R, out D> {
   /**
    * Like `create`, for a store that exists. The tenant gets all its data, even if it was another tenant's.
    *
-   * - Errors: `InvalidInput` if the store is missing. `NoSuchTenant` for a removed name or store.
+   * - Errors: `InvalidInput` if the store is missing, has a directory, or is a partition. `NoSuchTenant` for a removed
+   *   name or store.
    * - Conflicts: the tenant that had the store is refused from then on.
    * - Cost: as `create`.
    */

@@ -4,12 +4,13 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
-import type * as Scope from "effect/Scope"
+import * as Scope from "effect/Scope"
 import type { Backend } from "../backend/Backend.ts"
 import { unavailable } from "../backend/errors.ts"
 import { MayCreate } from "../backend/MayCreate.ts"
-import type { StoreError } from "../backend/StoreError.ts"
+import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../stm/run/onlyOutside.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
@@ -19,6 +20,12 @@ import * as marker from "./marker.ts"
 interface Options<E, R> {
   readonly backend: (name: string) => Layer.Layer<Backend, E, R>
   readonly store?: StoreOptions | undefined
+}
+
+interface Opened {
+  readonly store: StoreShape
+  /** Closes the store before its scope ends. All calls then fail with `error`. The backend stays open. */
+  readonly closeWith: (error: StoreError) => Effect.Effect<void>
 }
 
 export class TenantStores<E, R, D> {
@@ -31,8 +38,8 @@ export class TenantStores<E, R, D> {
   }
 
   /** Opens the store of a tenant that the directory has, and checks its marker. */
-  open(tenant: Identity, scope: Scope.Scope, given?: StoreOptions): Effect.Effect<StoreShape, E | StoreError, R> {
-    return Effect.tap(this.unchecked(tenant.name, false, scope, given), (store) => marker.guard(store, tenant))
+  open(tenant: Identity, scope: Scope.Scope, given?: StoreOptions): Effect.Effect<Opened, E | StoreError, R> {
+    return Effect.tap(this.unchecked(tenant.name, false, scope, given), ({ store }) => marker.guard(store, tenant))
   }
 
   /** The store for a script, which writes no reports. */
@@ -40,7 +47,7 @@ export class TenantStores<E, R, D> {
     return Layer.effect(
       Store,
       Effect.flatMap(Effect.all([this.directory.find(name), Effect.scope]), ([tenant, scope]) =>
-        this.open(tenant, scope, asTool)
+        Effect.map(this.open(tenant, scope, asTool), ({ store }) => store)
       )
     )
   }
@@ -49,16 +56,20 @@ export class TenantStores<E, R, D> {
     return Effect.gen({ self: this }, function* () {
       const { state, tenant } = yield* this.reserve(name)
       if (state === "ready") return
-      yield* this.use(name, true, (store) => marker.markEmpty(store, tenant))
-      yield* this.directory.advance(name, "ready")
+      yield* this.finish(
+        name,
+        this.use(name, true, (store) => marker.markEmpty(store, tenant))
+      )
     })
   }
 
   adopt(name: string): Effect.Effect<void, E | StoreError, R | D> {
     return Effect.gen({ self: this }, function* () {
       const { tenant } = yield* this.reserve(name)
-      yield* this.use(name, false, (store) => marker.takeOver(store, tenant))
-      yield* this.directory.advance(name, "ready")
+      yield* this.finish(
+        name,
+        this.use(name, false, (store) => marker.takeOver(store, tenant))
+      )
     })
   }
 
@@ -67,7 +78,8 @@ export class TenantStores<E, R, D> {
     return Effect.gen({ self: this }, function* () {
       yield* onlyOutside("Removing a tenant")
       const entry = yield* this.directory.entryOf(name)
-      if (entry === undefined || entry.state === "creating") return yield* noSuchTenant(name, entry)
+      if (entry === undefined || entry.state === "refused" || entry.state === "creating")
+        return yield* noSuchTenant(name, entry)
       if (entry.state === "removed") return
       yield* this.use(name, false, (store) =>
         Effect.flatMap(marker.prepareErase(store, { name, token: entry.token }), ({ erase }) =>
@@ -84,22 +96,39 @@ export class TenantStores<E, R, D> {
       yield* onlyOutside("Creating a tenant")
       const entry = yield* this.directory.reserve(name)
       if (entry.state === "removing" || entry.state === "removed") return yield* noSuchTenant(name, entry)
+      if (entry.state === "refused") yield* this.directory.advance(name, "creating")
       return { state: entry.state, tenant: { name, token: entry.token } }
     })
   }
 
+  /** Makes a tenant ready once `mark` has marked its store. */
+  private finish(name: string, mark: Effect.Effect<void, E | StoreError, R>) {
+    const giveUpIfFinal = (error: E | StoreError) =>
+      StoreError.is(error) && !error.isOutage ? Effect.ignore(this.directory.giveUp(name)) : Effect.void
+    return Effect.andThen(Effect.tapError(mark, giveUpIfFinal), this.directory.advance(name, "ready"))
+  }
+
   /** Opens a store for `run`, whatever it contains. */
   use<A, E2, R2>(name: string, mayCreate: boolean, run: (store: StoreShape) => Effect.Effect<A, E2, R2>) {
-    return Effect.scopedWith((scope) => Effect.flatMap(this.unchecked(name, mayCreate, scope, asTool), run))
+    return Effect.scopedWith((scope) =>
+      Effect.flatMap(this.unchecked(name, mayCreate, scope, asTool), ({ store }) => run(store))
+    )
   }
 
   private unchecked(name: string, mayCreate: boolean, scope: Scope.Scope, given?: StoreOptions) {
     const backend = Layer.suspend(() => this.options.backend(name))
-    const store = Store.layer(Layer.provide(backend, Layer.succeed(MayCreate, mayCreate)), {
-      ...this.options.store,
-      ...given
+    return Effect.gen({ self: this }, function* () {
+      const built = yield* Layer.buildWithScope(Layer.provide(backend, Layer.succeed(MayCreate, mayCreate)), scope)
+      const layer = Store.layer(Layer.succeedContext(built), { ...this.options.store, ...given })
+      const ofStore = yield* Scope.fork(scope)
+      const store = Context.get(yield* Layer.buildWithScope(layer, ofStore), Store)
+      const closeWith = (error: StoreError) =>
+        Effect.suspend(() => {
+          store.engine.refuseWith(error)
+          return Scope.close(ofStore, Exit.void)
+        })
+      return { store, closeWith } satisfies Opened
     })
-    return Effect.map(Layer.buildWithScope(store, scope), Context.get(Store))
   }
 }
 

@@ -40,13 +40,16 @@ const isRemoved = (entry?: Entry): boolean => entry?.state === "removing" || ent
 
 const isGone = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
 
-/** The error of a store does not say whose it is. The command has its own advice for one that is not empty. */
+const notEmpty = "Its store is not empty. Nothing was changed. To replace all that the stores have, add --replace"
+
+/** The error of a store does not say whose it is. */
 const naming =
-  (tenant: string) =>
-  <E>(cause: E): E | StoreError =>
-    StoreError.is(cause) && !hasCode(cause, "NotEmpty")
-      ? unavailable(`The tenant ${JSON.stringify(tenant)} can't be restored: ${cause.reason.message}`, { cause })
-      : cause
+  (owner: string) =>
+  <E>(cause: E): E | StoreError => {
+    if (!StoreError.is(cause)) return cause
+    if (hasCode(cause, "NotEmpty")) return invalidInput(`${owner} can't be restored: ${notEmpty}`)
+    return unavailable(`${owner} can't be restored: ${cause.reason.message}`, { cause })
+  }
 
 /** A name may be too long for a file, or differ from another only in case. The index keeps the files apart. */
 const fileOf = (tenant: string, index: number): string =>
@@ -117,7 +120,10 @@ export const restore = Effect.fnUntraced(function* <R, D>(
   const { manifest, summaries } = yield* verify(folder)
   const prepare = (store: StoreShape, { file }: Copy) =>
     Effect.provideService(prepareRestore(Backup.fromFile(`${folder}/${file}`), Store, replace), Store, store)
-  const ofDirectory = yield* prepare(yield* directory.store, manifest.directory)
+  const ofDirectory = yield* Effect.mapError(
+    prepare(yield* directory.store, manifest.directory),
+    naming("The directory")
+  )
   // After a restore that was killed, the directory is unreadable. The stores of removed tenants then still refuse.
   const present = new Map(
     yield* Effect.catchIf(Stream.runCollect(directory.entries.stream()), isRestoreNotComplete, () => Effect.succeed([]))
@@ -132,7 +138,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
           .use(tenant, true, (store) => Effect.flatMap(prepare(store, copy), use))
           .pipe(
             Effect.catchIf(isGone, () => Effect.sync(() => removed.add(tenant))),
-            Effect.mapError(naming(tenant))
+            Effect.mapError(naming(`The tenant ${JSON.stringify(tenant)}`))
           ),
       several
     )

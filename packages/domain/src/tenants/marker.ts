@@ -8,8 +8,9 @@ import { hasData, Restorer, withoutEpochs } from "../admin/backup/Restorer.ts"
 import { refuseIfMoved } from "../admin/move/refuseIfMoved.ts"
 import { invalidInput, isOutage } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
 import { fence } from "../core/MoveCells.ts"
-import { restoreMarker, tenantMarker } from "../core/SystemKeys.ts"
+import { partitionMarker, perCollection, restoreMarker, tenantMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { TxView } from "../stm/kernel/TxView.ts"
@@ -38,11 +39,25 @@ const markerIn = (tx: TxView): Marker | undefined => {
   return storedMarker(tx)
 }
 
-const refusal = ({ name }: Identity, problem: string): StoreError =>
+/** The Schemas of the collections whose names begin with `weft.tenants.`, which only a directory has. */
+const directorySchemas = {
+  start: perCollection.schemas + encodePart("weft.tenants."),
+  end: perCollection.schemas + encodePart("weft.tenants/"),
+  limit: 1
+}
+
+const refusal = ({ name }: Identity, problem: string, advice = "If the store is meant for this tenant, call `adopt`") =>
   invalidInput(
-    `The store for the tenant ${JSON.stringify(name)} ${problem}. Its data was not used. Check its address. ` +
-      "If the store is meant for this tenant, call `adopt`"
+    `The store for the tenant ${JSON.stringify(name)} ${problem}. Its data was not used. Check its address. ${advice}`
   )
+
+/** Throws if others depend on the store, so that a tenant's removal would destroy their data. */
+const refuseShared = (tx: TxView, tenant: Identity): void => {
+  const advice = "A tenant needs a store of its own"
+  tx.prefetch([partitionMarker], [directorySchemas])
+  if (tx.range(directorySchemas).length > 0) throw refusal(tenant, "is a directory of tenants", advice)
+  if (tx.get(partitionMarker) !== undefined) throw refusal(tenant, "is a partition", advice)
+}
 
 const problemOf = ({ name, token }: Identity, marker: Marker | undefined): string | undefined => {
   if (marker === undefined) return "has no tenant's marker"
@@ -50,15 +65,17 @@ const problemOf = ({ name, token }: Identity, marker: Marker | undefined): strin
   return marker.token === token ? undefined : "belongs to a tenant of that name in another directory"
 }
 
-const check = (tenant: Identity, marker: Marker | undefined): void => {
+const check = (tx: TxView, tenant: Identity, marker: Marker | undefined): void => {
   const problem = problemOf(tenant, marker)
-  if (problem !== undefined) throw refusal(tenant, problem)
+  if (problem === undefined) return
+  refuseShared(tx, tenant)
+  throw refusal(tenant, problem)
 }
 
 /** Fails unless the store is the tenant's. Returns its epoch. Costs one read. */
 const verify = (store: StoreShape, tenant: Identity): Effect.Effect<number, StoreError> =>
   run(store, (tx) => {
-    check(tenant, markerIn(tx))
+    check(tx, tenant, markerIn(tx))
     return tx.epoch
   })
 
@@ -68,32 +85,34 @@ const verify = (store: StoreShape, tenant: Identity): Effect.Effect<number, Stor
  */
 export const guard = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
   Effect.map(verify(store, tenant), (epoch) => {
-    partitionChecks.set(store.engine, (tx) => void (tx.epoch > epoch && check(tenant, storedMarker(tx))))
+    partitionChecks.set(store.engine, (tx) => void (tx.epoch > epoch && check(tx, tenant, storedMarker(tx))))
   })
 
-/** Waits until the store is refused for good. It reads only after a new epoch, and needs no timer. */
-export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect<void> => {
+/** Waits until the store is refused for good, and returns why. It reads only after a new epoch, and needs no timer. */
+export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect<StoreError> => {
   const { engine } = store
   const after = (epoch: number): Effect.Effect<never, StoreError> =>
     engine
       .awaitEpochAfter(epoch)
       .pipe(Effect.andThen(engine.outages.retry(verify(store, tenant), isOutage)), Effect.flatMap(after))
-  return Effect.ignore(after(engine.epoch))
+  return Effect.flip(after(engine.epoch))
 }
 
 /** Marks an empty store, unless it is the tenant's already. */
 export const markEmpty = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
   run(store, (tx) => {
     const marker = markerIn(tx)
-    if (marker !== undefined) return check(tenant, marker)
+    if (marker !== undefined) return check(tx, tenant, marker)
+    refuseShared(tx, tenant)
     if (hasData(tx)) throw refusal(tenant, "has data already")
     tx.set(tenantMarker, jsonValue(tenant))
   })
 
-/** Marks a store, whatever it has. If another tenant had it, a new epoch makes that tenant's processes notice. */
+/** Marks a store, whatever data it has. If another tenant had it, a new epoch makes that tenant's processes notice. */
 export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity) {
   const isTaken = yield* run(store, (tx) => {
     const marker = markerIn(tx)
+    refuseShared(tx, tenant)
     const isTaken = marker !== undefined && (marker.isTaken === true || problemOf(tenant, marker) !== undefined)
     tx.set(tenantMarker, jsonValue({ ...tenant, isTaken } satisfies Marker))
     return isTaken
@@ -101,7 +120,7 @@ export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: 
   if (!isTaken) return
   yield* Effect.provideService(raiseEpoch(), Store, store)
   yield* run(store, (tx) => {
-    check(tenant, markerIn(tx))
+    check(tx, tenant, markerIn(tx))
     tx.set(tenantMarker, jsonValue(tenant))
   })
 })
@@ -109,7 +128,8 @@ export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: 
 /** Checks that the tenant's store can be erased, and changes nothing. Returns the effect that erases it. */
 export const prepareErase = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity) {
   const { backend } = store.engine
-  const checkOwner = (tx: TxView) => check(tenant, saysRemoved(tx.get(restoreMarker)) ? storedMarker(tx) : markerIn(tx))
+  const checkOwner = (tx: TxView) =>
+    check(tx, tenant, saysRemoved(tx.get(restoreMarker)) ? storedMarker(tx) : markerIn(tx))
   if (backend.raiseEpoch === undefined) return yield* withoutEpochs()
   yield* Effect.provideService(refuseIfMoved(Store), Store, store)
   const { cells } = yield* backend.read({ keys: [fence], ranges: [] })

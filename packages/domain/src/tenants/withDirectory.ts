@@ -3,6 +3,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as LayerMap from "effect/LayerMap"
 import * as Scope from "effect/Scope"
+import { isNoSuchTenant } from "../backend/errors.ts"
 import { wholeOption } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { LayerOption } from "../stm/store/buildOnStore.ts"
@@ -14,6 +15,8 @@ import type { TenantStores } from "./TenantStores.ts"
 import { keepWakeUp, takeWakeUps } from "./waking.ts"
 
 const defaultMaxWoken = 20
+
+const removedNote = "The tenant was removed, so its work in this process has stopped"
 
 export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   id: string,
@@ -34,10 +37,14 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
     // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count at once.
     const tenant = yield* Effect.tapError(stores.directory.find(name), () => endBackoff(name))
     const opening = Effect.gen(function* () {
-      const store = yield* stores.open(tenant, scope)
+      const { closeWith, store } = yield* stores.open(tenant, scope)
       // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
       const forget: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
-      yield* Effect.forkIn(Effect.andThen(awaitRefusal(store, tenant), forget), scope)
+      // A caller may stay for long. The store may be deleted meanwhile, and any call would then create it anew.
+      const stopIfRemoved = (error: StoreError) =>
+        isNoSuchTenant(error) ? Effect.andThen(closeWith(error), Effect.logInfo(removedNote)) : Effect.void
+      const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(forget, stopIfRemoved(error)))
+      yield* Effect.forkIn(Effect.flatMap(awaitRefusal(store, tenant), onRefusal), scope)
       yield* Scope.provide(keepWakeUp(wakeUps, { hasWorkers, name, store }), scope)
       return yield* buildLayer(options.layer, name, store, scope)
     })

@@ -19,6 +19,7 @@ import type * as FileBackend from "@weft/backends/FileBackend"
 import { FileMode, splitAddress } from "@weft/backends/Settings"
 import { Store } from "@weft/domain"
 import { refuseIfMoved } from "@weft/domain/internal"
+import { hasCode, invalidInput } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { revealIf } from "../admin/secrets.ts"
 import { defaultPort } from "../protocol/connection/address.ts"
@@ -140,15 +141,24 @@ export const refuseUnusedTls = (stores: ReadonlyArray<string>, { tlsCa, tlsCert,
         "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
       )
 
+/** Only a single store may be made like this. A tenant's or a partition's needs its marker. */
+const howToCreate = "`weft set --create` makes a new store."
+
+const withHowToCreate = (error: StoreError): StoreError =>
+  hasCode(error, "NoStore") ? invalidInput(`${error.reason.message} ${howToCreate}`, { code: "NoStore" }) : error
+
 /** Returns the Layer that opens the store of a command. */
 export const backendOf = Effect.fnUntraced(function* ({ create = false, store, ...credentials }: Target) {
   const path = fileOf(store)?.path
   const fs = yield* FileSystem.FileSystem
   if (path !== undefined && !create && !(yield* Effect.orElseSucceed(fs.exists(path), () => true)))
-    return yield* refuse(`There is no file ${path}. Nothing was created. \`weft set --create\` makes a new store.`)
+    return yield* refuse(`There is no file ${path}. Nothing was created. ${howToCreate}`)
   return isServer(store)
     ? RemoteStore.layer({ ...connectionTo(store, credentials), timeout })
-    : Layer.provide(Backends.layer(store), [Layer.succeed(MayCreate, create), Layer.succeed(LogsSettings, false)])
+    : Backends.layer(store).pipe(
+        Layer.provide([Layer.succeed(MayCreate, create), Layer.succeed(LogsSettings, false)]),
+        Layer.catch((error) => Layer.unwrap(Effect.fail<StoreError>(withHowToCreate(error))))
+      )
 })
 
 /** Runs a command on the store that its options name. */

@@ -56,7 +56,7 @@ it("restores all tenants, keeps a newer one, and revives no removed one", () =>
       for (const name of ["a/b", "new"]) yield* write(name, "tuesday")
       yield* script(Effect.forEach(["dropped", "left"], Tenants.remove))
       drop("dropped")
-      expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
+      expect((yield* weft("restore", at("monday"))).errors).toMatch(/"globex" .* not empty.* add --replace/)
       const { errors, exitCode } = yield* weft("restore", at("monday"), "--replace")
       expect([exitCode, errors.match(/"\w+"(?= was removed after the backup)/g)]).toEqual([0, ['"dropped"', '"left"']])
       expect(yield* notes).toEqual(["a/b: monday", "new: tuesday"])

@@ -120,7 +120,7 @@ export class StoreClient {
   readonly grace: Grace
   /** Reads of `backend` that wait for the end of an outage. */
   readonly patient: Reads
-  /** Set if a defect has closed the store. */
+  /** Set if a defect, or the removal of its tenant, has closed the store. */
   private stoppedError: StoreError | undefined = undefined
   readonly context: Context.Context<never>
   /** The retry policy with which the store was opened. */
@@ -230,14 +230,19 @@ export class StoreClient {
     return this.stoppedError ?? closedError()
   }
 
+  /** Makes all further operations fail with `error`, without a call of the backend. */
+  refuseWith(error: StoreError): StoreError {
+    this.isClosed = true
+    return (this.stoppedError ??= error)
+  }
+
   /** Refuses all further operations because of a defect in the engine, and logs it. Returns their error. */
   markStopped(defect: unknown): StoreError {
     if (this.stoppedError !== undefined) return this.stoppedError
     const message = `The store has stopped in this process, so that a defect can't corrupt data (${String(defect)}). Acknowledged commits are safe, and no more are sent. Open the store again.`
-    this.isClosed = true
-    this.stoppedError = closed(message, { cause: defect })
+    const error = this.refuseWith(closed(message, { cause: defect }))
     this.fork(Effect.logError(message, Cause.die(defect)), true)
-    return this.stoppedError
+    return error
   }
 
   /** Whether the store closes or is closed. No new sessions can start then. */

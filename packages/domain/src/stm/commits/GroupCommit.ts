@@ -18,7 +18,6 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import { Calls } from "../../backend/Calls.ts"
 import { deservesCall, maxBatchesInFlight } from "../../backend/callsInFlight.ts"
-import { closedError } from "../../backend/errors.ts"
 import { refusedError } from "../../backend/refusedError.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
@@ -223,10 +222,10 @@ export class GroupCommit {
     this.inFlight = []
     this.queue = []
     this.sentCount = 0
-    const closed = Exit.fail(closedError())
+    const closed = Exit.fail(this.engine.closedError())
     for (const { answers, commits } of inFlight)
       this.recordOutcomes(commits, answers ?? commits.map((pending) => unknownOutcome(this.engine, pending, closed)))
-    for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: closedError() })
+    for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: this.engine.closedError() })
     this.notifyAll([...inFlight.flatMap(({ commits }) => commits), ...queue])
   }
 

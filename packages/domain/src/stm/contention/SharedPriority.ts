@@ -17,7 +17,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range, ReadReply, ReadRequest, Write } from "../../core/commits/Commit.ts"
@@ -216,7 +215,7 @@ export class SharedPriority {
    */
   private write(value: Value): Effect.Effect<Key, StoreError> {
     return Effect.callback((resume) => {
-      if (this.engine.isClosed) return resume(Exit.fail(closedError()))
+      if (this.engine.isClosed) return resume(Exit.fail(this.engine.closedError()))
       let isAbandoned = false
       let written: Key | undefined
       const writing = Effect.gen({ self: this }, function* () {
@@ -234,7 +233,7 @@ export class SharedPriority {
       })
       // Only closing the store interrupts the engine's fibers, so the caller gets that error.
       const end = (exit: Exit.Exit<Key, StoreError>) =>
-        Effect.sync(() => resume(Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit))
+        Effect.sync(() => resume(Exit.hasInterrupts(exit) ? Exit.fail(this.engine.closedError()) : exit))
       this.engine.fork(Effect.onExit(writing, end), true)
       return Effect.sync(() => {
         isAbandoned = true

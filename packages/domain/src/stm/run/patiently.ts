@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
-import { isOutage } from "../../backend/errors.ts"
+import { isNoSuchTenant, isOutage } from "../../backend/errors.ts"
 import { asPatient, type Retries } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -21,8 +21,8 @@ export const despiteOutages = <A, E, R, Id>(
   })
 
 /**
- * Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage.
- * `subject` names the work in the log, in the plural.
+ * Repeats background work after any error, until it succeeds, the store is closed, or its tenant is removed. Logs each
+ * other error but an outage. `subject` names the work in the log, in the plural.
  */
 export const despiteErrors = <R, Id>(
   store: StoreKey<Id>,
@@ -30,14 +30,13 @@ export const despiteErrors = <R, Id>(
   self: Effect.Effect<unknown, StoreError, R>
 ): Effect.Effect<void, never, R | Id> =>
   Effect.flatMap(store, ({ engine }) => {
+    const isOver = (error: StoreError) => engine.isClosing || isNoSuchTenant(error)
     const log = (error: StoreError) =>
-      engine.isClosing
+      isOver(error)
         ? Effect.void
         : Effect.logError(`${subject} can't use the store, and try again in 10 seconds. ${error.message}`)
     const logged = Effect.tapError(engine.outages.retry(self, isOutage), log)
-    return Effect.ignore(
-      Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), while: () => !engine.isClosing })
-    )
+    return Effect.ignore(Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), until: isOver }))
   })
 
 /**

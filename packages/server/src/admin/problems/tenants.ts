@@ -16,8 +16,8 @@ export const whileClosed = (problem: Problem, inMillis: number): Problem => {
 }
 
 /** Names a `create` or `remove` that has not ended. It may still run, so this is only a warning. */
-export const unfinished = (state: "creating" | "removing" | "removed"): ReadonlyArray<Problem> => {
-  if (state === "removed") return []
+export const unfinished = (state: "refused" | "creating" | "removing" | "removed"): ReadonlyArray<Problem> => {
+  if (state === "refused" || state === "removed") return []
   const message = state === "creating" ? "is not created yet" : "is closed, but some of its data may remain"
   const detail = `Call ${state === "creating" ? "`create` or `adopt`" : "`remove`"} again, unless it still runs`
   return [{ kind: "overdue", subject: "store", level: "warning", message, detail }]

@@ -8,6 +8,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { isNoSuchTenant } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 
 /** The time between two looks of a process, in milliseconds. */
@@ -51,10 +52,11 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
   })
   // While the store is down, the other processes can't answer either. So the count begins anew. The next look is
   // the retry, and workers log the outage.
-  const despiteErrors = Effect.catch(again, ({ isOutage, message }) => {
+  const despiteErrors = Effect.catch(again, (error) => {
     unanswered = 0
-    if (isOutage) return Effect.void
-    return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${message}`)
+    if (error.isOutage) return Effect.void
+    if (isNoSuchTenant(error)) return Effect.never
+    return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${error.message}`)
   })
   yield* Effect.forkScoped(detach(Effect.forever(despiteErrors)))
 })

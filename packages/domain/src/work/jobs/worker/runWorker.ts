@@ -15,7 +15,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
-import { isOutage } from "../../../backend/errors.ts"
+import { isNoSuchTenant, isOutage } from "../../../backend/errors.ts"
 import { inMillis } from "../../../backend/input/durations.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
 import type { Outages } from "../../../backend/Outages.ts"
@@ -117,7 +117,8 @@ interface WorkerSteps {
 
 /**
  * Logs a failure that ends a worker. Workers usually run in fibers that nothing waits for, so it would go unnoticed. A
- * program that ends may close its store before it interrupts its worker, which is no failure.
+ * program that ends may close its store before it interrupts its worker, which is no failure. Nor is the removal of
+ * the worker's tenant.
  */
 export const loggingItsEnd = <A, E, R, R2 = never>(
   label: string,
@@ -126,7 +127,7 @@ export const loggingItsEnd = <A, E, R, R2 = never>(
 ): Effect.Effect<A, E, R | R2> =>
   Effect.tapCause(self, (cause) =>
     Effect.flatMap(isClosing, (ends) =>
-      ends || Cause.hasInterruptsOnly(cause)
+      ends || Cause.hasInterruptsOnly(cause) || isNoSuchTenant(Cause.squash(cause))
         ? Effect.void
         : Effect.logError(`${label}: a worker has ended by an error, and runs no more jobs. Start it again.`, cause)
     )

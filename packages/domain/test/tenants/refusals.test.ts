@@ -1,0 +1,107 @@
+/** What `Namespaces` refuses, and what a refusal or a removal leaves behind. */
+import { Effect, Layer, Logger, Schema, Stream } from "effect"
+import { Workflow } from "effect/workflow"
+import { expect, it } from "vitest"
+import { unavailable } from "../../src/backend/errors.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { partitionMarker } from "../../src/core/SystemKeys.ts"
+import { jsonValue } from "../../src/core/values/JsonValue.ts"
+import { Backend, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import * as Operation from "../../src/stm/run/Operation.ts"
+import { Directory } from "../../src/tenants/Directory.ts"
+import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { classOn, mails, noSuchTenant, Shared, tickets, withShared } from "../support/tenantSuite.ts"
+
+const test = (name: string, body: () => Parameters<typeof withShared>[0]) =>
+  it(name, () => new Sim().run(withShared(body())))
+
+const messageOf = <R>(self: Effect.Effect<unknown, StoreError, R>) =>
+  Effect.map(Effect.flip(self), ({ message }) => message)
+
+/** Returns a backend that runs `before` ahead of each read and commit. */
+const observed = (real: Backend["Service"], before: Effect.Effect<unknown, StoreError>) =>
+  Layer.succeed(Backend, {
+    ...real,
+    sync: undefined,
+    read: (request) => Effect.andThen(before, real.read(request)),
+    commit: (requests) => Effect.andThen(before, real.commit(requests))
+  })
+
+test("no tenant gets the store of a directory or a partition", () =>
+  Effect.gen(function* () {
+    const backend = MemoryBackend.byName()
+    const Tenants = classOn(backend)
+    const mark = Operation.make(Store, "mark", (tx) => tx.set(partitionMarker, jsonValue({ index: 0 })))
+    yield* Effect.provide(mark, Store.layer(backend("partition")))
+    yield* Effect.gen(function* () {
+      yield* Tenants.create("acme")
+      for (const name of ["directory", "partition"])
+        for (const call of [Tenants.create(name), Tenants.adopt(name), classOn(() => backend(name)).remove("acme")]) {
+          const message = yield* messageOf(call)
+          expect(message).toContain(`is a ${name}`)
+          expect(message).not.toContain("adopt")
+        }
+      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["acme"])
+    }).pipe(Effect.provide(Shared.layer(backend("directory"))))
+  }))
+
+test("a refused create leaves nothing unfinished, and its name free", () =>
+  Effect.gen(function* () {
+    const backend = MemoryBackend.byName()
+    const Tenants = classOn(backend)
+    const state = Effect.map(new Directory("Tenants", Shared).entryOf("old"), (entry) => entry?.state)
+    yield* Effect.provide(tickets.set("a", "a"), Store.layer(backend("old")))
+    yield* Effect.flip(Tenants.create("old"))
+    expect(yield* state).toBe("refused")
+    expect(yield* Effect.flip(Tenants.remove("old"))).toMatchObject(noSuchTenant)
+    yield* Effect.flip(classOn(() => observed(MemoryBackend.make(), unavailable("down"))).create("old"))
+    expect(yield* state).toBe("creating")
+    yield* Tenants.adopt("old")
+    yield* Effect.provide(tickets.set("a", "a"), Store.layer(backend("other")))
+    yield* Tenants.create("other").pipe(Effect.flip, Effect.andThen(Tenants.adopt("other")))
+    // A refusal does not close a tenant that exists.
+    yield* Tenants.remove("other")
+    yield* Effect.flip(classOn(() => backend("other")).adopt("old"))
+    expect(yield* Effect.provide(tickets.keys(), Tenants.store("old"))).toEqual(["a"])
+  }))
+
+const Escalate = Workflow.make("Escalate", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id })
+
+const work = Layer.mergeAll(
+  Layer.effectDiscard(Effect.forkScoped(mails.worker(() => Effect.never))),
+  Layer.effectDiscard(mails.declareSchedules([], { name: "app" })),
+  Layer.provide(
+    Escalate.toLayer(() => Effect.void),
+    WeftWorkflow.layer()
+  )
+)
+
+for (const isGuarded of [true, false])
+  test(`work stops quietly at a removal, ${isGuarded ? "inside get" : "in a plain store"}`, () =>
+    Effect.gen(function* () {
+      let calls = 0
+      const logs: Array<string> = []
+      const logger = Logger.make(({ logLevel, message }) => void logs.push(`${logLevel}: ${message}`))
+      const store = MemoryBackend.make()
+      const backend = () =>
+        observed(
+          store,
+          Effect.sync(() => calls++)
+        )
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, layer: work }) {}
+      const opened: Layer.Layer<Store, StoreError, Shared> = isGuarded
+        ? Layer.provide(Tenants.get("a"), Tenants.layer)
+        : Layer.provideMerge(work, Store.layer(backend()))
+      yield* Tenants.create("a")
+      yield* Effect.gen(function* () {
+        yield* Effect.andThen(mails.add("a"), Effect.sleep("1 second"))
+        yield* Effect.andThen(Tenants.remove("a"), Effect.sleep("1 second"))
+        calls = 0
+        yield* Effect.sleep("10 minutes")
+        expect(yield* Effect.flip(tickets.set("a", "a"))).toMatchObject(noSuchTenant)
+        // A call would create the store anew, if it has been deleted.
+        if (isGuarded) expect(calls).toBe(0)
+      }).pipe(Effect.provide(opened), Effect.provide(Logger.layer([logger])))
+      expect(logs).toEqual(isGuarded ? ["Info: The tenant was removed, so its work in this process has stopped"] : [])
+    }))
