@@ -98,6 +98,14 @@ export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect
   return Effect.flip(after(engine.epoch))
 }
 
+/** Fails if the store is shared, or has another name. A store that is half restored may have no marker yet. */
+export const refuseIfOthers = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
+  run(store, (tx) => {
+    const marker = storedMarker(tx)
+    if (marker === undefined) refuseShared(tx, tenant)
+    else if (marker.name !== tenant.name) check(tx, tenant, marker)
+  })
+
 /** Marks an empty store, unless it is the tenant's already. */
 export const markEmpty = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
   run(store, (tx) => {

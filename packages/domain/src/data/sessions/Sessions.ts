@@ -29,7 +29,7 @@ import * as Exit from "effect/Exit"
 import * as Latch from "effect/Latch"
 import * as Scope from "effect/Scope"
 import { sharedByCopies, otherVersion, weftVersion } from "../../backend/copies.ts"
-import { closedError, unavailable } from "../../backend/errors.ts"
+import { unavailable } from "../../backend/errors.ts"
 import { IsPatient } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "../../backend/time/timers.ts"
@@ -375,7 +375,7 @@ const openShared = <Id>(
         sharedSession.opening = undefined
         if (exit._tag === "Success") sharedSession.session = exit.value
         // Only closing the store interrupts the engine's fibers, so the callers get that error.
-        Deferred.doneUnsafe(result, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
+        Deferred.doneUnsafe(result, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
       })
     )
   )
