@@ -61,7 +61,7 @@ it("restores all tenants, keeps a newer one, and revives no removed one", () =>
       for (const name of ["a/b", "new"]) yield* write(name, "tuesday")
       yield* script(Effect.forEach(["dropped", "left"], Tenants.remove))
       drop("dropped")
-      expect((yield* weft("restore", at("monday"))).errors).toMatch(/"globex" .* not empty.* add --replace/)
+      expect((yield* weft("restore", at("monday"))).errors).toMatch(/directory .* not empty.* add --replace/)
       const { errors, exitCode } = yield* weft("restore", at("monday"), "--replace")
       expect([exitCode, errors.match(/"\w+"(?= was removed after the backup)/g)]).toEqual([0, ['"dropped"', '"left"']])
       expect(yield* notes).toEqual(["a/b: monday", "new: tuesday"])
@@ -115,7 +115,7 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
       expect((yield* weft("restore", at("monday"), "--check")).exitCode).toBe(0)
       expect(existsSync(at("data/shared.weft"))).toBe(false)
       // The store of Globex is not empty, so that of Acme must stay empty.
-      expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
+      expect((yield* weft("restore", at("monday"))).errors).toMatch(/"globex" .* not empty.* add --replace/)
       drop("globex")
       expect((yield* weft("restore", at("monday"))).exitCode).toBe(0)
       expect(yield* notes).toEqual(["acme: monday", "globex: monday"])

@@ -11,9 +11,11 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { isNoSuchTenant } from "../../../../backend/errors.ts"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import { monotonicMillis } from "../../../../backend/time/StoreClock.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
+import { restoreMarker } from "../../../../core/SystemKeys.ts"
 import { releaseAndConfirm, releaseInBackground } from "../../../../stm/run/eventually.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
 import { onCall } from "../../../sessions/SessionWatch.ts"
@@ -22,7 +24,9 @@ import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
 import { withoutYield } from "../../../../stm/kernel/withoutYield.ts"
 import { refuseInWorkflow } from "../../../../stm/run/inWorkflow.ts"
 import { refuseInTransaction, takeInstead } from "../../../../stm/run/onlyOutside.ts"
+import * as Operation from "../../../../stm/run/Operation.ts"
 import { despiteOutages, patiently } from "../../../../stm/run/patiently.ts"
+import { saysRemoved } from "../../../../stm/store/restoreMarker.ts"
 import type { Collection } from "../../base/Collection.ts"
 import { GroupTakes, type Source } from "../GroupTake.ts"
 import type { QueueAllotments } from "../QueueAllotments.ts"
@@ -306,6 +310,13 @@ export class LeasedHandlers<H extends LeasedItem> {
     return Effect.gen({ self: this }, function* () {
       const { base } = this.provider
       const { engine }: StoreShape = yield* base.store
+      // A tenant's removal begins a new epoch, and then closes the store. It is meant to end all handlers.
+      const isOfRemovedTenant = Operation.make(base.store, "process.tenant", (tx) => saysRemoved(tx.get(restoreMarker)))
+      if (
+        (engine.isClosed || session.isOutdated()) &&
+        (yield* Effect.catch(isOfRemovedTenant, (error) => Effect.succeed(isNoSuchTenant(error))))
+      )
+        return false
       if (engine.isClosing) {
         yield* Effect.logWarning(
           `${this.provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. End all workers before the Layer of the store closes`
