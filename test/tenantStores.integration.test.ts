@@ -9,7 +9,7 @@ import { HttpRouter, HttpServer, HttpServerResponse } from "effect/http"
 import { afterAll, describe, expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import * as InprocBackend from "@weft/backends/InprocBackend"
-import { Move, Namespaces } from "@weft/domain"
+import { Move, Namespaces, Store } from "@weft/domain"
 import { Api, ServerFunction, ServerQuery } from "@weft/server"
 import * as BrowserClient from "@weft/server/BrowserClient"
 import * as Page from "@weft/server/Page"
@@ -99,7 +99,8 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
       yield* classOn(backend).create("dropped")
       yield* Effect.scoped(
         Effect.gen(function* () {
-          const inTenant = yield* openElsewhere(backend, "dropped")
+          // Unlike `get`, this does not watch for the removal.
+          const inTenant = Effect.provideContext(yield* Layer.build(classOn(backend).store("dropped")))
           yield* inTenant(tickets.set("a", "a"))
           yield* classOn(backend).remove("dropped")
           yield* sql("select weft.drop_store('dropped')")
@@ -108,6 +109,22 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
         })
       )
       expect((yield* keysIn(backend("dropped"))).filter((key) => !key.includes("report"))).toEqual([])
+    }))
+
+  test("a process that has seen the removal does not begin a store after drop_store", () =>
+    Effect.gen(function* () {
+      yield* classOn(backend).create("seen")
+      yield* Effect.scoped(
+        Effect.gen(function* () {
+          const inTenant = yield* openElsewhere(backend, "seen")
+          yield* classOn(backend).remove("seen")
+          yield* Effect.flip(inTenant(tickets.set("a", "a")))
+          yield* Effect.flip(inTenant(Store.use(({ engine }) => Deferred.await(engine.closed))))
+          yield* sql("select weft.drop_store('seen')")
+          expect(yield* Effect.flip(inTenant(tickets.set("a", "a")))).toMatchObject(noSuchTenant)
+        })
+      )
+      expect(yield* sql("select from weft.stores where name = 'seen'")).toEqual([])
     }))
 })
 

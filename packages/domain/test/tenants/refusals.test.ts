@@ -102,6 +102,6 @@ for (const isGuarded of [true, false])
         expect(yield* Effect.flip(tickets.set("a", "a"))).toMatchObject(noSuchTenant)
         // A call would create the store anew, if it has been deleted.
         if (isGuarded) expect(calls).toBe(0)
-      }).pipe(Effect.provide(opened), Effect.provide(Logger.layer([logger])))
+      }).pipe(Effect.provide(Layer.provideMerge(opened, Logger.layer([logger]))))
       expect(logs).toEqual(isGuarded ? ["Info: The tenant was removed, so its work in this process has stopped"] : [])
     }))

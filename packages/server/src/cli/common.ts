@@ -19,6 +19,7 @@ import type * as FileBackend from "@weft/backends/FileBackend"
 import { FileMode, splitAddress } from "@weft/backends/Settings"
 import { Store } from "@weft/domain"
 import { refuseIfMoved } from "@weft/domain/internal"
+import { Backend } from "@weft/domain/Backend"
 import { hasCode, invalidInput } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { revealIf } from "../admin/secrets.ts"
@@ -157,7 +158,7 @@ export const backendOf = Effect.fnUntraced(function* ({ create = false, store, .
     ? RemoteStore.layer({ ...connectionTo(store, credentials), timeout })
     : Backends.layer(store).pipe(
         Layer.provide([Layer.succeed(MayCreate, create), Layer.succeed(LogsSettings, false)]),
-        Layer.catch((error) => Layer.unwrap(Effect.fail<StoreError>(withHowToCreate(error))))
+        Layer.catch((error) => Layer.effect(Backend, Effect.fail(withHowToCreate(error))))
       )
 })
 
