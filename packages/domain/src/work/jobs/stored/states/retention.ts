@@ -26,9 +26,21 @@ export const storeRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kep
   tx.set(retentionKey(name), jsonValue(limitedOf(kept)))
 
 /** Whether these are the times that are stored. */
-export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean => {
+export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean =>
+  JSON.stringify(storedRetention(tx, name)) === JSON.stringify(limitedOf(kept))
+
+const storedRetention = (tx: TxView, name: string): ReadonlyArray<Kept> => {
   const stored = tx.get(retentionKey(name))
-  return stored !== undefined && JSON.stringify(jsonOf(stored)) === JSON.stringify(limitedOf(kept))
+  return stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
+}
+
+/**
+ * Returns the stored times, each raised to the given one. None falls, so workers that each keep another state longer
+ * don't overwrite each other for ever.
+ */
+export const raisedRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): ReadonlyArray<Kept> => {
+  const own = new Map(kept)
+  return storedRetention(tx, name).map(([state, millis]) => [state, Math.max(millis, own.get(state) ?? 0)])
 }
 
 /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
@@ -50,8 +62,7 @@ export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const laterMillis = tx.nowMillis() + sweepIntervalMillis
   tx.prefetch([cells.scheduler, retentionKey(name)], [])
   if (cells.schedulerOf(tx) !== undefined) return laterMillis
-  const stored = tx.get(retentionKey(name))
-  const kept = stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
+  const kept = storedRetention(tx, name)
   // A damaged entry may survive its removal, and would be found again without end. So more is due only if the first
   // entry is really gone.
   const hasMore = (each: Kept) => {
