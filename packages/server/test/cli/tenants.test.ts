@@ -109,7 +109,10 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
       yield* weft("backup", at("monday"))
       yield* write("globex", "tuesday")
       drop("acme")
-      expect((yield* weft("backup", at("tuesday"))).errors).toMatch(/not complete[^]*"acme": /)
+      const { errors } = yield* weft("backup", at("tuesday"))
+      expect(errors).toMatch(/not complete[^]*"acme": .* does not exist/)
+      // That command would make a store without a marker.
+      expect(errors).not.toContain("set --create")
       expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("no readable tenants.json")
       drop("shared")
       expect((yield* weft("restore", at("monday"), "--check")).exitCode).toBe(0)
