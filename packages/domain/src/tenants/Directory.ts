@@ -6,14 +6,15 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { denied, hasCode, isTooLarge, limitExceeded } from "../backend/errors.ts"
+import { denied, isTooLarge, limitExceeded } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { SessionNames } from "../stm/client/SessionNames.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import { WakeUps } from "./WakeUps.ts"
 
-const states = ["creating", "ready", "removing", "removed"] as const
+/** `refused` is `creating` after a final error. Nothing is unfinished then, and the next call keeps the token. */
+const states = ["refused", "creating", "ready", "removing", "removed"] as const
 
 /** A name is the id of its tenant's wake-up, so it must be short enough for that. */
 const maxTenantNameCharacters = 255
@@ -32,8 +33,6 @@ export interface Identity {
 }
 
 export const isRemoved = (entry?: Entry): boolean => entry?.state === "removing" || entry?.state === "removed"
-
-export const isNoSuchTenant = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
 
 export const noSuchTenant = (name: string, entry?: Entry): StoreError =>
   denied(
@@ -93,6 +92,12 @@ export class Directory<D> {
     return Effect.flatMap(Effect.flatten(SessionNames), (token) =>
       this.entries.getOrSet(name, () => ({ state: "creating", token }))
     )
+  }
+
+  /** Notes that a `create` or `adopt` was refused, unless another call has gone further. */
+  giveUp(name: string): Effect.Effect<void, StoreError, D> {
+    const refused = (entry: Entry): Entry => (entry.state === "creating" ? { ...entry, state: "refused" } : entry)
+    return Effect.asVoid(this.entries.modify(name, refused))
   }
 
   /** Brings an entry to a state, unless it is in a later one. */

@@ -10,12 +10,12 @@ import * as Stream from "effect/Stream"
 import * as Backup from "../admin/backup/Backup.ts"
 import { asRestore, prepareRestore, whileClosed } from "../admin/backup/steps.ts"
 import { writeAtomically } from "../admin/backup/writeAtomically.ts"
-import { hasCode, invalidInput, unavailable } from "../backend/errors.ts"
+import { hasCode, invalidInput, isNoSuchTenant, unavailable } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { isRestoreNotComplete } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
-import { Entry, isNoSuchTenant, isRemoved } from "./Directory.ts"
+import { Entry, isRemoved } from "./Directory.ts"
 import { refuseIfOthers } from "./marker.ts"
 import type { TenantStores } from "./TenantStores.ts"
 
@@ -37,13 +37,16 @@ const several = { concurrency: 8 }
 
 const halfRestored = "some tenants have their old data, or refuse all processes. Run it again with --replace"
 
-/** The error of a store does not say whose it is. The command has its own advice for one that is not empty. */
+const notEmpty = "Its store is not empty. Nothing was changed. To replace all that the stores have, add --replace"
+
+/** The error of a store does not say whose it is. */
 const naming =
-  (tenant: string) =>
-  <E>(cause: E): E | StoreError =>
-    StoreError.is(cause) && !hasCode(cause, "NotEmpty")
-      ? unavailable(`The tenant ${JSON.stringify(tenant)} can't be restored: ${cause.reason.message}`, { cause })
-      : cause
+  (owner: string) =>
+  <E>(cause: E): E | StoreError => {
+    if (!StoreError.is(cause)) return cause
+    if (hasCode(cause, "NotEmpty")) return invalidInput(`${owner} can't be restored: ${notEmpty}`)
+    return unavailable(`${owner} can't be restored: ${cause.reason.message}`, { cause })
+  }
 
 /** A name may be too long for a file, or differ from another only in case. The index keeps the files apart. */
 const fileOf = (tenant: string, index: number): string =>
@@ -114,7 +117,10 @@ export const restore = Effect.fnUntraced(function* <R, D>(
   const { manifest, summaries } = yield* verify(folder)
   const prepare = (store: StoreShape, { file }: Copy) =>
     Effect.provideService(prepareRestore(Backup.fromFile(`${folder}/${file}`), Store, replace), Store, store)
-  const ofDirectory = yield* prepare(yield* directory.store, manifest.directory)
+  const ofDirectory = yield* Effect.mapError(
+    prepare(yield* directory.store, manifest.directory),
+    naming("The directory")
+  )
   // After a restore that was killed, the directory is unreadable. The stores of removed tenants then still refuse.
   const readEntries = directory.all.pipe(
     Effect.catchIf(isRestoreNotComplete, () => Effect.succeed([])),
@@ -133,7 +139,7 @@ export const restore = Effect.fnUntraced(function* <R, D>(
           )
           .pipe(
             Effect.catchIf(isNoSuchTenant, () => Effect.sync(() => removed.add(tenant))),
-            Effect.mapError(naming(tenant))
+            Effect.mapError(naming(`The tenant ${JSON.stringify(tenant)}`))
           ),
       several
     )

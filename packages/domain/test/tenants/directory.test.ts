@@ -155,13 +155,11 @@ describe("the marker", () => {
     Effect.gen(function* () {
       const slip = () => backend("a")
       yield* Effect.forEach(["a", "b"], classOn(backend).create)
-      for (const call of [
-        classOn(slip).create("c"),
-        classOn(slip).remove("b"),
-        classOn(slip).remove("c"),
-        openElsewhere(slip, "b")
-      ])
+      for (const call of [classOn(slip).create("c"), classOn(slip).remove("b"), openElsewhere(slip, "b")])
         expect(yield* messageOf(call)).toContain('belongs to the tenant "a"')
+      expect(yield* Effect.flip(classOn(slip).remove("c"))).toMatchObject(noSuchTenant)
+      yield* Effect.flip(classOn(() => wrapped(MemoryBackend.make(), () => unavailable("down"))).create("c"))
+      expect(yield* messageOf(classOn(slip).remove("c"))).toContain('belongs to the tenant "a"')
       expect(
         yield* messageOf(
           classOn(backend, "Staging")

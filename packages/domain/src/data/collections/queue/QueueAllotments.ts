@@ -24,7 +24,6 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { identity } from "effect/Function"
-import { closedError } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { prefixEnd } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
@@ -177,7 +176,7 @@ export class QueueAllotments {
       const start = Effect.suspend(() => {
         const ended = (result = Deferred.makeUnsafe())
         const allotment = Effect.onExit(this.allot(request, max), (exit) =>
-          Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
+          Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
         )
         // The cast is right: the caller's context has the store and all else that the allotment needs.
         engine.fork(Effect.provideContext(Effect.ignore(allotment), context) as Effect.Effect<void>, true)
