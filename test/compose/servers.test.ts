@@ -129,8 +129,10 @@ it("a mounted server probes its store only while it has a client", () =>
     const failoverMillis = 200
     const route = StoreServer.layerRoute(shop, { ...options, failoverMillis })
     const host = yield* http(Layer.provide(route, counting("mounted")))
-    // The probes of this server are the test's clock.
-    yield* Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, failoverMillis }), counting("listening")))
+    // The probes of this server, which has a client, are the test's clock.
+    const listening = Layer.provide(StoreServer.layerWith(shop, { port: 0, failoverMillis }), counting("listening"))
+    const { address } = Context.get(yield* Layer.build(listening), SocketServer.SocketServer)
+    yield* Effect.provideContext(visit, yield* Layer.build(Client.layer(shop, `weft://${address}`)))
     yield* until(() => probes.listening >= 3)
     expect(probes.mounted).toBe(0)
     const client = yield* Layer.build(Client.layer(shop, `ws://${host}/weft`))

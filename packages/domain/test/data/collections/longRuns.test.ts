@@ -89,6 +89,7 @@ describe("in the long run", () => {
         const { countReads, process } = makeStore()
         const loseSession = Effect.gen(function* () {
           const session = yield* Sessions.current(Store)
+          session.pin()
           yield* pass(10, 1_000)
           const before = countReads()
           yield* pass(40, 1_000)
