@@ -23,8 +23,14 @@ import { Sim } from "../../../testing/Sim.ts"
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
-/** Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. */
-const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false } = {}) {
+/** Ends the rest of a queue's only worker. A worker that starts later finds a scheduler, and so does not rest. */
+const wakeFirstWorker = Effect.andThen(jobs.add(-1), Effect.sleep(50))
+
+/**
+ * Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. Unless the workers are `atRest`,
+ * the first is woken first, and the last is the scheduler.
+ */
+const start = Effect.fnUntraced(function* (count: number, { atRest = false, hidesTaken = false } = {}) {
   const server = MemoryBackend.make()
   const started: Array<number> = []
   const open = Effect.gen(function* () {
@@ -50,14 +56,16 @@ const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false }
       started.push(n)
       return Effect.sleep(20)
     })
-  const workers = yield* Effect.forEach(upTo(count), () =>
+  const workers = yield* Effect.forEach(upTo(count), (i) =>
     Effect.gen(function* () {
       const process = yield* open
       const fiber = yield* Effect.forkScoped(process.run(jobs.worker(handler, { concurrency: 4, grace: 0 })))
       yield* Effect.sleep(30)
+      if (i === 0 && !atRest) yield* producer.run(wakeFirstWorker)
       return { ...process, fiber }
     })
   )
+  started.length = 0
   const sum = (of: (worker: (typeof workers)[number]) => number) => workers.reduce((all, each) => all + of(each), 0)
   const counts = () => ({
     roundTrips: sum(({ calls }) => calls.roundTrips),
@@ -191,6 +199,46 @@ it("workers don't race for delayed jobs", () =>
     })
   ))
 
+it("workers that a delayed job has woken from their rest don't race for it, nor for later ones", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer, started, workers } = yield* start(8, { atRest: true })
+      const conflicts = () => workers.map(({ engine }) => engine.stats.foreignConflicts)
+      for (const n of upTo(8)) yield* producer.run(jobs.add(n, { delay: 100 + 50 * n }))
+      // Sessions that open at the same time conflict. That is over before the first job is due.
+      yield* Effect.sleep(70)
+      const before = conflicts()
+      yield* Effect.sleep(30 + 50 * 7 + 30)
+      expect([started, conflicts()]).toEqual([upTo(8), before])
+    })
+  ))
+
+it("workers that a backlog has woken from their rest start it in order, and no job after a pause", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer, started } = yield* start(4, { atRest: true })
+      yield* producer.run(Tx.transact(Effect.forEach(upTo(100), (n) => jobs.add(n))))
+      yield* Effect.sleep(50)
+      yield* producer.run(jobs.pause)
+      const { waiting } = yield* producer.run(jobs.counts)
+      yield* Effect.sleep(500)
+      expect(started.length).toBeGreaterThan(16)
+      expect(started).toEqual(upTo(100 - waiting))
+    })
+  ))
+
+it.each([1, 3])("a delayed job is on time right after a job has ended the rest of %i workers", (count) =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer, started, workers } = yield* start(count, { atRest: true })
+      yield* Effect.andThen(producer.run(jobs.add(1)), Effect.sleep(50))
+      yield* Effect.forEach(workers.slice(1), ({ fiber }) => Fiber.interrupt(fiber))
+      yield* Effect.andThen(producer.run(jobs.add(2, { delay: 20 })), Effect.sleep(50))
+      expect(started).toEqual([1, 2])
+    })
+  )
+)
+
 it("a worker finds its jobs if the reply does not name them", () =>
   simulate(
     Effect.gen(function* () {
@@ -234,8 +282,9 @@ it("a worker takes the role of a late scheduler only if that one makes no progre
       const { scheduler } = new JobCells(jobs.name)
       const claimed = Effect.map(server.read({ keys: [scheduler], ranges: [] }), ({ cells }) => cells[0]!.version)
       const [standby, stuck] = [yield* open, yield* open]
-      for (const { run } of [standby, stuck]) {
-        yield* Effect.forkScoped(run(jobs.worker(() => Effect.void, { grace: 0 })))
+      for (const process of [standby, stuck]) {
+        yield* Effect.forkScoped(process.run(jobs.worker(() => Effect.void, { grace: 0 })))
+        if (process === standby) yield* producer.run(wakeFirstWorker)
         yield* Effect.sleep(100)
       }
       stuck.calls.isDead = true

@@ -61,9 +61,10 @@ interface NextTick {
   readonly isScheduler: boolean
   /**
    * Whether jobs are waiting. Busy workers then commit all the time, and watching the store would report each of their
-   * commits. So the worker just sleeps until the next tick.
+   * commits. So the worker just sleeps until the next tick. Never set by a first tick, which runs beside the first take:
+   * the job that has ended a rest still waits then, and is no sign of a backlog.
    */
-  readonly isBusy: boolean
+  readonly hasBacklog: boolean
   /** The key of the first delayed job's entry. If it differs in the next tick, the scheduler is making progress. */
   readonly firstDelayed: Key | undefined
   /** The version of the counter of the jobs that are set aside. */
@@ -336,17 +337,18 @@ export class Maintenance {
       else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
       if (look.hasSetAside && taker !== undefined && (yield* this.findSetAside(taker, session.id)))
         untilMillis = nowMillis
-      return { isScheduler, isBusy, firstDelayed, setAsideVersion: look.setAsideVersion, nowMillis, untilMillis }
+      const hasBacklog = isBusy && !isNew
+      return { isScheduler, hasBacklog, firstDelayed, setAsideVersion: look.setAsideVersion, nowMillis, untilMillis }
     })
   }
 
   /**
-   * Waits until the next tick. While no jobs are waiting, the wait also ends when the role of the scheduler or the
+   * Waits until the next tick. Without a backlog, the wait also ends when the role of the scheduler or the
    * jobs that are set aside change, and for the scheduler when work is due.
    */
-  private wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextTick, name: WorkerName) {
+  private wait({ hasBacklog, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextTick, name: WorkerName) {
     const sleep = Effect.sleep(Math.max(0, untilMillis - nowMillis))
-    if (isBusy || untilMillis <= nowMillis) return sleep
+    if (hasBacklog || untilMillis <= nowMillis) return sleep
     const changed = this.base.operation("due", (tx) => {
       const { scheduler, setAsideCounter } = this.cells
       tx.prefetch([scheduler, setAsideCounter], [])
