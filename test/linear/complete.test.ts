@@ -7,7 +7,8 @@ import { table } from "./table.ts"
 /** The interfaces and modules whose operations don't belong to a collection or a tuple space. */
 const otherOwners = `
   AnyLock Archive Backup Barrier BulkActions Catalog Changes Coordination DJobs Election Held Hold JobGroup Latch Lock
-  Migrations ModeLock Move PartitionsClass QueueControls Run Semaphore StoreStatics Tree Tx View Workers extension`
+  Migrations ModeLock Move PartitionsClass QueueControls Run Semaphore StoreStatics Tenants Tree Tx View Workers
+  extension`
   .trim()
   .split(/\s+/)
 
