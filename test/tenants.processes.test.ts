@@ -85,6 +85,12 @@ const place = (tenant: string, id: string) =>
 const forAll = <A, E, R>(each: (tenant: string, index: number) => Effect.Effect<A, E, R>) =>
   Effect.forEach(names, each, { concurrency: 4, discard: true })
 
+/** At full size, all tenants place an order around the kill, but only some get the other checks, which cost more. */
+const isSampled = (index: number) => !isFullScale || index % 25 === 0
+
+const forSample = <A, E, R>(each: (tenant: string, index: number) => Effect.Effect<A, E, R>) =>
+  forAll((tenant, index) => (isSampled(index) ? Effect.asVoid(each(tenant, index)) : Effect.void))
+
 onPostgres("the guide's application for many tenants", ({ url }) => {
   const backendOf = (namespace: string) => PostgresBackend.layer({ url: url(), namespace })
   class Shared extends Store.named<Shared>()("shared") {}
@@ -104,7 +110,7 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
         })
 
         // Each tenant writes in one process, and watches in the other.
-        yield* forAll(
+        yield* forSample(
           Effect.fnUntraced(function* (tenant, index) {
             const [here, there] = index % 2 === 0 ? [doomed.host, survivor.host] : [survivor.host, doomed.host]
             const confirmed = shop.list.live({}).pipe(
@@ -146,15 +152,15 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
         const addLate = Tx.transact(
           Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "8 seconds" }))
         )
-        yield* forAll((tenant) => Effect.provide(addLate, Tenants.get(tenant)))
+        yield* forSample((tenant) => Effect.provide(addLate, Tenants.get(tenant)))
         const finished = Tx.transact(
           Effect.tap(orders.values(), (all) => Tx.check(all.every((order) => order.isConfirmed && order.isShipped)))
         )
-        yield* forAll((tenant) =>
+        yield* forAll((tenant, index) =>
           Effect.map(Effect.provide(finished, Tenants.store(tenant)), (all) =>
             assert.deepStrictEqual(
               all.map(({ item }) => item),
-              [`1 of ${tenant}`, `2 of ${tenant}`, "late"]
+              isSampled(index) ? [`1 of ${tenant}`, `2 of ${tenant}`, "late"] : [`2 of ${tenant}`]
             )
           )
         )
