@@ -54,28 +54,32 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("wakes a worker that has rested since before its store moved here", () =>
-    Effect.gen(function* () {
-      const { schema } = fresh()
-      const [from, to] = [`file:${yield* directory}/old.weft`, Backends.layer(`${url()}?weftSchema=${schema}`)]
-      const store = Layer.provide(
-        Store.layer(Backends.layer(from)),
-        Layer.succeed(Move.Places, () => to)
-      )
-      yield* Effect.gen(function* () {
-        const { take } = yield* workerOf(mails)
-        yield* Move.run({ from: Backends.layer(from), to, name: "next", force: true })
-        const { engine } = yield* Store
-        yield* until(() => engine.backend.inbox !== undefined)
-        const sql = yield* session(url())
-        // A worker that relays holds a lock of the inbox. Before that, any read of the queue could find the row.
-        const sleepers = sql(`select from pg_locks where locktype = 'advisory' and classid = ${locks.sleepers}`)
-        yield* until(sleepers, (rows) => rows.length > 0)
-        yield* sql(`select ${schema}.add_job('mails', '1')`)
-        expect(yield* take(1)).toEqual([1])
-      }).pipe(Effect.scoped, Effect.provide(store))
-    }).pipe(Effect.scoped)
-  )
+  for (const kind of ["worker", "process"])
+    it.live(`wakes a ${kind} that has waited since before its store moved here`, () =>
+      Effect.gen(function* () {
+        const { schema } = fresh()
+        const [from, to] = [`file:${yield* directory}/old.weft`, Backends.layer(`${url()}?weftSchema=${schema}`)]
+        const store = Layer.provide(
+          Store.layer(Backends.layer(from)),
+          Layer.succeed(Move.Places, () => to)
+        )
+        yield* Effect.gen(function* () {
+          const got: Array<number> = []
+          const note = (mail: number) => Effect.sync(() => void got.push(mail))
+          yield* Effect.forkScoped(kind === "worker" ? mails.worker(note) : mails.process(note))
+          yield* Move.run({ from: Backends.layer(from), to, name: "next", force: true })
+          const { engine } = yield* Store
+          yield* until(() => engine.backend.inbox !== undefined)
+          const sql = yield* session(url())
+          // A worker that relays holds a lock of the inbox. Before that, any read of the queue could find the row.
+          const sleepers = sql(`select from pg_locks where locktype = 'advisory' and classid = ${locks.sleepers}`)
+          yield* until(sleepers, (rows) => rows.length > 0)
+          yield* sql(`select ${schema}.add_job('mails', '1')`)
+          yield* until(() => got.length > 0)
+          expect(got).toEqual([1])
+        }).pipe(Effect.scoped, Effect.provide(store))
+      }).pipe(Effect.scoped)
+    )
 
   it.live("takes jobs again after a cancelled move, and serializable callers still don't conflict", () =>
     Effect.gen(function* () {

@@ -16,7 +16,7 @@ import { evictAtEnd } from "../../stm/run/evictAtEnd.ts"
 
 /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
 export const spansOf = ({ items, registration }: Collection<any>): ValuePlaces["spans"] =>
-  registration.kind === "DMap" || registration.kind === "DSet"
+  ["DMap", "DSet", "DCounterByKey"].includes(registration.kind)
     ? Effect.succeed([{ start: items, end: prefixEnd(items) }])
     : registration.places.spans
 

@@ -1,0 +1,64 @@
+/** Finds the entries that a partition has although `partitionBy` puts them into another, for `Migrations.check`. */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { formatEntry } from "../../core/keys/KeyDecode.ts"
+import { isExpiredNow } from "../../data/collections/base/Collection.ts"
+import type { Description } from "../../data/collections/base/Description.ts"
+import { hasExpired } from "../../data/expiry/renewals.ts"
+import type { Partition } from "../../stm/client/StoreClient.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import { pagesOf } from "./storedValues.ts"
+
+/** The message names so many entries, and the search ends with them. */
+const maxListedEntries = 10
+
+/** Returns the entries that have not expired. No call would find the others, in any partition. */
+const liveAmong = <A extends Item>({ counterCells }: Description, tx: TxView, items: ReadonlyArray<A>) => {
+  if (counterCells === undefined) return items.filter(({ value }) => !isExpiredNow(tx, value))
+  counterCells.prefetchPeriods(
+    tx,
+    items.map(({ key }) => key)
+  )
+  return items.filter(({ key }) => {
+    const period = counterCells.periodOf(tx, counterCells.counterAt(key))
+    return period === undefined || !hasExpired(tx, period.endMillis)
+  })
+}
+
+/** Returns a message that names the first such entries, if there are any. Reads about `maxEntries` entries at most. */
+export const misplacedEntries = Effect.fnUntraced(function* (
+  description: Description,
+  { count, index, label }: Partition,
+  maxEntries: number
+): Effect.fn.Return<string | undefined, StoreError, any> {
+  const { base, placement } = description
+  if (maxEntries === 0 || description.key === undefined || typeof placement?.partitionBy !== "function")
+    return undefined
+  const strayOf = (item: Item) => {
+    const home = Result.try(() => placement.homeOfCell(count, item.key, base.items.length))
+    if (Result.isFailure(home)) return [{ ...item, why: `has no partition (${String(home.failure)})` }]
+    return home.success === undefined || home.success === index
+      ? []
+      : [{ ...item, why: `belongs to partition ${home.success}` }]
+  }
+  const opening = base.registration.openingTo("check")
+  let scanned = 0
+  const strays = yield* pagesOf(base).pipe(
+    Stream.takeUntil(({ length }) => (scanned += length) >= maxEntries),
+    Stream.map((items) => items.flatMap(strayOf)),
+    Stream.filter(({ length }) => length > 0),
+    Stream.mapEffect((items) => base.operation("check", (tx) => liveAmong(description, tx, items), opening)),
+    Stream.flattenIterable,
+    Stream.take(maxListedEntries),
+    Stream.runCollect
+  )
+  if (strays.length === 0) return undefined
+  return [
+    `In ${label}, ${JSON.stringify(base.name)} has entries that \`partitionBy\` does not put there, so no call by key finds them. The first are:`,
+    ...strays.map(({ key, why }) => `- ${formatEntry(key)} ${why}`),
+    "They are unchanged. If `partitionBy` is wrong, correct it. Otherwise move each entry: " +
+      "read it by a range in this partition, remove it, and `send` it in the same transaction (docs/guide/partitions.md)"
+  ].join("\n")
+})
