@@ -1,7 +1,7 @@
 /** A bank as the guide builds it, in one store or in partitions. Its clients are the same for both. */
 import { Effect, Layer, Option, Schema } from "effect"
 import { Backends } from "@weft/backends"
-import { DJobs, DMap, Partitions, Store, Tx } from "@weft/domain"
+import { DCounter, DJobs, DList, DMap, Partitions, Store, Tx } from "@weft/domain"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Api, ServerFunction } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
@@ -26,6 +26,12 @@ export const claims = DMap.make("claims", { ...byKey, value: Schema.String })
 /** The address of each account. */
 export const accounts = DMap.make("accounts", { ...byKey, value: Schema.String })
 export const balances = DMap.make("balances", { ...byKey, value: Schema.Int })
+/** All that has changed the balance of an account. */
+export const statementOf = (account: string) =>
+  DList.make(`statement/${account}`, { value: Schema.Int, partitionBy: () => account })
+export const lastAuditId = DCounter.make("last audit id", { partitionBy: () => "audits" })
+/** Each partition has all of them. */
+export const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int, partitionBy: "local" })
 
 const Credit = Schema.Struct({ to: Schema.String, amount: Schema.Int, address: Schema.optionalKey(Schema.String) })
 /** A credit with an address opens its account. */
@@ -40,6 +46,7 @@ const balanceOf = (account: string) =>
 const receive = Tx.fn("receive")(function* ({ address, amount, to }: typeof Credit.Type, run: DJobs.Run) {
   if (address !== undefined) yield* accounts.set(to, address)
   yield* balances.set(to, (yield* balanceOf(to)) + amount)
+  yield* statementOf(to).append(amount)
   yield* run.complete()
 })
 
@@ -49,7 +56,7 @@ const signUp = <R>(send: Send<R>) =>
   Effect.fnUntraced(function* ({ account, address }: { account: string; address: string }) {
     if (yield* claims.has(address)) return yield* new Refused()
     yield* claims.set(address, account)
-    yield* send({ to: account, amount: gift, address })
+    yield* send({ to: account, amount: Option.getOrThrow(yield* prices.get("gift")), address })
   })
 
 const transfer = <R>(send: Send<R>) =>
@@ -57,6 +64,7 @@ const transfer = <R>(send: Send<R>) =>
     const balance = yield* balanceOf(from)
     if (balance < amount) return yield* new Refused()
     yield* balances.set(from, balance - amount)
+    yield* statementOf(from).append(-amount)
     yield* send({ to, amount })
   })
 

@@ -7,7 +7,7 @@ import { once } from "node:events"
 import * as path from "node:path"
 import { NodeFileSystem } from "@effect/platform-node"
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Random, Schedule } from "effect"
+import { Effect, Fiber, Number, Option, Random, Schedule } from "effect"
 import { Backends } from "@weft/backends"
 import { StoreError } from "@weft/domain/StoreError"
 import { until } from "@weft/domain/test/until"
@@ -19,6 +19,7 @@ import { startPostgres } from "../../packages/backends/test/services/postgres.ts
 import { startCluster } from "../../packages/backends/test/services/redis.ts"
 import { directory, kill } from "../../packages/server/test/support/serveProcess.ts"
 import { accounts, api, balances, claims, credits, gift, inOneStore, inPartitions } from "./bank.ts"
+import { lastAuditId, prices, statementOf } from "./bank.ts"
 
 const remote = Api.remote(api)
 const maxMillis = 900_000
@@ -117,7 +118,13 @@ const books = Effect.all({
   jobs: credits.counts,
   claims: claims.entries(),
   accounts: accounts.entries(),
-  balances: balances.entries()
+  balances: balances.entries(),
+  statements: Effect.flatMap(
+    balances.keys(),
+    Effect.forEach((account) => Effect.map(statementOf(account).values(), (all) => [account, Number.sumAll(all)]), {
+      concurrency: 16
+    })
+  )
 })
 
 type Books = Effect.Success<typeof books>
@@ -129,6 +136,7 @@ const audit = Effect.fnUntraced(function* <E, R>(ofStores: Effect.Effect<Readonl
     claims: all.flatMap((each) => each.claims),
     accounts: all.flatMap((each) => each.accounts),
     balances: all.flatMap((each) => each.balances),
+    statements: all.flatMap((each) => each.statements),
     total: all.flatMap((each) => each.balances).reduce((sum, [, balance]) => sum + balance, 0)
   }))
   yield* until(joined, ({ claims, isIdle, total }) => isIdle && total >= gift * claims.length, {
@@ -138,6 +146,7 @@ const audit = Effect.fnUntraced(function* <E, R>(ofStores: Effect.Effect<Readonl
   })
   const found = yield* joined
   assert.strictEqual(found.total, gift * found.claims.length)
+  assert.deepStrictEqual<unknown>(found.statements, found.balances)
   assert.strictEqual(new Set(found.accounts.map(([, address]) => address)).size, found.accounts.length)
   assert.sameDeepMembers(
     found.accounts.map(([account, address]) => [address, account]),
@@ -157,8 +166,19 @@ const grow = Effect.fnUntraced(
     const urlsOf = (name: string, length: number) => Array.from({ length }, (_, i) => urlOf(`${name}-${i}`, i))
     const [one, eight, sixteen] = [urlsOf("one", 1), urlsOf("eight", 8), urlsOf("sixteen", 16)]
     const [Eight, Sixteen] = [inPartitions(eight).Bank, inPartitions(sixteen).Bank]
-    const copied = { collections: [claims, accounts, balances], leave: ["credits", "weft.calls", "weft.pipelines"] }
+    const copied = {
+      collections: [claims, accounts, balances, lastAuditId],
+      byName: (name: string) => statementOf(name.slice("statement/".length)),
+      everywhere: [prices],
+      leave: ["credits", "weft.calls", "weft.pipelines"]
+    }
+    /** The counter of ids goes on in its home, and fails in all other partitions. */
+    const takesId = (Bank: typeof Eight, id: number) =>
+      Effect.map(Effect.provide(Bank.all(Effect.option(lastAuditId.addAndGet(1))), Bank.layer), (all) =>
+        assert.deepStrictEqual(all.flatMap(Option.toArray), [id])
+      )
 
+    yield* Effect.provide(Effect.all([prices.set("gift", gift), lastAuditId.increment]), inOneStore(one[0]!).store)
     yield* Effect.scoped(
       Effect.andThen(
         doBusiness(ledger, one, Effect.void),
@@ -166,10 +186,12 @@ const grow = Effect.fnUntraced(
       )
     )
     yield* Eight.copyFrom(Backends.layer(one[0]!), copied)
+    yield* takesId(Eight, 2)
     yield* Effect.scoped(
       Effect.andThen(doBusiness(ledger, eight, Effect.void), Effect.provide(agrees(Eight.all(books)), Eight.layer))
     )
     yield* Sixteen.copyFrom(Eight, copied)
+    yield* takesId(Sixteen, 3)
     const backup = path.join(yield* directory, "backup")
     const claimsBefore = ledger.claims.size
     yield* Effect.scoped(

@@ -56,7 +56,7 @@ export class Directory<D> {
   /** `id` is that of the class. */
   constructor(id: string, store: StoreKey<D>) {
     this.store = store
-    this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store })
+    this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store, partitionBy: "local" })
     this.wakeUps = new WakeUps(id, store)
   }
 

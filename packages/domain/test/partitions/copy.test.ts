@@ -4,7 +4,7 @@ import { Effect, Layer, Option, Schema, Stream } from "effect"
 import * as InboxCells from "../../src/core/InboxCells.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
-import { Partitions, Store } from "../../src/index.ts"
+import { Partitions, Store, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/run/Operation.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
@@ -17,9 +17,9 @@ const orders = DMap.indexed("orders", {
   indexes: { customer: { fields: ["customer"] } },
   partitionBy: "local"
 })
-const history = DList.make("history", { value: Int })
-const visits = DCounter.make("visits")
-const motto = DRef.make("motto", { value: Text, initial: "" })
+const history = DList.make("history", { value: Int, partitionBy: "local" })
+const visits = DCounter.make("visits", { partitionBy: "local" })
+const motto = DRef.make("motto", { value: Text, initial: "", partitionBy: "local" })
 const mails = DJobs.make("mails", { value: Int })
 const collections = [balances, logins]
 
@@ -56,7 +56,7 @@ it("copies a store into 3 partitions, and these into 5", () =>
           [orders, ([, order]) => order.customer],
           [history, (account) => account]
         ],
-        byName: () => ({ index: 0 }),
+        at: { motto: 0, visits: 0 },
         onProgress: ({ entries, phase, total }) => Effect.sync(() => entries === total && phases.add(phase))
       })
       assert.deepStrictEqual(copied, { balances: 40, history: 40, logins: 40, motto: 1, orders: 40, visits: 1 })
@@ -70,7 +70,7 @@ it("copies a store into 3 partitions, and these into 5", () =>
           [orders, ([, order]) => order.customer],
           [history, (account) => account]
         ],
-        byName: () => keysOf(5)[1]!
+        at: { motto: 1, visits: 1 }
       })
       yield* Effect.gen(function* () {
         const expected = spread(40, 5)
@@ -106,8 +106,7 @@ it("a whole collection arrives as it was, with values of an earlier Schema", () 
       const seen: Array<number> = []
       yield* Bank.copyFrom(old, {
         byEntry: [[prices, ([, price]) => seen.push(price)]],
-        byName: (name) => name,
-        keepWhole: () => true
+        at: { balances: 0, queue: 0, topic: 0, file: 0, note: 0, hits: 0 }
       })
       assert.deepStrictEqual(seen.slice(0, 2), [5, 6])
       const exported = Stream.runCollect(Archive.export([prices, queue, topic, file, note, hits]))
@@ -127,16 +126,13 @@ it("lists what it can't place, writes nothing, and leaves that behind only if to
       )
       yield* inOld(motto.set("thrift"))
       const leave = ["flows/journal", "flows/runs/order", "mails", "motto", "weft.calls"]
-      const byName = (name: string) => (name === "motto" ? undefined : name)
-      const message = yield* messageOf(Bank.copyFrom(old, { collections, byName }))
+      const at = { "flows/journal": 0, mails: 0 }
+      const message = yield* messageOf(Bank.copyFrom(old, { collections, at }))
       assert.deepStrictEqual(message.match(/(?<=^- ")[^"]+/gm), leave)
       assert.match(message, /workflows[^]*jobs[^]*a DRef[^]*stored outcomes/)
       const wrong = Bank.copyFrom(old, { leave, byEntry: [[DMap.make("balances", { key: Int, value: Int }), () => 1]] })
       assert.include(yield* messageOf(wrong), "`partitionBy`")
-      assert.include(
-        yield* messageOf(Bank.copyFrom(old, { leave, byName: () => 0.5, keepWhole: () => true })),
-        "no partition for"
-      )
+      assert.include(yield* messageOf(Bank.copyFrom(old, { leave, at: { balances: 2 } })), "no partition for")
       assert.include(yield* messageOf(Bank.copyFrom(servers.layer("typo"), {})), "is empty")
       // A start that has written nothing does not spoil the partitions.
       assert.deepStrictEqual(yield* inAll(balances.size), [0, 0])
@@ -156,7 +152,7 @@ it("never lets one partition's data replace another's, and lists the jobs that `
       servers.down.add("1")
       yield* inBank(send)
       servers.down.clear()
-      const copy = (...leave: Array<string>) => Larger.copyFrom(Bank, { byName: () => 1, keepWhole: () => true, leave })
+      const copy = (...leave: Array<string>) => Larger.copyFrom(Bank, { at: { mails: 1, motto: 1, orders: 1 }, leave })
       assert.match(yield* messageOf(copy()), /"mails[^]*"motto": a DRef of which several/)
       assert.include(yield* messageOf(Larger.copyFrom(servers.layer("0"), {})), "one of several partitions")
       const ran = Effect.timeoutOption(
@@ -204,7 +200,7 @@ it("notices a writer of any kind of collection, but no expiry and no writer of w
       const copyDuring = (write: Effect.Effect<unknown, unknown, Store>) =>
         Bank.copyFrom(old, {
           collections: [...collections, hits],
-          byName: () => ({ index: 0 }),
+          at: { queue: 0, topic: 0 },
           leave: ["motto"],
           onProgress: ({ collection, phase }) =>
             phase === "copy" && collection === "balances" ? Effect.orDie(Effect.asVoid(inOld(write))) : Effect.void
@@ -240,8 +236,89 @@ it("does not move a forgotten map into one partition", () =>
     Effect.gen(function* () {
       const { Bank, inOld, old } = yield* setUp(2, 4)
       yield* inOld(orders.set("first", { customer: 1 }))
-      const message = yield* messageOf(Bank.copyFrom(old, { collections: [orders], byName: () => ({ index: 0 }) }))
-      assert.match(message, /"balances"[^]*"orders"[^]*`keepWhole`/)
+      const message = yield* messageOf(Bank.copyFrom(old, { collections: [orders], byName: () => visits }))
+      assert.match(message, /"balances"[^]*"orders"[^]*`byEntry`/)
+    })
+  ))
+
+const cartOf = (customer: string) => DList.make(`cart/${customer}`, { value: Text, partitionBy: () => customer })
+const cartByName = (name: string) => cartOf(name.slice("cart/".length))
+
+it("puts a collection without keys where its option says, and a gift arrives or is refused", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, old, servers } = yield* setUp(3, 1)
+      const customers = numbers(8).map(String)
+      const ids = DCounter.make("ids", { partitionBy: () => "ids" })
+      yield* inOld(Effect.all([ids.set(7), ...customers.map((customer) => cartOf(customer).append("tea"))]))
+      const undeclared = Bank.copyFrom(old, { collections: [balances, DCounter.make("ids")], byName: cartByName })
+      assert.include(yield* messageOf(undeclared), '"ids" does not say in which partition it lives')
+      const options = { collections: [balances, ids], byName: cartByName }
+      yield* Bank.copyFrom(old, options)
+      const [own, foreign] = [keysOf(3)[0]!, keysOf(3)[1]!].map(String) as [string, string]
+      const give = Tx.transact(Effect.andThen(cartOf(own).removeValue("tea"), cartOf(foreign).append("gift")))
+      const refused = Effect.provide(give, Layer.provide(Bank.get(own), Bank.layer))
+      assert.include(yield* messageOf(refused), `"cart/${foreign}" belongs to partition 1`)
+      // A program that has called its carts "local" has left a gift behind. The next copy takes it home.
+      yield* Effect.provide(give, Store.layer(servers.layer("0")))
+
+      const Larger = servers.partitions(5, (index) => `larger ${index}`)
+      yield* Larger.copyFrom(Bank, options)
+      yield* Effect.gen(function* () {
+        for (const customer of customers) {
+          const expected = { [own]: [], [foreign]: ["gift", "tea"] }[customer] ?? ["tea"]
+          assert.deepStrictEqual(yield* Effect.provide(cartOf(customer).values(), Larger.get(customer)), expected)
+        }
+        assert.strictEqual(yield* Effect.provide(ids.addAndGet(1), Larger.get("ids")), 8)
+      }).pipe(Effect.provide(Larger.layer))
+    })
+  ))
+
+it("copies small collections into each partition, if all sources agree on them", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inAll, inOld, old, servers } = yield* setUp(3, 1)
+      const prices = DMap.make("prices", { key: Text, value: Int, partitionBy: "local" })
+      const banned = DSet.make("banned", { value: Text, partitionBy: "local" })
+      const options = { collections, everywhere: [prices, banned, motto] }
+      const content = Effect.all([prices.entries(), prices.size, banned.values(), motto.get])
+      yield* inOld(Effect.all([prices.set("tea", 3), banned.add("eve"), motto.set("thrift")]))
+      for (const wrong of [balances, visits, mails])
+        assert.include(yield* messageOf(Bank.copyFrom(old, { everywhere: [wrong] })), `can't take "${wrong.name}"`)
+      yield* Bank.copyFrom(old, options)
+      const expected = yield* inOld(content)
+      assert.deepStrictEqual(yield* inAll(content), [expected, expected, expected])
+
+      const Larger = servers.partitions(4, (index) => `larger ${index}`)
+      const inStore = (index: number) => Effect.provide(Store.layer(servers.layer(String(index))))
+      const differences = [
+        [2, prices.set("tea", 4), prices.set("tea", 3), /"prices": the partitions 0 and 2 .* "tea"/],
+        [1, prices.set("tea", 3, { timeToLive: "1 day" }), prices.set("tea", 3), /0 and 1 .* "tea"/],
+        [1, banned.add("max"), banned.remove("max"), /"banned": .* "max"/],
+        [0, motto.reset, motto.set("thrift"), /"motto": the partitions 0 and 1/]
+      ] as const
+      for (const [index, change, undo, message] of differences) {
+        yield* inStore(index)<unknown, unknown, Store>(change)
+        assert.match(yield* messageOf(Larger.copyFrom(Bank, options)), message)
+        yield* inStore(index)<unknown, unknown, Store>(undo)
+      }
+      for (const index of numbers(3)) yield* inStore(index)(banned.add("eve", { timeToLive: "1 day" }))
+      const { copied } = yield* Larger.copyFrom(Bank, options)
+      assert.deepStrictEqual(copied, { balances: 1, banned: 1, motto: 1, prices: 1 })
+      assert.deepStrictEqual(yield* Effect.provide(Larger.all(content), Larger.layer), Array(4).fill(expected))
+    })
+  ))
+
+it("`send` reaches a partition by its index", () =>
+  simulate(
+    Effect.gen(function* () {
+      const Bank = new Servers().partitions(3)
+      yield* Effect.gen(function* () {
+        for (const index of [0, 2, 2]) yield* Bank.send(mails, { index }, 1)
+        assert.include(yield* messageOf(Bank.send(mails, { index: 3 }, 1)), "The index of a partition")
+        yield* Effect.sleep("1 second")
+        assert.deepStrictEqual(yield* Bank.all(Effect.map(mails.counts, ({ waiting }) => waiting)), [1, 0, 2])
+      }).pipe(Effect.provide(Layer.provideMerge(Bank.at(0), Bank.layer)))
     })
   ))
 

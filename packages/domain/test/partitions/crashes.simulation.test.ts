@@ -41,8 +41,8 @@ const eachCommit = async <E>(test: (commits: number) => Effect.Effect<boolean, E
 for (const hasChanged of [false, true])
   it(`a copy that crashes is unusable, and goes on${hasChanged ? " with a changed source" : ""}`, async () => {
     const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
-    const history = DList.make("history", { value: Int })
-    const visits = DCounter.make("visits")
+    const history = DList.make("history", { value: Int, partitionBy: "local" })
+    const visits = DCounter.make("visits", { partitionBy: "local" })
     const accounts = [0, 1, 2, 3, 4, 5]
     const crashAfter = Effect.fnUntraced(function* (commits: number) {
       const servers = new Servers()
@@ -52,7 +52,7 @@ for (const hasChanged of [false, true])
         Effect.all([balances.setMany(accounts.map((n) => [n, n])), history.appendAll(accounts), visits.add(7)])
       )
       const copy = (Shards: typeof Bank) =>
-        Shards.copyFrom(old, { collections: [balances], byEntry: [[history, (n) => n]], byName: () => ({ index: 1 }) })
+        Shards.copyFrom(old, { collections: [balances], byEntry: [[history, (n) => n]], at: { visits: 1 } })
       yield* crashing(servers, commits, copy)
       const read = Effect.provide(Bank.all(Effect.all([balances.values(), history.values(), visits.get])), Bank.layer)
       const isOpen = Exit.isSuccess(yield* Effect.exit(read))

@@ -9,7 +9,7 @@ import { keysOf, Servers, simulate } from "./support.ts"
 class Index extends Context.Service<Index, number>()("Index") {}
 class Pool extends Context.Service<Pool, object>()("Pool") {}
 
-const counter = DCounter.make("counter")
+const counter = DCounter.make("counter", { partitionBy: "local" })
 const credits = DJobs.make("credits", { value: Schema.Int })
 const keys = keysOf(3)
 const optionsOn = (servers: Servers) => ({ count: 3, backend: (index: number) => servers.layer(String(index)) })

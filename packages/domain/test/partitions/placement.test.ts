@@ -1,12 +1,14 @@
-/** In a partition, a map or a set uses only the keys that `partitionBy` gives it. */
+/** In a partition, a collection is used only where `partitionBy` puts it. */
 import { assert, it } from "vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
 import { KeyValueStore, Persistence, RateLimiter } from "effect/persistence"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as Description from "../../src/data/collections/base/Description.ts"
 import * as WeftKeyValueStore from "../../src/effect/WeftKeyValueStore.ts"
 import * as WeftPersistence from "../../src/effect/WeftPersistence.ts"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
-import { Archive, DCounter, DMap, DSet, Migrations, Store, type StoreError, Tx } from "../../src/index.ts"
+import { Archive, Catalog, DBytes, DCounter, DDoc, DList, DMap, DPriorityQueue, DQueue, DRef } from "../../src/index.ts"
+import { DSet, DTopic, Migrations, Store, type StoreError, Tx } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 const { Int } = Schema
@@ -85,7 +87,7 @@ it("a map or set must say where its entries live, but not in a single store", as
   await simulate(Effect.provide(Effect.all(callsOf(unused, set, foreign)), Store.layerMemory))
   assert.throws(() => callsWith("key" as never), /must be a function of the key, or "local"/)
   const shared = { key: Int, partitionBy: byKey }
-  assert.throws(() => DCounter.make("hits", shared as never), /Only maps, sets/)
+  assert.throws(() => DCounter.make("hits", shared as never), /a function without parameters/)
 })
 
 it("counters by key say where they live, too", () =>
@@ -174,6 +176,99 @@ it("a unique index is refused, unless it says that it holds within a partition",
       yield* users.set(1, { email: "a" })
       assert.strictEqual((yield* Effect.flip(users.set(2, { email: "a" }))).reason._tag, "NotUnique")
       assert.deepStrictEqual(yield* users.by.email.get("a"), Option.some([1, { email: "a" }]))
+    })
+  ))
+
+/** One collection of each kind without keys. */
+const wholesOf = (partitionBy: (() => number) | "local" | undefined) => ({
+  list: DList.make("list", { value: Int, partitionBy }),
+  ref: DRef.make("ref", { value: Int, initial: 0, partitionBy }),
+  doc: DDoc.make("doc", { value: Schema.Struct({ n: Int }), initial: { n: 0 }, partitionBy }),
+  counter: DCounter.make("counter", { partitionBy }),
+  bytes: DBytes.make("bytes", { partitionBy }),
+  queue: DQueue.make("queue", { value: Int, partitionBy }),
+  urgent: DPriorityQueue.make("urgent", { value: Int, first: "highest", partitionBy }),
+  topic: DTopic.make("topic", { value: Int, partitionBy })
+})
+
+type Wholes = ReturnType<typeof wholesOf>
+
+const writesOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Wholes): ReadonlyArray<Call> => [
+  list.append(1),
+  ref.update((n) => n + 1),
+  doc.at("n").set(1),
+  counter.addAndGet(1),
+  bytes.append(Uint8Array.of(1)),
+  queue.offer(1),
+  urgent.offer(1),
+  topic.publish(1)
+]
+
+/** Calls that would wait for ever, or answer as if the collection were empty. */
+const readsOf = ({ bytes, counter, doc, list, queue, ref, topic, urgent }: Wholes): ReadonlyArray<Call> => [
+  list.values(),
+  doc.get,
+  bytes.size,
+  queue.take,
+  urgent.poll,
+  queue.process(() => Effect.void),
+  Effect.scoped(urgent.takeLeased),
+  topic.subscribe("reader"),
+  Stream.runDrain(topic.messages()),
+  Stream.runDrain(Tx.live(ref.get)),
+  Tx.transact(Effect.flatMap(counter.get, (count) => Tx.check(count > 9))),
+  ...[list, ref, doc, counter, bytes, queue].map((each) =>
+    Effect.timeoutOption(Stream.runDrain<unknown, StoreError, Store>(each.changes()), "1 second")
+  )
+]
+
+for (const isInMemory of [false, true])
+  it(`a collection without keys is refused outside its home${isInMemory ? ", in memory" : ""}`, () =>
+    inPartition(
+      () =>
+        Effect.gen(function* () {
+          const refused = [
+            [wholesOf(() => foreign), /The collection "\w+" belongs to partition 1, but this is partition 0/],
+            [wholesOf(undefined), /does not say in which partition it lives/],
+            [wholesOf(() => 0.5), /The key of a partition must be/]
+          ] as const
+          for (const [wholes, message] of refused) {
+            // That a handle is open in another store says nothing about this one.
+            yield* Effect.provide(Effect.all(writesOf(wholes)), Store.layerMemory, { local: true })
+            const transactions = writesOf(wholes).map((write) => Tx.transact(Effect.andThen(map.set(own, 1), write)))
+            for (const call of [...writesOf(wholes), ...transactions, ...readsOf(wholes)])
+              assert.match(yield* refusalOf(call), message)
+          }
+          assert.deepStrictEqual(yield* Catalog.names, [])
+          yield* Effect.all([...writesOf(wholesOf(() => own)), ...writesOf(wholesOf("local"))])
+        }),
+      isInMemory
+    ))
+
+it("a misplaced collection can be exported, checked, migrated, read and dropped, but not imported", () =>
+  inPartition((unchecked) =>
+    Effect.gen(function* () {
+      const wholes = wholesOf(() => foreign)
+      const all = Object.values(wholes)
+      const importOf = (lines: ReadonlyArray<string>) =>
+        Stream.runDrain(Archive.import(all, Stream.fromIterable(lines), { replace: true }))
+      // An export of one partition names collections that live in others.
+      yield* importOf(yield* Stream.runCollect(Archive.export(all)))
+      yield* unchecked(Effect.all(writesOf(wholes)))
+      const lines = yield* Stream.runCollect(Archive.export(all))
+      const migrations = [DList.migration(Int, String)]
+      const texts = DList.make("list", { value: Schema.String, migrations, partitionBy: () => foreign })
+      assert.strictEqual(yield* Migrations.removeUnreadable(wholes.queue), 0)
+      for (const each of [texts, ...all.slice(1)]) yield* Migrations.migrate(each)
+      yield* Migrations.check([texts])
+      assert.include(yield* refusalOf(texts.values()), "belongs to partition 1")
+      assert.deepStrictEqual(yield* DList.make("list", { value: Schema.String, partitionBy: "local" }).values(), ["1"])
+      for (const entry of yield* Catalog.list) {
+        assert(entry.kind !== "unreadable")
+        yield* Description.of(entry.handle)!.base.opening.open as Call
+      }
+      for (const each of all) assert.isTrue((yield* Migrations.drop(each)).existed)
+      assert.match(yield* refusalOf(importOf(lines)), /Line 3 .* collection "\w+" belongs to partition 1/)
     })
   ))
 

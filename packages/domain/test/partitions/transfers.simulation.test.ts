@@ -12,7 +12,7 @@ const transfers = 3 * rounds
 const sent = DSet.make("sent", { value: Schema.Int, partitionBy: (id) => `from ${id % rounds}` })
 /** How often each transfer has arrived. */
 const arrived = DMap.make("arrived", { key: Schema.Int, value: Schema.Int, partitionBy: (id) => `to ${id % rounds}` })
-const money = DCounter.make("money")
+const money = DCounter.make("money", { partitionBy: "local" })
 const credits = DJobs.make("credits", { value: Schema.Int })
 
 const sum = (numbers: ReadonlyArray<number>) => numbers.reduce((a, b) => a + b, 0)

@@ -11,7 +11,7 @@ import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
 
-const note = DRef.make("note", { value: Schema.String, initial: "" })
+const note = DRef.make("note", { value: Schema.String, initial: "", partitionBy: "local" })
 const credits = DJobs.make("credits", { value: Schema.Int })
 
 const setUp = Effect.gen(function* () {

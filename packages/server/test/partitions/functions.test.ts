@@ -2,7 +2,7 @@
 import { Clock, Effect, Fiber, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
-import { Partitions, Store } from "@weft/domain"
+import { DCounter, Partitions, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Description } from "@weft/domain/internal"
@@ -227,3 +227,14 @@ describe("a function with a partition", () => {
     expect(() => ServerFunction.make("both", { ...options, partition })).toThrow("Leave out `store`")
   })
 })
+
+it("a client's call or stream fails if the collection lives in another partition than the server's own", () =>
+  run(
+    Effect.gen(function* () {
+      const visits = DCounter.make("visits", { partitionBy: () => ada })
+      const { failOver, use } = yield* (yield* world({}, { changedOnSecond: { visits } })).client()
+      yield* failOver
+      for (const call of [remote.visits.add(1), Stream.runDrain(remote.visits.changes())])
+        expect((yield* use(Effect.flip(call))).message).toContain('"visits" belongs to partition 1')
+    })
+  ))

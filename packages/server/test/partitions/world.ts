@@ -55,7 +55,7 @@ const ofAccount = { payload: { account: Schema.String }, success: Schema.Int }
 const byAccount = { of: Bank, by: ({ account }: { readonly account: string }) => account }
 const me = Effect.map(login.identity, ({ user }) => user)
 const byUser = { of: Bank, by: me }
-const visits = DCounter.make("visits")
+const visits = DCounter.make("visits", { partitionBy: "local" })
 
 /** How often the query `myBranch` has run. */
 export const runs = { myBranch: 0 }

@@ -18,7 +18,7 @@ export const removeUnreadableInSteps = Effect.fnUntraced(function* (
 ): Effect.fn.Return<number, StoreError, any> {
   // A tuple space with old tuples opens only after `migrate`, which can't finish while a tuple is unreadable. So this
   // opens the collection in a mode for repairs, which accepts old values.
-  const opening = base.opening === base.registration ? base.registration.openingTo("repair") : base.opening
+  const opening = base.hasIndexes ? base.opening : base.registration.openingTo("repair")
   const isUnreadable = (tx: TxView, { key, value }: Item) =>
     !base.values.isReadable(tx, value, key) || Result.isFailure(tryRead(() => checkKey?.(key)))
   const step = (start: Key, end: Key) =>

@@ -17,22 +17,24 @@ type EntryOf<C> =
       ? A
       : never
 
-/** Options of `copyFrom`. For each collection of the source, `leave` counts first, and then the others in this order. */
+/** Options of `copyFrom`. `leave` counts first, and then a `partitionBy` that is a function. */
 export interface CopyOptions<C extends Collections, P extends Collections> {
-  /** The maps, sets and counters by key whose `partitionBy` is a function. */
+  /** The collections whose `partitionBy` is a function. */
   readonly collections?: C | undefined
   /**
-   * Pairs of a collection and a function that returns the partition key of an entry, as in
-   * `[orders, ([_id, order]) => order.customer]`. For maps, sets, lists, queues and `DCounter.byKey`.
+   * Like `collections`, for those that are too many to list, such as a cart for each customer. Returns the collection
+   * with this name. A collection with another name counts as `undefined`.
+   */
+  readonly byName?: ((name: string) => Collections[number] | undefined) | undefined
+  /**
+   * Splits `"local"` maps, sets, lists, queues and counters by key. Each pair has a function that returns the partition
+   * key of an entry, as in `[orders, ([_id, order]) => order.customer]`.
    */
   readonly byEntry?: { readonly [I in keyof P]: readonly [P[I], (entry: EntryOf<P[I]>) => PartitionKey] } | undefined
-  /** Returns where a whole collection goes: a partition key, the index of a partition, or `undefined` if you don't know. */
-  readonly byName?: ((name: string) => PartitionKey | { readonly index: number } | undefined) | undefined
-  /**
-   * Returns whether `byName` may move a map, a set or counters by key into one partition. That is right only if their
-   * `partitionBy` is `"local"`, and one partition key owns all their entries. Default: only Weft's own, such as rights.
-   */
-  readonly keepWhole?: ((name: string) => boolean) | undefined
+  /** The `"local"` maps, sets and refs that go into each partition. In all partitions of the source they must be equal. */
+  readonly everywhere?: Collections | undefined
+  /** The index of the partition that gets all of a `"local"` collection, by its name, as in `{ "weft.rights": 0 }`. */
+  readonly at?: Readonly<Record<string, number>> | undefined
   /** The names of what stays behind. */
   readonly leave?: ReadonlyArray<string> | undefined
   /** Called after each page of entries. */

@@ -3,14 +3,14 @@
  * (`admin/archive`), whose value keeps its stored bytes, its Schema and its expiry time.
  */
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
-import { exportTo, type Source } from "../../admin/archive/Exporter.ts"
+import { asText, exportTo, type Source } from "../../admin/archive/Exporter.ts"
 import { prepareCollections } from "../../admin/archive/exportFormat.ts"
 import type { Line } from "../../admin/archive/Layout.ts"
 import { forArchive } from "../../admin/Catalog.ts"
 import { invalidInput } from "../../backend/errors.ts"
-import { wholeNumber } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Description } from "../../data/collections/base/Description.ts"
 import { indexOf, type PartitionKey } from "../../data/collections/base/Placement.ts"
@@ -19,7 +19,6 @@ import { formatEntry } from "../../core/keys/KeyDecode.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
 import { Store } from "../../stm/store/Store.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
-import type { CopyOptions } from "./CopyTypes.ts"
 
 /** A collection, and its kind as it is stored. */
 export interface Stored {
@@ -34,8 +33,14 @@ export interface Page {
   readonly lines: ReadonlyArray<Line>
 }
 
-/** Returns the index of the partition of each line. */
-export type Route = (page: Page) => Effect.Effect<ReadonlyArray<number>, StoreError, any>
+/** The index of the partition of each line of a page, or `"all"` if each partition gets them all. */
+export type Targets = ReadonlyArray<number> | "all"
+
+export type Route = (page: Page) => Effect.Effect<Targets, StoreError, any>
+
+/** Returns the cell of a line's key. In a collection without keys, that is the prefix of its items. */
+export const cellOf = ({ base, layout }: Source, line: Line): string =>
+  layout.keyOf === undefined ? base.items : base.items + encodePart(layout.keyOf(line))
 
 /** Streams the entries of a collection, from one store after the other. */
 export const pagesOf = (stores: ReadonlyArray<StoreShape>, { kind, name }: Stored): Stream.Stream<Page, StoreError> =>
@@ -65,7 +70,7 @@ export const byEntry = (
       "copyFrom",
       (tx) =>
         base.values.convertAll(lines, (line) => {
-          const cell = keys === undefined ? base.items : base.items + encodePart(source.layout.keyOf!(line))
+          const cell = cellOf(source, line)
           const value = () => base.values.decode(tx, line["value"], cell)
           if (keys === undefined) return { cell, entry: value() }
           const key = keys.decode(cell, base.items.length)
@@ -80,17 +85,33 @@ export const byEntry = (
   }
 }
 
-/** Routes a whole collection. `undefined` if the function does not know its name. */
-export const byName = (name: string, placeOf: CopyOptions<any, any>["byName"], count: number): Route | undefined => {
-  const place = placeOf?.(name)
-  if (place === undefined) return undefined
-  const index = partitionOf(encodePart(name), () =>
-    typeof place === "object"
-      ? wholeNumber("The index of a partition", place.index, 0, count - 1)
-      : indexOf(place, count)
-  )
+/** Routes a whole collection to the partition that `find` returns. */
+export const asWhole = (name: string, find: () => number): Route => {
+  const index = partitionOf(encodePart(name), find)
   return ({ lines }) => Effect.map(Effect.fromResult(index), (index) => lines.map(() => index))
 }
+
+export const everywhere: Route = () => Effect.succeed("all")
+
+/** Compares a small collection in all stores. Returns the first difference that it finds, in words. */
+export const differenceIn = Effect.fnUntraced(function* (stores: ReadonlyArray<StoreShape>, stored: Stored) {
+  // Each partition numbers its Schemas on its own, and gets a change at a moment of its own. So equal entries may differ
+  // in their bytes and their expiry times.
+  const entriesOf = ({ lines, source }: Page) =>
+    asText.ofLines(source, lines, false).map((text, i) => {
+      const { expiresMillis, schema: _, ...json } = JSON.parse(text)
+      return [cellOf(source, lines[i]!), [json, expiresMillis === undefined]] as const
+    })
+  const contentOf = (store: StoreShape) =>
+    Effect.map(Stream.runCollect(pagesOf([store], stored)), (pages) => new Map(pages.flatMap(entriesOf)))
+  const first = yield* contentOf(stores[0]!)
+  for (let index = 1; index < stores.length; index++) {
+    const other = yield* contentOf(stores[index]!)
+    const cell = [...first.keys(), ...other.keys()].find((cell) => !Equal.equals(first.get(cell), other.get(cell)))
+    if (cell !== undefined) return `the partitions 0 and ${index} of the source differ in ${formatEntry(cell)}`
+  }
+  return undefined
+})
 
 const partitionOf = (cell: string, find: () => number): Result.Result<number, StoreError> =>
   Result.try({

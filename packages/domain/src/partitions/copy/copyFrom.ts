@@ -29,7 +29,6 @@ const unbounded = { concurrency: "unbounded" } as const
 type OnPage = (collection: string, entries: number) => Effect.Effect<void>
 
 const fillAll = Effect.fnUntraced(function* (
-  sources: ReadonlyArray<StoreShape>,
   targets: ReadonlyArray<Markers.Partition>,
   placed: ReadonlyArray<Placed>,
   onPage: OnPage
@@ -41,7 +40,7 @@ const fillAll = Effect.fnUntraced(function* (
   for (const { name } of placed) obsolete.delete(name)
   for (const [name, collection] of obsolete) yield* fill(targets, collection, storedOf(name), Stream.empty)
   for (const collection of placed) {
-    const { name, route } = collection
+    const { name, route, sources } = collection
     const pages = pagesOf(sources, collection).pipe(
       Stream.tap(({ lines }) => onPage(name, lines.length)),
       Stream.mapEffect((page) => Effect.map(route(page), (indexes) => [page, indexes] as const))
@@ -97,7 +96,7 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
     sources,
     targets.map(({ store }) => store)
   )
-  yield* fillAll(sources, targets, placed, progressOf("copy", total))
+  yield* fillAll(targets, placed, progressOf("copy", total))
 
   yield* Effect.all(checks, unbounded)
   yield* Markers.endFill(targets)

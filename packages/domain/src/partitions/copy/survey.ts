@@ -3,7 +3,9 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Line } from "../../admin/archive/Layout.ts"
 import { invalidInput } from "../../backend/errors.ts"
+import { wholeNumber } from "../../backend/input/numbers.ts"
 import * as Description from "../../data/collections/base/Description.ts"
+import { indexOf } from "../../data/collections/base/Placement.ts"
 import { type KeySpan, keysWithin } from "../../core/keys/Key.ts"
 import { shared } from "../../core/SystemKeys.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
@@ -11,42 +13,67 @@ import { keysOf } from "../../data/schema/valueCells.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import { runIn } from "../marker.ts"
 import type { Collections, CopyOptions } from "./CopyTypes.ts"
-import { byEntry, byName, divisibleKinds, pagesOf, type Route, type Stored } from "./Sources.ts"
+import {
+  asWhole,
+  byEntry,
+  differenceIn,
+  divisibleKinds,
+  everywhere,
+  pagesOf,
+  type Route,
+  type Stored
+} from "./Sources.ts"
 
 type Options = CopyOptions<Collections, Collections>
 
 /** A collection that the copy takes. */
 export interface Placed extends Stored {
   readonly route: Route
+  readonly sources: ReadonlyArray<StoreShape>
   readonly entries: number
 }
 
 /** The kinds whose content from several stores can be joined. Counters add up. */
 const joinableKinds = [...divisibleKinds, "DCounter"]
 
-/** The kinds that can have `partitionBy`. The source does not store that option. */
-const keyedKinds = ["DMap", "DSet", "DCounterByKey"]
+/** Returns the route that the `partitionBy` of a collection gives it. `"local"` gives none. */
+const routeByOption = (collection: Collections[number], count: number): Route | undefined => {
+  const description = Description.of(collection)
+  const { partitionBy, refusal } = description?.placement ?? {}
+  if (refusal !== undefined) return () => refusal
+  if (description === undefined || typeof partitionBy !== "function") return undefined
+  return description.key === undefined
+    ? asWhole(collection.name, () => indexOf(partitionBy(undefined), count))
+    : byEntry(description, "key", partitionBy, count)
+}
 
 /** Returns the function that finds the route of a collection by the caller's options. */
 export const routesOf = Effect.fnUntraced(function* (options: Options, count: number) {
-  const routes = new Map<string, Route>()
-  const given = [...(options.byEntry ?? []), ...(options.collections ?? []).map((each) => [each, undefined] as const)]
-  for (const [collection, keyOf] of given) {
+  const { at = {}, byName, collections = [] } = options
+  const local = new Map<string, Route>()
+  const given = new Map(collections.map((each) => [each.name, each]))
+  const pairs = [...(options.byEntry ?? []), ...(options.everywhere ?? []).map((each) => [each, undefined] as const)]
+  for (const [collection, keyOf] of pairs) {
+    const { name } = collection
     const description = Description.of(collection)
-    if (description === undefined || (keyOf !== undefined && !divisibleKinds.includes(description.kind)))
+    const [option, kinds] = keyOf === undefined ? ["everywhere", ["DMap", "DSet", "DRef"]] : ["byEntry", divisibleKinds]
+    if (description?.placement?.refusal !== undefined) return yield* description.placement.refusal
+    if (description?.placement?.partitionBy !== "local" || !kinds.includes(description.kind))
       return yield* invalidInput(
-        `copyFrom can't split ${JSON.stringify(collection.name)}. Nothing was copied. Use \`byName\``
+        `The option \`${option}\` of copyFrom can't take ${JSON.stringify(name)}. Nothing was copied. It takes these kinds, with \`partitionBy: "local"\`: ${kinds.join(", ")}. Use \`collections\` or \`at\` for others`
       )
-    const { partitionBy, refusal } = description.placement ?? {}
-    if (refusal !== undefined) return yield* refusal
-    if (typeof partitionBy === "function") routes.set(collection.name, byEntry(description, "key", partitionBy, count))
-    else if (keyOf !== undefined) routes.set(collection.name, byEntry(description, "entry", keyOf as never, count))
+    local.set(name, keyOf === undefined ? everywhere : byEntry(description, "entry", keyOf as never, count))
   }
-  // In one partition, the entries of a map that the caller has forgotten would be out of reach of their keys.
-  const mayStayWhole = ({ kind, name }: Stored) =>
-    !keyedKinds.includes(kind) || name.startsWith("weft.") || options.keepWhole?.(name) === true
-  return (stored: Stored) =>
-    routes.get(stored.name) ?? (mayStayWhole(stored) ? byName(stored.name, options.byName, count) : undefined)
+  for (const [name, index] of Object.entries(at))
+    if (!local.has(name))
+      local.set(
+        name,
+        asWhole(name, () => wholeNumber("The index of a partition", index, 0, count - 1))
+      )
+  return ({ name }: Stored) => {
+    const collection = given.get(name) ?? byName?.(name)
+    return (collection?.name === name ? routeByOption(collection, count) : undefined) ?? local.get(name)
+  }
 })
 
 const collectionsOf = (store: StoreShape) =>
@@ -116,11 +143,14 @@ export const survey = Effect.fnUntraced(function* (
     }
     const work = workIn(stored, queues)
     const route = work === undefined ? routeOf(stored) : undefined
-    const { canJoin, entries } = yield* measure(stores, stored, route, (count) => onPage(name, count))
+    const difference = route === everywhere ? yield* differenceIn(stores, stored) : undefined
+    if (difference !== undefined) unplaced.set(name, `${difference}. For \`everywhere\`, make them equal`)
+    const sources = route === everywhere ? stores.slice(0, 1) : stores
+    const { canJoin, entries } = yield* measure(sources, stored, route, (count) => onPage(name, count))
     if (entries === 0) continue
     if (route === undefined) unplaced.set(name, `${work ?? `a ${kind} that no option places`} (entries: ${entries})`)
     else if (!canJoin) unplaced.set(name, `a ${kind} of which several partitions have their own`)
-    else placed.push({ ...stored, route, entries })
+    else placed.push({ ...stored, route, sources, entries })
   }
   const lines = [...unplaced].flatMap(([name, what]) =>
     leave.includes(name) ? [] : `- ${JSON.stringify(name)}: ${what}`
@@ -128,7 +158,7 @@ export const survey = Effect.fnUntraced(function* (
   if (lines.length === 0) return { placed, left: [...unplaced.keys()] }
   return yield* invalidInput(
     `copyFrom can't place these:\n${lines.join("\n")}\nThe copy is not complete. Let jobs and workflows end in the source, ` +
-      "and place collections with `collections`, `byEntry` or `byName`. " +
-      "`byName` moves a map, a set or counters by key into one partition, so these also need `keepWhole`. Name all that may stay behind in `leave`"
+      'and give collections to `collections` or `byName`. Those that are "local", as Weft\'s own are, need `byEntry`, `everywhere` or `at`. ' +
+      "Name all that may stay behind in `leave`"
   )
 })

@@ -223,6 +223,8 @@ export const commits = <C>(
 ): Stream.Stream<C | Gap, StoreError, any> => {
   const started = Effect.gen(function* () {
     const { engine } = yield* storeIn(base.store)
+    // The first change opens the collection. In the wrong partition none would come.
+    if (base.home !== undefined) yield* base.home.checkWhole(engine.partition)
     const given = options?.from
     // The saved position to resume from. It is cleared when the stream reaches the position's commit.
     let position = typeof given === "object" ? given : undefined

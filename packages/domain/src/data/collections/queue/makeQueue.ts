@@ -11,6 +11,7 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { checkFeatures } from "../base/features.ts"
+import { Placement } from "../base/Placement.ts"
 import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
@@ -73,7 +74,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   options: MakeOptions<S, any>,
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
-  checkFeatures(`${kind}.make`, options, ["capacity", "migrations", "timeToLive"])
+  checkFeatures(`${kind}.make`, options, ["capacity", "migrations", "partitionBy", "timeToLive"])
   const { capacity, maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
   const label = `queue ${JSON.stringify(name)}`
   if (capacity !== undefined) wholeOption(`The capacity of ${label}`, capacity, 1)
@@ -81,6 +82,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
   checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
+  const home = new Placement(name, options.partitionBy)
   const hooks: Hooks = {
     evict: eviction(() => evictExpired(base, cells)),
     removeExpired: (tx, items) => items.forEach((item) => cells.remove(tx, item)),
@@ -98,6 +100,7 @@ export const makeQueue = <S extends Schema.Constraint>(
     {
       ...options,
       name,
+      home,
       // The order of priorities is encoded in the keys, so it can't change later. The store records the kind. So with
       // the order in the kind, a process that has another order fails with `SchemaMismatch`.
       kind: first === "highest" ? `${kind} (highest first)` : kind,
@@ -110,5 +113,12 @@ export const makeQueue = <S extends Schema.Constraint>(
   const cells = new QueueCells(base, capacity, maxDeliveries, backoffMillis, first)
   cells.observing = { key: cells.inFlight, store: base.store, step: observeHandlers(base, cells) }
   const { store, value } = options
-  return withDescription(new QueueImpl(base, cells, strategy), { kind, base, store, value, queueCells: cells })
+  return withDescription(new QueueImpl(base, cells, strategy), {
+    kind,
+    base,
+    store,
+    value,
+    queueCells: cells,
+    placement: home
+  })
 }
