@@ -13,6 +13,7 @@ import * as Redis from "../packages/backends/test/redis/support.ts"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { withPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../packages/backends/test/services/onRedis.ts"
+import { type RedisServer, startCluster } from "../packages/backends/test/services/redis.ts"
 import { runWeft } from "../packages/server/test/support/runWeft.ts"
 import { serveStoreHere } from "../packages/server/test/support/serveHere.ts"
 import { directory } from "../packages/server/test/support/serveProcess.ts"
@@ -48,6 +49,62 @@ const isAProblem = Effect.fnUntraced(function* (
   yield* Effect.provide(visits.add(1), running)
   yield* Fiber.join(waiting)
   for (const store of [address, url]) expect(yield* problemsOf(store)).toMatchObject({ exitCode: 0 })
+})
+
+withRedis("a Redis near its maxmemory", () => {
+  /** Sets the limit, so that the server uses a share of it. */
+  const fillTo = Effect.fnUntraced(function* (server: RedisServer, share: number) {
+    const used = Number(/^used_memory:(\d+)/m.exec(yield* Redis.ask(server, "INFO", "memory"))![1])
+    yield* Redis.ask(server, "CONFIG", "SET", "maxmemory", Math.round(used / share))
+  })
+  // Beside this, the memory of connections and scripts is small.
+  const addBallast = (server: RedisServer, key: string) => Redis.ask(server, "SETRANGE", key, 60_000_000, "x")
+  const warning = (level: string) => expect.stringMatching(`${level} .*uses \\d+ MB of its maxmemory of \\d+ MB`)
+  const isFine = { exitCode: 0, printed: expect.not.stringContaining("MB of its maxmemory") }
+
+  it.live("is a problem before it refuses writes, also for a user without CONFIG", () =>
+    Effect.gen(function* () {
+      const server = yield* Redis.serverOf()
+      yield* Redis.ask(server, "ACL", "SETUSER", "weft", "on", ">secret", "~*", "&*", "+@all", "-config")
+      const address = server.url.replace("//", "//weft:secret@")
+      const { get, url } = yield* serveStoreHere(address, {})
+      yield* addBallast(server, "ballast")
+      expect(yield* problemsOf(url)).toMatchObject(isFine)
+      yield* fillTo(server, 0.93)
+      for (const store of [address, url])
+        expect(yield* problemsOf(store)).toMatchObject({ exitCode: 3, printed: warning("error") })
+      expect(yield* get("/metrics")).toMatch(/^weft_problems(?=.*"store")(?=.*"error")/m)
+      yield* Effect.provide(visits.add(1), Store.layer(Backends.layer(address)))
+
+      yield* Redis.ask(server, "CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+      expect(yield* problemsOf(url)).toMatchObject({ exitCode: 0, printed: warning("warning") })
+      yield* fillTo(server, 0.8)
+      expect(yield* problemsOf(url)).toMatchObject(isFine)
+
+      // No store works without INFO, so the command says what is missing.
+      yield* Redis.ask(server, "ACL", "SETUSER", "weft", "-info")
+      expect(yield* problemsOf(address)).toMatchObject({ exitCode: 1, errors: expect.stringContaining("needs +info") })
+    })
+  )
+
+  it.live("counts in a cluster if it is the node that has the store", () =>
+    Effect.gen(function* () {
+      const cluster = yield* Effect.acquireRelease(
+        Effect.promise(() => startCluster(2)),
+        (started) => Effect.promise(() => started.remove())
+      )
+      yield* Effect.provide(visits.add(1), Store.layer(Backends.layer(cluster.url)))
+      for (const node of cluster.nodes) {
+        const hasStore = (yield* Redis.ask(node, "DBSIZE")) !== "0"
+        const keys = ["a", "b"]
+        const owners = yield* Effect.promise(() => Promise.all(keys.map((key) => cluster.ownerOf(key))))
+        yield* addBallast(node, keys[owners.findIndex((owner) => owner.node === node)]!)
+        yield* fillTo(node, 0.93)
+        expect(yield* problemsOf(cluster.url)).toMatchObject(hasStore ? { printed: warning("error") } : isFine)
+        yield* Redis.ask(node, "CONFIG", "SET", "maxmemory", 0)
+      }
+    })
+  )
 })
 
 withRedis("a Redis that refuses writes", () => {

@@ -108,6 +108,28 @@ describe("PersistedQueue", () => {
       assert.deepStrictEqual(yield* Effect.replicateEffect(takeAndGiveUp, 3), ["slow", "slow", "quick"])
     }).pipe(Effect.provide(Layer.provide(queues(), Store.layerMemory)), Effect.runPromise))
 
+  it.effect("Effect's cleanup removes the elements that are done from the store", () =>
+    Effect.gen(function* () {
+      const queue = yield* mails
+      const count = 30
+      yield* Effect.replicateEffect(
+        Effect.andThen(
+          queue.offer("news"),
+          queue.take(() => Effect.void)
+        ),
+        count
+      )
+      const { backend } = (yield* Store).engine
+      const cells = Effect.map(
+        backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] }),
+        ({ ranges }) => ranges[0]!.filter(({ key }) => key.includes("effect/queue/mails")).length
+      )
+      assert.isAbove(yield* cells, count)
+      yield* Layer.build(Layer.provide(PersistedQueue.layerCleanup({ timeToLive: 0 }), WeftPersistedQueue.layerStore()))
+      while ((yield* cells) >= count) yield* Effect.yieldNow
+    }).pipe(Effect.provide(Layer.provideMerge(queues(), Store.layerMemory)))
+  )
+
   it.live("a take ends with its handler, even if its element was removed meanwhile", () =>
     Effect.gen(function* () {
       const queue = yield* mails

@@ -3,8 +3,12 @@
  * dies, another one soon takes its elements.
  *
  * ```ts
- * const layer = PersistedQueue.layer.pipe(Layer.provide(WeftPersistedQueue.layerStore()))
+ * const layer = Layer.merge(PersistedQueue.layer, PersistedQueue.layerCleanup()).pipe(
+ *   Layer.provide(WeftPersistedQueue.layerStore())
+ * )
  * ```
+ *
+ * Without `layerCleanup`, the store keeps every element that is done.
  *
  * Inside `Tx.transact`, `offer` joins the transaction. `take` can't run there. If the store does not confirm an
  * acknowledgement within the lease, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
@@ -32,7 +36,7 @@ import * as Operation from "../stm/run/Operation.ts"
 import { patiently } from "../stm/run/patiently.ts"
 import * as Tx from "../stm/Tx.ts"
 import { prefixes } from "../work/workflows/stored/entries.ts"
-import { type ItemQueue, itemQueue, takenItems, TakeOverItem } from "../work/workflows/stored/items.ts"
+import { type ItemQueue, itemQueue, maxItemQueues, takenItems, TakeOverItem } from "../work/workflows/stored/items.ts"
 import { deferInterruption } from "./internal/deferInterruption.ts"
 
 export interface Options {
@@ -93,6 +97,7 @@ export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue"
         const known = queues.get(name)
         if (known !== undefined) return known
         const queue = itemQueue(`${prefix}/${name}`, retry)
+        if (queues.size >= maxItemQueues) queues.clear()
         queues.set(name, queue)
         return queue
       }

@@ -7,10 +7,8 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import type { Backend } from "@weft/domain/Backend"
-import type { Conflict, Reply } from "@weft/domain/core/commits/Commit"
-import type { Key } from "@weft/domain/core/keys/Key"
-import { format } from "@weft/domain/core/keys/KeyDecode"
-import { monotonicMillis } from "@weft/domain/internal"
+import type { Reply } from "@weft/domain/core/commits/Commit"
+import { monotonicMillis, updateConflictMetrics } from "@weft/domain/internal"
 import type { Reason, StoreError } from "@weft/domain/StoreError"
 import { occasionally } from "../auth/throttledLog.ts"
 import { recentKeysOf, type ServedStore } from "../auth/ServedStore.ts"
@@ -27,10 +25,16 @@ const outcomes: Record<Reply["_tag"], Metric.Counter<number>> = {
   TooOld: Metric.withAttributes(requests, { outcome: "too_old" }),
   Refused: Metric.withAttributes(requests, { outcome: "refused" })
 }
-const conflicts = Metric.counter("weft_server_conflicts_total", {
-  description: "Lost transactions, by key",
-  incremental: true
-})
+const conflicts = {
+  byCollection: Metric.counter("weft_server_conflicts_total", {
+    description: "Lost transactions, by collection",
+    incremental: true
+  }),
+  byKey: Metric.counter("weft_server_key_conflicts_total", {
+    description: "Lost transactions, by key",
+    incremental: true
+  })
+}
 const batchSize = Metric.histogram("weft_server_batch_requests", {
   description: "Transactions of a batch",
   boundaries: Metric.exponentialBoundaries({ start: 1, factor: 2, count: 14 })
@@ -51,9 +55,6 @@ const errors = Metric.counter("weft_server_errors_total", {
 export const lastRefusal = Metric.gauge("weft_server_last_refusal_seconds", {
   description: "When the store could not take a batch, in seconds since 1970. 0 if it has taken one since"
 })
-
-/** Number of keys with a conflict count of their own. Further keys count as "other". */
-const maxConflictKeys = 256
 
 const timed = <A>(
   call: Effect.Effect<A, StoreError>,
@@ -76,23 +77,12 @@ const timed = <A>(
 
 /** Returns the same store, with metrics. */
 export const withMetrics = (backend: Backend["Service"]): ServedStore => {
-  const conflictsByKey = new Map<Key, Metric.Counter<number>>()
-  const otherConflicts = Metric.withAttributes(conflicts, { key: "other" })
-  const conflictsOf = ({ keys, ranges }: Conflict): Metric.Counter<number> => {
-    const lost = keys[0]?.key ?? ranges[0]?.start
-    if (lost === undefined) return otherConflicts
-    const known = conflictsByKey.get(lost)
-    if (known !== undefined || conflictsByKey.size >= maxConflictKeys) return known ?? otherConflicts
-    const counter = Metric.withAttributes(conflicts, { key: format(lost) })
-    conflictsByKey.set(lost, counter)
-    return counter
-  }
   const count = (replies: ReadonlyArray<Reply>, context: Context.Context<never>): void => {
     batchSize.updateUnsafe(replies.length, context)
     lastRefusal.updateUnsafe(0, context)
     for (const reply of replies) {
       outcomes[reply._tag].updateUnsafe(1, context)
-      if (reply._tag === "Conflict") conflictsOf(reply).updateUnsafe(1, context)
+      if (reply._tag === "Conflict") updateConflictMetrics(conflicts, reply, context)
     }
   }
   const warn = occasionally()

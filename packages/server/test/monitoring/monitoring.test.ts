@@ -2,17 +2,20 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Metric from "effect/Metric"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { HttpServer } from "effect/http/HttpServer"
 import { expect, it } from "vitest"
-import { DJobs, DRef, Store } from "@weft/domain"
+import { DJobs, DRef, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RaftBackend from "@weft/backends/RaftBackend"
 import { until } from "@weft/domain/test/until"
+import { jobGauges } from "../../src/admin/jobGauges.ts"
 import * as Monitoring from "../../src/Monitoring.ts"
+import { metricsWithoutKeys } from "../../src/monitoring/withoutKeys.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { attack, prng, random } from "../support/hostile.ts"
 import { run, serve } from "../support/served.ts"
@@ -140,3 +143,24 @@ it("survives bytes that are no requests", { timeout: 1_200_000 }, () =>
     })
   )
 )
+
+it("shows any number of queues, and none that was dropped", () =>
+  Effect.gen(function* () {
+    const mails = DJobs.make("mails", { value: Schema.Int })
+    const scrape = Effect.flatMap(jobGauges, metricsWithoutKeys)
+    yield* mails.add(1)
+    expect(yield* scrape).toContain('queue="mails"')
+    const measured = { counts: Effect.succeed(yield* mails.counts), oldestAgeMillis: Effect.succeed(0) }
+    const names = Array.from({ length: 1_001 }, (_, i) => `queue ${i}`)
+    const many = Effect.forEach(names, (name) => DJobs.reportMetrics<never>({ name, ...measured }), { discard: true })
+    expect((yield* metricsWithoutKeys(Effect.orDie(many))).match(/^weft_job_oldest/gm)).toHaveLength(names.length)
+    // Another process drops it.
+    yield* Effect.provide(Migrations.drop("mails"), Store.layer(Layer.succeed(Backend, yield* Backend))).pipe(
+      Effect.provideService(Metric.MetricRegistry, new Map())
+    )
+    expect(yield* scrape).not.toContain("queue=")
+  }).pipe(
+    Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), MemoryBackend.layer())),
+    Effect.provideService(Metric.MetricRegistry, new Map()),
+    run
+  ))

@@ -86,17 +86,34 @@ export class Spot {
 
 export class HotSpots {
   private readonly spots = new Map<Key, Spot>()
-  /** The prefixes of collections whose takers have their own way to share work, as those of queues and jobs do. */
-  readonly exempt = new Set<Key>()
+  /** The prefixes of the collections that are never hot, each with the number of its handles. */
+  private readonly exempted = new Map<Key, number>()
+  private readonly handles = new WeakSet<object>()
+  private readonly onCollected = new FinalizationRegistry<Key>((prefix) => {
+    const left = this.exempted.get(prefix)! - 1
+    if (left > 0) this.exempted.set(prefix, left)
+    else this.exempted.delete(prefix)
+  })
   private sweptMillis = 0
 
   get isEmpty(): boolean {
     return this.spots.size === 0
   }
 
+  /**
+   * Exempts a collection whose takers have their own way to share work, as those of queues and jobs do. An application
+   * may use ever new names, so this lasts only as long as the collection has a handle.
+   */
+  exempt(prefix: Key, handle: object): void {
+    if (this.handles.has(handle)) return
+    this.handles.add(handle)
+    this.exempted.set(prefix, (this.exempted.get(prefix) ?? 0) + 1)
+    this.onCollected.register(handle, prefix)
+  }
+
   /** Weft's own cells are never hot, so no turn delays a heartbeat or a lock. */
   mayBeHot(name: Key): boolean {
-    return !isSystemKey(name) && !this.exempt.has(name.slice(0, name.indexOf("\0") + 1))
+    return !isSystemKey(name) && !this.exempted.has(name.slice(0, name.indexOf("\0") + 1))
   }
 
   heat(range: Range, nowMillis: number): Spot {

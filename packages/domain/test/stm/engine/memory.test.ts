@@ -10,6 +10,7 @@ import { Calls } from "../../../src/backend/Calls.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import { Journal } from "../../../src/core/commits/Journal.ts"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import { EngineMetrics, makeStats } from "../../../src/stm/client/EngineMetrics.ts"
 import type { Engine } from "../../../src/stm/engine/Engine.ts"
@@ -93,11 +94,31 @@ it("the calls of a store do not keep their responses", async () => {
   await Effect.runPromise(calls.interruptAll)
 })
 
+it("an engine remembers the name of a queue only while it has a handle", () =>
+  run((engine) =>
+    Effect.gen(function* () {
+      const open = (name: string) => {
+        const opening = { name, kind: "DQueue", openedIn: undefined }
+        engine.markOpened(opening)
+        return opening
+      }
+      const isKnown = (name: string) => !engine.line.hotSpots.mayBeHot(encodePart(name))
+      const kept = open("kept")
+      for (const name of ["kept", "gone"]) open(name)
+      while (isKnown("gone")) {
+        // This collects the garbage.
+        queryObjects(Journal)
+        yield* Effect.sleep(1)
+      }
+      expect(isKnown(kept.name)).toBe(true)
+    })
+  ))
+
 it("stores that are opened again and again add no metrics without end", () => {
   const context = Context.make(Metric.MetricRegistry, new Map())
   for (let opened = 0; opened < 5; opened++) {
     const metrics = new EngineMetrics(makeStats(), context, Effect.runFork)
-    for (let i = 0; i < 300; i++) metrics.conflict([{ key: `store ${opened}, key ${i}` }], true)
+    for (let i = 0; i < 300; i++) metrics.conflict({ keys: [{ key: `store ${opened}, key ${i}` }], ranges: [] }, true)
   }
   expect(Metric.snapshotUnsafe(context).length).toBeLessThan(300)
 })

@@ -56,7 +56,7 @@ for (const setup of setups) {
         }).pipe(Effect.provide(setup.layer()), Effect.provideService(Metric.MetricRegistry, new Map()))
       )
       const conflict = snapshot.find(
-        ({ attributes, id }) => id === "weft_conflicts_total" && attributes?.["key"] === format("contended")
+        ({ attributes, id }) => id === "weft_key_conflicts_total" && attributes?.["key"] === format("contended")
       )
       expect(conflict?.state).toMatchObject({ count: 1 })
       const attempts = snapshot.find(({ id }) => id === "weft_attempts_total")

@@ -1,6 +1,7 @@
 /** Reports the depth and the age of a job queue to Effect's metrics. */
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
+import { useLabel } from "../../../backend/metricSeries.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { DJobs } from "../types/JobTypes.ts"
@@ -20,6 +21,8 @@ export const reportMetrics = <R>(
   Effect.gen(function* () {
     const queue = jobs.name
     const counts = yield* jobs.counts
+    const ageMillis = yield* jobs.oldestAgeMillis
+    useLabel(yield* Effect.context<never>(), "queue", queue)
     for (const state of states) yield* Metric.update(Metric.withAttributes(depth, { queue, state }), counts[state])
-    yield* Metric.update(Metric.withAttributes(age, { queue }), yield* jobs.oldestAgeMillis)
+    yield* Metric.update(Metric.withAttributes(age, { queue }), ageMillis)
   })

@@ -1,0 +1,26 @@
+/** Warns that the server of a store is near its limit of memory, before the store refuses commits. */
+import type { Memory } from "@weft/domain/Backend"
+import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
+
+/** A server is nearly full from this share of its limit. */
+const maxUsedShare = 0.9
+
+const megabytes = (bytes: number): number => Math.round(bytes / 1024 ** 2)
+
+/**
+ * It is an error, as a nearly full disk is. But a server that is also a cache is always near its limit, and has room
+ * as long as it can evict. That is only a warning.
+ */
+export const memoryProblems = (memory: Memory | undefined): ReadonlyArray<Problem> => {
+  if (memory === undefined || memory.usedBytes < memory.maxBytes * maxUsedShare) return []
+  const { maxBytes, mayEvict, usedBytes } = memory
+  const when = mayEvict ? "When it is full and has no key left to evict" : "When it is full"
+  return [
+    {
+      kind: "failing",
+      subject: "store",
+      level: mayEvict ? "warning" : "error",
+      message: `The store's server uses ${megabytes(usedBytes)} MB of its maxmemory of ${megabytes(maxBytes)} MB. ${when}, the store refuses new data. Delete data, or raise maxmemory`
+    }
+  ]
+}
