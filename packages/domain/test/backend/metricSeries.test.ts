@@ -18,7 +18,12 @@ const seriesOf = (context: Context.Context<never>, metric: string, ...labels: Re
   Object.fromEntries(
     Metric.snapshotUnsafe(context).flatMap(({ attributes = {}, id, state }) =>
       id === metric && (attributes["state"] ?? "waiting") === "waiting"
-        ? [[labels.map((label) => attributes[label]).join(" "), "value" in state ? state.value : (state as any).count]]
+        ? [
+            [
+              labels.map((label) => attributes[label]).join(" "),
+              "value" in state ? state.value : "count" in state && state.count
+            ]
+          ]
         : []
     )
   )
