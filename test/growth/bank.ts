@@ -14,7 +14,28 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", {}) {}
 
 const outcome = { success: Schema.Void, error: Refused }
 
+/** The functions of the page in `page.ts`. Both return how often its user has visited. */
+const ofPage = {
+  visit: Api.fn("visit", { payload: {}, success: Schema.Int }),
+  visits: Api.fn("visits", { payload: {}, success: Schema.Int })
+}
+
+export const visitors = DMap.make("visitors", { key: Schema.String, value: Schema.Int, partitionBy: (user) => user })
+
+const pageFunctions = <P extends object>(where: P) => {
+  const visits = Effect.map(
+    visitors.get("ada"),
+    Option.getOrElse(() => 0)
+  )
+  const visit = Effect.flatMap(visits, (count) => Effect.as(visitors.set("ada", count + 1), count + 1))
+  return {
+    visit: ServerFunction.make("visit", { ...ofPage.visit.options, ...where, run: () => visit }),
+    visits: ServerFunction.make("visits", { ...ofPage.visits.options, ...where, run: () => visits })
+  }
+}
+
 export const api = {
+  ...ofPage,
   signUp: Api.fn("signUp", { payload: { account: Schema.String, address: Schema.String }, ...outcome }),
   transfer: Api.fn("transfer", { payload: { from: Schema.String, to: Schema.String, amount: Schema.Int }, ...outcome })
 }
@@ -65,6 +86,7 @@ const concurrency = 8
 export const inOneStore = (url: string) => {
   const send = (credit: typeof Credit.Type) => credits.add(credit)
   const functions = Api.implement(api, {
+    ...pageFunctions({}),
     signUp: ServerFunction.make("signUp", { ...api.signUp.options, run: signUp(send) }),
     transfer: ServerFunction.make("transfer", { ...api.transfer.options, run: transfer(send) })
   })
@@ -83,6 +105,7 @@ export const inPartitions = (urls: ReadonlyArray<string>) => {
   }) {}
   const send = (credit: typeof Credit.Type) => Bank.send(credits, credit.to, credit)
   const functions = Api.implement(api, {
+    ...pageFunctions({ partition: { of: Bank, by: Effect.succeed("ada") } }),
     signUp: ServerFunction.make("signUp", {
       ...api.signUp.options,
       partition: { of: Bank, by: ({ address }) => address },

@@ -18,7 +18,8 @@ import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { startPostgres } from "../../packages/backends/test/services/postgres.ts"
 import { startCluster } from "../../packages/backends/test/services/redis.ts"
 import { directory, kill } from "../../packages/server/test/support/serveProcess.ts"
-import { accounts, api, balances, claims, credits, gift, inOneStore, inPartitions } from "./bank.ts"
+import { accounts, api, balances, claims, credits, gift, inOneStore, inPartitions, visitors } from "./bank.ts"
+import { openPage } from "./page.ts"
 
 const remote = Api.remote(api)
 const maxMillis = 900_000
@@ -157,7 +158,7 @@ const grow = Effect.fnUntraced(
     const urlsOf = (name: string, length: number) => Array.from({ length }, (_, i) => urlOf(`${name}-${i}`, i))
     const [one, eight, sixteen] = [urlsOf("one", 1), urlsOf("eight", 8), urlsOf("sixteen", 16)]
     const [Eight, Sixteen] = [inPartitions(eight).Bank, inPartitions(sixteen).Bank]
-    const copied = { collections: [claims, accounts, balances], leave: ["credits", "weft.calls", "weft.pipelines"] }
+    const copied = { collections: [claims, accounts, balances, visitors], leave: ["credits"] }
 
     yield* Effect.scoped(
       Effect.andThen(
@@ -165,11 +166,12 @@ const grow = Effect.fnUntraced(
         Effect.provide(agrees(Effect.all([books])), inOneStore(one[0]!).store)
       )
     )
-    yield* Eight.copyFrom(Backends.layer(one[0]!), copied)
+    const page = yield* openPage(serve, one)
+    yield* page.through(Eight.copyFrom(Backends.layer(one[0]!), copied), eight)
     yield* Effect.scoped(
       Effect.andThen(doBusiness(ledger, eight, Effect.void), Effect.provide(agrees(Eight.all(books)), Eight.layer))
     )
-    yield* Sixteen.copyFrom(Eight, copied)
+    yield* page.through(Sixteen.copyFrom(Eight, copied), sixteen)
     const backup = path.join(yield* directory, "backup")
     const claimsBefore = ledger.claims.size
     yield* Effect.scoped(

@@ -3,7 +3,7 @@ import { it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
 import { expect } from "vitest"
 import { Backends, PostgresTx } from "@weft/backends"
-import { DJobs, Move, Store } from "@weft/domain"
+import { DJobs, Move, Partitions, Store } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
 import { locks } from "../../packages/backends/src/internal/postgres/inbox/inboxLocks.ts"
 import { session, workerOf } from "../../packages/backends/test/postgres/inboxTools.ts"
@@ -51,6 +51,24 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       expect(yield* Effect.flip(sql(add(-1)))).toContain("add it at the new place")
       const got = yield* on(file)(Effect.scoped(Effect.flatMap(workerOf(mails), ({ take }) => take(4))))
       expect(new Set(got)).toEqual(new Set([0, 1, 2, 3]))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("is closed for add_job by copyFrom, which waits for open transactions, and opens again", () =>
+    Effect.gen(function* () {
+      const { add, file, from, sql, untilFenced } = yield* setUp
+      const Shop = Partitions.Service<{ count: 1 }>()("Shop", { count: 1, backend: () => Backends.layer(file) })
+      const copy = (...leave: Array<string>) => Shop.copyFrom(Backends.layer(from), { leave })
+      const early = yield* session(url())
+      yield* early(`begin; ${add(1).replace("mails", "bills")}`)
+      const refused = yield* Effect.forkScoped(Effect.flip(copy("mails")))
+      yield* Effect.andThen(untilFenced, early("commit"))
+      expect((yield* Fiber.join(refused)).message).toContain('SQL has added jobs to "bills"')
+      yield* sql(add(2))
+      yield* copy("mails", "bills")
+      expect(yield* Effect.flip(sql(add(-1)))).toContain("closed by copyFrom")
+      yield* Move.cancel({ from: Backends.layer(from) })
+      yield* sql(add(3))
     }).pipe(Effect.scoped)
   )
 

@@ -43,8 +43,9 @@ export interface Fence extends Ids {
    * - `copying`: they try to open the target.
    * - `fenced`: they don't write.
    * - `moved`: they neither read nor write. No state follows.
+   * - `closed`: their writes fail at once. This is no step of a move: `copyFrom` closes its source so.
    */
-  readonly state: "idle" | "copying" | "fenced" | "moved"
+  readonly state: "idle" | "copying" | "fenced" | "moved" | "closed"
   /** What the configuration of the processes calls the target. */
   readonly name: string
   /** If the store returns to a place, the mover that has taken it away from there. */

@@ -4,19 +4,29 @@
  *
  * Each *place* gets a random name when a store is created in it. That name is the store's *identity*. A move, or a
  * restore into an empty store, takes the identity to another place, in the cell `originKey`.
+ *
+ * `copyFrom` gives no partition the identity of a source, because partitions must not be taken for each other, or for
+ * the whole store. Instead each has the sources as its *predecessors*, and a server lets their typed clients go on.
  */
 import type { Cell } from "./commits/Commit.ts"
 import { epochOf, type Version } from "./commits/Version.ts"
 import type { Key } from "./keys/Key.ts"
 import { encodePart } from "./keys/KeyCodec.ts"
-import { moves } from "./SystemKeys.ts"
+import { moves, partitionMarker } from "./SystemKeys.ts"
 import { jsonOf } from "./values/JsonValue.ts"
+import type { Value } from "./values/Value.ts"
 
 /** The cell that holds the `Origin`, once a move or a restore has filled the place. Every user may read it. */
 export const originKey: Key = moves + encodePart("origin")
 
 /** The cell that holds the last `LostCommits` that a process has noticed, for `weft problems`. */
 export const lossKey: Key = moves + encodePart("loss")
+
+/**
+ * The cell that holds the predecessors of a partition. Backups and moves take it along, as they do the stored outcomes
+ * of calls. Every user may read it.
+ */
+export const predecessorsKey: Key = partitionMarker + encodePart("predecessors")
 
 /** How many past epochs a place remembers. If a process has missed more epochs than that, it can't detect a loss. */
 export const maxPastEpochs = 8
@@ -53,6 +63,9 @@ export interface Origin {
   readonly hasReplaced: boolean
 }
 
+/** A store whose data and stored outcomes `copyFrom` has taken, as of the version `upTo`. */
+export type Predecessor = Pick<Origin, "identity" | "upTo">
+
 /** A store as it is now. */
 export interface Found {
   readonly place: Place
@@ -73,6 +86,10 @@ export type Verdict = "same" | "other" | LostCommits["kind"]
 // Only movers and restores write the cell.
 export const originOf = (cell: Pick<Cell, "value"> | undefined): Origin | undefined =>
   cell && (jsonOf(cell.value) as Origin)
+
+// Only `copyFrom` writes the cell.
+export const predecessorsOf = (value: Value | undefined): ReadonlyArray<Predecessor> =>
+  value === undefined ? [] : (jsonOf(value) as ReadonlyArray<Predecessor>)
 
 export const identityOf = ({ origin, place }: Omit<Found, "version">): string => origin?.identity ?? place.name
 

@@ -13,6 +13,7 @@ import { storeNow } from "../backend/time/storeTime.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
+import { fence, fenceOf } from "../core/MoveCells.ts"
 import { arrivalPauses } from "../core/SystemKeys.ts"
 import { fromCounter, toCounter } from "../core/values/Value.ts"
 import { DirectWriter } from "../stm/store/moves/DirectWriter.ts"
@@ -47,11 +48,14 @@ const lapsed = (maxMillis: number): StoreError =>
 export const make = Effect.fnUntraced(function* (backend: Backend["Service"], backup: string, maxMillis: number) {
   const key = arrivalPauses + encodePart(backup)
   const writer = yield* DirectWriter.make(backend)
+  // A commit that names the fence passes it. So the closed source of a copy can be backed up.
+  const [cell] = (yield* backend.read({ keys: [fence], ranges: [] })).cells
+  const pass = fenceOf(cell)?.state === "closed" ? [{ key: fence, version: cell!.version }] : []
   let written: { readonly version: Version; readonly expiryMillis: number } | undefined
   const commit = Effect.fnUntraced(function* (expiryMillis: number | undefined) {
     const version = yield* writer.commit({
       base: written?.version ?? (yield* backend.read({ keys: [], ranges: [] })).version,
-      reads: [{ key, version: written?.version ?? 0 }],
+      reads: [{ key, version: written?.version ?? 0 }, ...pass],
       writes: [
         expiryMillis === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value: fromCounter(expiryMillis) }
       ]

@@ -12,6 +12,7 @@ import { hasData } from "../admin/backup/Restorer.ts"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
+import { type Predecessor, predecessorsKey } from "../core/StoreIdentity.ts"
 import { auditLog, partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import { keysBelow, readSchemas, schemasPrefix } from "../data/schema/SchemaCells.ts"
@@ -189,6 +190,12 @@ export const fillStep = <A>(partition: Partition, step: (tx: TxView) => A): Effe
     if (markerIn(tx)?.filledBy === partition.store.engine.clientId) return step(tx)
     throw refusal(partition, "was taken over by another run of copyFrom", "Wait for the end of that run")
   })
+
+/** Records whose clients may go on in the partitions. The sources may have the same predecessors of their own. */
+export const inherit = (all: ReadonlyArray<Partition>, predecessors: ReadonlyArray<Predecessor>) => {
+  const value = jsonValue([...new Map(predecessors.map((each) => [each.identity, each])).values()])
+  return Effect.forEach(all, (each) => fillStep(each, (tx) => tx.set(predecessorsKey, value)), unbounded)
+}
 
 /** Opens the partitions that `copyFrom` has filled. */
 export const endFill = Effect.fnUntraced(function* (all: ReadonlyArray<Partition>) {

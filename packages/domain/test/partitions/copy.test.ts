@@ -119,18 +119,15 @@ it("lists what it can't place, writes nothing, and leaves that behind only if to
   simulate(
     Effect.gen(function* () {
       const { Bank, inAll, inOld, old, servers } = yield* setUp(2, 4)
-      const calls = DMap.make("weft.calls", { key: Text, value: Text })
       const journal = DMap.make("flows/journal", { key: Text, value: Text })
       const runs = DJobs.make("flows/runs/order", { value: Int })
-      yield* inOld(
-        Effect.all([mails.add(1, { delay: "1 day" }), calls.set("a", ""), journal.set("a", ""), runs.add(1)])
-      )
+      yield* inOld(Effect.all([mails.add(1, { delay: "1 day" }), journal.set("a", ""), runs.add(1)]))
       yield* inOld(motto.set("thrift"))
-      const leave = ["flows/journal", "flows/runs/order", "mails", "motto", "weft.calls"]
+      const leave = ["flows/journal", "flows/runs/order", "mails", "motto"]
       const byName = (name: string) => (name === "motto" ? undefined : name)
       const message = yield* messageOf(Bank.copyFrom(old, { collections, byName }))
       assert.deepStrictEqual(message.match(/(?<=^- ")[^"]+/gm), leave)
-      assert.match(message, /workflows[^]*jobs[^]*a DRef[^]*stored outcomes/)
+      assert.match(message, /workflows[^]*jobs[^]*a DRef/)
       const wrong = Bank.copyFrom(old, { leave, byEntry: [[DMap.make("balances", { key: Int, value: Int }), () => 1]] })
       assert.include(yield* messageOf(wrong), "`partitionBy`")
       assert.include(
@@ -171,16 +168,17 @@ it("never lets one partition's data replace another's, and lists the jobs that `
     })
   ))
 
-it("notices a writer, keeps running processes out, and writes nothing twice", () =>
+it("keeps running processes out, and writes nothing twice", () =>
   simulate(
     Effect.gen(function* () {
       const { Bank, inOld, old, servers } = yield* setUp(2, 1500)
       const running = yield* Layer.build(Bank.layer)
       const read = Effect.provide(Effect.provide(balances.get(3), Bank.get(3)), running)
       assert.deepStrictEqual(yield* read, Option.none())
-      const onProgress = ({ phase }: Partitions.CopyProgress) =>
-        phase === "copy" ? Effect.orDie(Effect.asVoid(inOld(logins.add(1)))) : Effect.void
-      assert.include(yield* messageOf(Bank.copyFrom(old, { collections, onProgress })), 'has written to "logins"')
+      yield* inOld(logins.add(1))
+      const onProgress = ({ collection, phase }: Partitions.CopyProgress) =>
+        phase === "copy" && collection === "logins" ? Effect.interrupt : Effect.void
+      yield* Effect.exit(Bank.copyFrom(old, { collections, onProgress }))
       assert.include(yield* messageOf(read), "is being filled by copyFrom")
       const inPartition = Effect.provide(Store.layer(servers.layer(`${Partitions.indexOf(3, 2)}`)))
       const stored = yield* inPartition(balances.getVersioned(3))
@@ -191,47 +189,6 @@ it("notices a writer, keeps running processes out, and writes nothing twice", ()
         Option.getOrThrow(yield* inOld(balances.getVersioned(3))).version
       )
       assert.deepStrictEqual(yield* read, Option.some(3))
-    })
-  ))
-
-it("notices a writer of any kind of collection, but no expiry and no writer of what stays behind", () =>
-  simulate(
-    Effect.gen(function* () {
-      const { Bank, inAll, inOld, old } = yield* setUp(2, 4)
-      const queue = DQueue.make("queue", { value: Int })
-      const topic = DTopic.make("topic", { value: Int })
-      const hits = DCounter.byKey("hits", { key: Int, partitionBy: (key) => key })
-      const copyDuring = (write: Effect.Effect<unknown, unknown, Store>) =>
-        Bank.copyFrom(old, {
-          collections: [...collections, hits],
-          byName: () => ({ index: 0 }),
-          leave: ["motto"],
-          onProgress: ({ collection, phase }) =>
-            phase === "copy" && collection === "balances" ? Effect.orDie(Effect.asVoid(inOld(write))) : Effect.void
-        })
-      const writes = {
-        queue: queue.offer(1),
-        topic: topic.publish(1),
-        hits: hits.add(1, 1),
-        logins: logins.add(1, { timeToLive: "1 hour" })
-      }
-      for (const [name, write] of Object.entries(writes))
-        assert.include(yield* messageOf(copyDuring(write)), `has written to "${name}"`)
-      yield* copyDuring(Effect.andThen(motto.set("thrift"), Effect.sleep("2 hours")))
-      assert.deepStrictEqual((yield* inAll(hits.entries())).flat(), [[1, 1]])
-    })
-  ))
-
-it("notices a writer in its own process", () =>
-  simulate(
-    Effect.gen(function* () {
-      const servers = new Servers()
-      const [Bank, Larger] = [servers.partitions(2), servers.partitions(3, (index) => `larger ${index}`)]
-      const inBank = Effect.provide(yield* Layer.build(Bank.layer))
-      const write = Effect.orDie(inBank(Effect.provide(balances.set(1, 1), Bank.get(1))))
-      yield* write
-      const copy = Larger.copyFrom(Bank, { collections, onProgress: () => write })
-      assert.include(yield* messageOf(inBank(copy)), 'has written to "balances"')
     })
   ))
 

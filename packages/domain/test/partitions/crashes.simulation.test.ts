@@ -1,7 +1,7 @@
 /** A process crashes after each of its commits: while it copies into partitions, and while it claims an address. */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Layer, Option, Schema } from "effect"
-import { Backend, DCounter, DJobs, DList, DMap, Partitions, Store, Tx } from "../../src/index.ts"
+import { Backend, DCounter, DJobs, DList, DMap, Move, Partitions, Store, Tx } from "../../src/index.ts"
 import { Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema
@@ -13,7 +13,7 @@ const { Int, String: Text } = Schema
 const crashing = Effect.fnUntraced(function* <E>(
   servers: Servers,
   commits: number,
-  program: (Shards: ReturnType<Servers["partitions"]>) => Effect.Effect<unknown, E>
+  program: (Shards: ReturnType<Servers["partitions"]>, own: Servers) => Effect.Effect<unknown, E>
 ) {
   const crashed = yield* Deferred.make<boolean>()
   let rest = commits
@@ -28,7 +28,7 @@ const crashing = Effect.fnUntraced(function* <E>(
   })
   const own = new Servers()
   own.layer = (name) => Layer.provide(Layer.effect(Backend, Effect.map(Backend, crashes)), servers.layer(name))
-  return yield* Effect.raceFirst(Effect.as(program(own.partitions(2)), false), Deferred.await(crashed))
+  return yield* Effect.raceFirst(Effect.as(program(own.partitions(2), own), false), Deferred.await(crashed))
 })
 
 /** Runs a test for 1, 2, 3 and more commits, until it returns false. Returns the last of these numbers. */
@@ -46,17 +46,19 @@ for (const hasChanged of [false, true])
     const accounts = [0, 1, 2, 3, 4, 5]
     const crashAfter = Effect.fnUntraced(function* (commits: number) {
       const servers = new Servers()
+      servers.lasting.add("old")
       const [Bank, old] = [servers.partitions(2), servers.layer("old")]
       const inOld = Effect.provide(Store.layer(old))
       yield* inOld(
         Effect.all([balances.setMany(accounts.map((n) => [n, n])), history.appendAll(accounts), visits.add(7)])
       )
-      const copy = (Shards: typeof Bank) =>
-        Shards.copyFrom(old, { collections: [balances], byEntry: [[history, (n) => n]], byName: () => ({ index: 1 }) })
-      yield* crashing(servers, commits, copy)
+      const copy = (Shards: typeof Bank, from = old) =>
+        Shards.copyFrom(from, { collections: [balances], byEntry: [[history, (n) => n]], byName: () => ({ index: 1 }) })
+      yield* crashing(servers, commits, (Shards, own) => copy(Shards, own.layer("old")))
       const read = Effect.provide(Bank.all(Effect.all([balances.values(), history.values(), visits.get])), Bank.layer)
       const isOpen = Exit.isSuccess(yield* Effect.exit(read))
       const isChanged = hasChanged && !isOpen
+      if (isChanged) yield* Move.cancel({ from: old })
       if (isChanged) yield* inOld(Effect.all([balances.remove(5), history.clear, visits.add(1)]))
       if (!isOpen) yield* copy(Bank)
       const expected = [0, 1].map((index) => {
@@ -64,6 +66,7 @@ for (const hasChanged of [false, true])
         return isChanged ? [own.filter((n) => n !== 5), [], index * 8] : [own, own, index * 7]
       })
       assert.deepStrictEqual<unknown>(yield* read, expected, `after ${commits} commits`)
+      assert.include((yield* Effect.flip(inOld(visits.add(1)))).message, "is closed for writes")
       return !isOpen
     })
     assert.isAbove(await eachCommit(crashAfter), 7)

@@ -13,6 +13,8 @@ export class Servers {
   /** The stores that fail at once, and those that never answer. */
   readonly down = new Set<string>()
   readonly silent = new Set<string>()
+  /** The stores that don't say that they are in memory, so that a copy can close them. Add one before its first use. */
+  readonly lasting = new Set<string>()
   /** The commits that all stores have accepted. */
   commits = 0
   private readonly stores = new Map<string, Backend["Service"]>()
@@ -66,7 +68,9 @@ export class Servers {
     }
     const oneAtATime: typeof store.commit = (requests) =>
       mutex.withPermit(Effect.tap(store.commit(requests), (replies) => Effect.forEach(replies, count)))
-    return { ...FarStore.remote({ ...store, commit: oneAtATime }, { there: reachable }), raiseEpoch: store.raiseEpoch }
+    const capabilities = { ...store.capabilities, isEphemeral: !this.lasting.has(name) }
+    const far = FarStore.remote({ ...store, capabilities, commit: oneAtATime }, { there: reachable })
+    return { ...far, raiseEpoch: store.raiseEpoch }
   }
 }
 

@@ -117,6 +117,7 @@ export class Access {
       onlyKey(SystemKeys.tenantMarker),
       keysWithin(SystemKeys.arrivalPauses),
       onlyKey(StoreIdentity.originKey),
+      onlyKey(StoreIdentity.predecessorsKey),
       onlyKey(originKey)
     ]
   }

@@ -39,7 +39,7 @@ export interface CopyOptions<C extends Collections, P extends Collections> {
   readonly onProgress?: ((progress: CopyProgress) => Effect.Effect<void>) | undefined
 }
 
-/** How far `copyFrom` is. It reads the source once in each phase. */
+/** How far `copyFrom` is. It reads the source in each phase, and repeats `check` if the source has changed. */
 export interface CopyProgress {
   readonly phase: "check" | "copy"
   readonly collection: string

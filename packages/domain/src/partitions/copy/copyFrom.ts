@@ -3,9 +3,10 @@
  *
  * 1. It reads the source, and fails unless everything has a partition (`survey.ts`).
  * 2. It closes all new partitions (`marker.ts`), and begins an epoch above those of the source. So running processes
- *    notice the markers, and fencing tokens go on rising.
- * 3. It writes the collections (`fill.ts`).
- * 4. It opens the partitions, unless a writer has changed the source since step 1 (`watchWriters.ts`).
+ *    notice the markers, and fencing tokens and the versions that clients see go on rising.
+ * 3. It closes the source for writes (`closeSource.ts`). If the source has changed meanwhile, it repeats step 1.
+ * 4. It writes the collections (`fill.ts`), and the stored outcomes of calls (`outcomes.ts`).
+ * 5. It names the sources as the predecessors of each partition (`core/StoreIdentity.ts`), and opens the partitions.
  */
 import * as Array from "effect/Array"
 import * as Context from "effect/Context"
@@ -18,11 +19,12 @@ import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../../stm/run/onlyOutside.ts"
 import * as Markers from "../marker.ts"
 import type { WholeSet } from "../WholeSet.ts"
+import { prepareClose } from "./closeSource.ts"
 import type { Collections, CopyOptions, CopyProgress, CopySummary } from "./CopyTypes.ts"
 import { checkpointsIn, fill } from "./fill.ts"
-import { pagesOf } from "./Sources.ts"
+import { latestPagesOf, outcomeMaps } from "./outcomes.ts"
+import { pagesOf, type Stored } from "./Sources.ts"
 import { type Placed, routesOf, survey } from "./survey.ts"
-import { watchWriters } from "./watchWriters.ts"
 
 const unbounded = { concurrency: "unbounded" } as const
 
@@ -32,13 +34,14 @@ const fillAll = Effect.fnUntraced(function* (
   sources: ReadonlyArray<StoreShape>,
   targets: ReadonlyArray<Markers.Partition>,
   placed: ReadonlyArray<Placed>,
+  outcomes: ReadonlyArray<Stored>,
   onPage: OnPage
 ) {
   const earlier = yield* Effect.forEach(targets, checkpointsIn, unbounded)
   const storedOf = (name: string) => earlier.map((each) => each.get(name))
   // An earlier run may have copied a collection that is now empty, or that stays behind.
   const obsolete = new Map(earlier.flatMap((each) => [...each]))
-  for (const { name } of placed) obsolete.delete(name)
+  for (const { name } of [...placed, ...outcomes]) obsolete.delete(name)
   for (const [name, collection] of obsolete) yield* fill(targets, collection, storedOf(name), Stream.empty)
   for (const collection of placed) {
     const { name, route } = collection
@@ -48,6 +51,13 @@ const fillAll = Effect.fnUntraced(function* (
     )
     yield* fill(targets, collection, storedOf(name), pages)
   }
+  for (const collection of outcomes) {
+    const pages = Stream.map(latestPagesOf(sources, collection), ({ lines, ...page }) => {
+      const indexes = targets.flatMap(({ index }) => lines.map(() => index))
+      return [{ ...page, lines: targets.flatMap(() => lines) }, indexes] as const
+    })
+    yield* fill(targets, collection, storedOf(collection.name), pages)
+  }
 })
 
 type Source<E> = Layer.Layer<Backend, E, any> | { readonly "~wholeSet": WholeSet<E, any> }
@@ -56,7 +66,7 @@ const open = <E>(layer: Layer.Layer<Store, E, any>) => Effect.map(Layer.build(la
 
 const openSource = Effect.fnUntraced(function* <E>(source: Source<E>) {
   if ("~wholeSet" in source) return yield* source["~wholeSet"].openAll()
-  return [yield* Effect.tap(open(Store.layer(source)), Markers.refusePartition)]
+  return [yield* Effect.tap(open(Store.layer(source, { reportMillis: 0 })), Markers.refusePartition)]
 })
 
 /** Begins an epoch in each target that is above those of all the stores. */
@@ -88,19 +98,30 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   }
   const routeOf = yield* routesOf(options, count)
   const { close } = yield* Markers.prepareFill(targets)
-  const checks = yield* Effect.forEach(sources, (store) => watchWriters(store, leave), unbounded)
-  const { left, placed } = yield* survey(sources, routeOf, leave, progressOf("check"))
-  const total = placed.reduce((sum, { entries }) => sum + entries, 0)
+  const closings = yield* Effect.forEach(sources, (store) => prepareClose(store, name, leave), unbounded)
+  const outcomes = outcomeMaps.filter(({ name }) => !leave.includes(name))
+  const check = Effect.suspend(() =>
+    survey(sources, routeOf, [...leave, ...outcomes.map(({ name }) => name)], progressOf("check"))
+  )
+  const checked = yield* check
 
   yield* close
   yield* raiseEpochs(
     sources,
     targets.map(({ store }) => store)
   )
-  yield* fillAll(sources, targets, placed, progressOf("copy", total))
-
-  yield* Effect.all(checks, unbounded)
+  // A failure in this scope opens the source again. A later one must not, because the partitions may be open by then.
+  const { left, placed } = yield* Effect.gen(function* () {
+    const hasChanged = yield* Effect.forEach(closings, (each) => each.close, unbounded)
+    const found = hasChanged.includes(true) ? yield* check : checked
+    const total = found.placed.reduce((sum, { entries }) => sum + entries, 0)
+    yield* fillAll(sources, targets, found.placed, outcomes, progressOf("copy", total))
+    const inherited = yield* Effect.forEach(closings, ({ confirm }) => confirm, unbounded)
+    // Without the outcomes, a client that goes on could make a call take effect twice.
+    yield* Markers.inherit(targets, outcomes.length === outcomeMaps.length ? inherited.flat() : [])
+    return found
+  }).pipe(Effect.scoped)
   yield* Markers.endFill(targets)
   const copied = Object.fromEntries(placed.map(({ entries, name }) => [name, entries]))
-  return { copied, left } satisfies CopySummary
+  return { copied, left: left.filter((name) => leave.includes(name)) } satisfies CopySummary
 }, Effect.scoped)

@@ -64,8 +64,7 @@ const collectionsOf = (store: StoreShape) =>
 const workIn = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string | undefined => {
   const [, executions] = /^(.*)\/(?:journal|inbox|unsettled|results|ended|watchers|waits|runs\/.*)$/.exec(name) ?? []
   if (executions !== undefined && queues.some((queue) => queue.startsWith(`${executions}/runs/`))) return "workflows"
-  if (kind === "DJobs") return "jobs, ended or not, or the controls of their queue"
-  return name === "weft.calls" || name === "weft.pipelines" ? "the stored outcomes of calls" : undefined
+  return kind === "DJobs" ? "jobs, ended or not, or the controls of their queue" : undefined
 }
 
 /** Whether a line of a job queue has only what its workers and relays write again in the new partitions. */

@@ -3,7 +3,7 @@
  *
  * An entry has the number of the last call that has committed in order, and for a page the numbers of the mutations
  * that wait. A call reads and writes the entry in its own transaction (`PipelinedCall.ts`, `Mutation.ts`). So the order
- * holds across connections and servers.
+ * holds across connections and servers. `partitions/copy/outcomes.ts` of `@weft/domain` relies on the format.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"

@@ -92,10 +92,10 @@ export class Place {
 }
 
 /**
- * What a look at the fence has found. `open`: reads and writes may go on. `fenced`: only reads may. `moved`: the mover
- * has not opened the next place yet.
+ * What a look at the fence has found. `open`: reads and writes may go on. `fenced`: only reads may. `closed`: the same,
+ * and no mover will lift the fence. `moved`: the mover has not opened the next place yet.
  */
-type Found = "open" | "fenced" | "moved"
+type Found = "open" | "fenced" | "closed" | "moved"
 
 /**
  * Makes the error for a process that can't open the target. Until the store has been handed over, calls still succeed,
@@ -114,6 +114,14 @@ const moverIsGone = (): StoreError =>
   unavailable(
     `The store is being moved, and the mover has not handed it over in ${maxWaitMillis} ms. Nothing was read or written. ` +
       "If `weft move` was stopped, run it again, or cancel the move"
+  )
+
+/** It is retryable, so that a page keeps its edits until a server of the new partitions answers. */
+const isClosed = (): StoreError =>
+  unavailable(
+    "The store is closed for writes, because `copyFrom` copies it into partitions, or has done so. Nothing was written. " +
+      "Use the new partitions. To give them up, open this store again with `Move.cancel({ from })`",
+    { code: "Moved" }
   )
 
 export class Whereabouts {
@@ -140,7 +148,7 @@ export class Whereabouts {
     this.onMove = onMove
   }
 
-  /** Reads the fence until `isDone`. Fails if the process can't follow, or after `maxWaitMillis`. */
+  /** Reads the fence until `isDone`. Fails if the process can't follow, if the store is closed, or after `maxWaitMillis`. */
   lookUntil(isDone: (found: Found) => boolean): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const clock = Context.get(this.context, Clock.Clock)
@@ -149,7 +157,9 @@ export class Whereabouts {
       for (let looks = 0; looks < 2 || monotonicMillis(clock) < endMillis; looks++) {
         const exit = yield* Fiber.await(this.sharedLook(looks < 2 ? 0 : pollMillis))
         if (Exit.hasInterrupts(exit)) return yield* closedError()
-        if (isDone(yield* exit)) return
+        const found = yield* exit
+        if (isDone(found)) return
+        if (found === "closed" && looks > 0) return yield* isClosed()
       }
       return yield* moverIsGone()
     })
@@ -174,7 +184,7 @@ export class Whereabouts {
     const loss = place.takeLostCommits(originOf(origin), version)
     if (loss !== undefined) yield* reportLostCommits(place.backend, loss, version)
     place.readableAt = version
-    if (fence?.state === "fenced") return "fenced"
+    if (fence?.state === "fenced" || fence?.state === "closed") return fence.state
     if (fence?.state === "copying" && cell!.version !== place.check.version)
       yield* this.answerRollCall(fence, cell!.version, version)
     place.check = { key: Cells.fence, version: cell?.version ?? 0 }

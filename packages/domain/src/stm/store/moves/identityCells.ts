@@ -6,7 +6,16 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import { storeNow } from "../../../backend/time/storeTime.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { type Found, type LostCommits, lossKey, originKey, originOf, type Place } from "../../../core/StoreIdentity.ts"
+import {
+  type Found,
+  type LostCommits,
+  lossKey,
+  originKey,
+  originOf,
+  type Place,
+  predecessorsKey,
+  predecessorsOf
+} from "../../../core/StoreIdentity.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import { DirectWriter } from "./DirectWriter.ts"
 
@@ -27,6 +36,9 @@ export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Eff
     origin: originOf(cells.at(-1)),
     version
   }))
+
+export const findPredecessors = (backend: Service) =>
+  Effect.map(backend.read({ keys: [predecessorsKey], ranges: [] }), ({ cells }) => predecessorsOf(cells[0]?.value))
 
 /** How long the call that has noticed a loss waits for its record, in milliseconds. */
 const recordMillis = 2_000

@@ -1,0 +1,92 @@
+/**
+ * Closes a source of `copyFrom` for writes, by the fence of a move (docs/internals/MOVES.md). Otherwise a forgotten
+ * process could write what the partitions lack. `Move.cancel` opens the source again.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { Source } from "../../admin/move/Source.ts"
+import { invalidInput, isDenial, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { identityOf } from "../../core/StoreIdentity.ts"
+import type { StoreShape } from "../../stm/engine/StoreKey.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import { DirectWriter } from "../../stm/store/moves/DirectWriter.ts"
+import { findPredecessors, findStore } from "../../stm/store/moves/identityCells.ts"
+import { runIn } from "../marker.ts"
+
+/** How long a copy that fails or is interrupted tries to open its source again, in milliseconds. */
+const reopenMillis = 5_000
+
+const refusal = (problem: string, advice: string): StoreError =>
+  invalidInput(`${problem}. The copy is not complete. ${advice}, and run the copy again`)
+
+/** SQL adds jobs without a commit, also to a queue that no process has opened. So `survey.ts` does not find them. */
+const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
+  for (let { start } = InboxCells.all; ;) {
+    const [row] = tx.range({ start, end: InboxCells.all.end, limit: 1 })
+    if (row === undefined) return
+    const queue = decodePart(row.key, InboxCells.all.start.length).part as string
+    const advice = "Let these jobs end, or name the queue in `leave`"
+    if (!leave.includes(queue)) throw refusal(`SQL has added jobs to ${JSON.stringify(queue)} in the source`, advice)
+    start = InboxCells.cellsOf(queue).end
+  }
+}
+
+/** Reads the fence first, because the reply to the last commit may have been lost, or another run may own it. */
+const reopen = (source: Source): Effect.Effect<void> =>
+  Effect.flatMap(source.refresh, (fence) =>
+    fence?.mover === source.mover ? Effect.andThen(source.takeOver(fence.name), source.forget) : Effect.void
+  ).pipe(
+    Effect.timeout(reopenMillis),
+    Effect.catch(() => Effect.logWarning("The source of copyFrom may still be closed. Open it with `Move.cancel`"))
+  )
+
+/**
+ * Checks that a source can be closed, and returns the steps:
+ *
+ * - `close` returns whether the source has had another commit since this call. If its scope ends with a failure, it
+ *   opens the source again. But a source that was closed before stays so, because another copy may be in use.
+ * - `confirm` fails unless the source has stayed closed. It returns the source and its own predecessors.
+ */
+export const prepareClose = Effect.fnUntraced(function* (
+  store: StoreShape,
+  name: string,
+  leave: ReadonlyArray<string>
+) {
+  const { backend } = store.engine
+  if (backend.capabilities.hasInbox === true && backend.external === undefined)
+    return yield* refusal("A server can't close its database for `add_job`", "Name the database itself as the source")
+  const source = new Source(backend, yield* DirectWriter.make(backend))
+  const fence = yield* source.refresh
+  if (fence !== undefined && fence.state !== "closed")
+    return yield* refusal("The source is being moved", "Finish or cancel that move")
+  const { mover, version } = source
+  const close = Effect.gen(function* () {
+    yield* explained(source.confirm)
+    if (fence === undefined) yield* Effect.addFinalizer((exit) => (Exit.isFailure(exit) ? reopen(source) : Effect.void))
+    // `takeOver` would let writers in for a moment.
+    source.fence = { move: mover, mover, name, state: "closed" }
+    yield* explained(source.enter("closed"))
+    if (backend.external !== undefined) yield* Effect.andThen(explained(source.closeInbox), source.tellSql)
+    yield* runIn(store, (tx) => refuseInboxes(tx, leave))
+    return source.fenceVersion !== version + 1
+  })
+  const confirm = Effect.gen(function* () {
+    const upTo = yield* explained(source.confirm)
+    return [{ identity: identityOf(yield* findStore(backend)), upTo }, ...(yield* findPredecessors(backend))]
+  })
+  return { close, confirm }
+})
+
+/** The errors of `Source` speak of a move. */
+const explained = Effect.mapError((cause: StoreError) =>
+  isDenial(cause)
+    ? cause
+    : unavailable(
+        "copyFrom could not keep its source closed: the store has failed or begun a new epoch, or another copy, a move or a cancel has come between. " +
+          "The copy is not complete. Unless another copy runs, run it again",
+        { cause }
+      )
+)

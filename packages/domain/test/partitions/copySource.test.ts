@@ -1,0 +1,138 @@
+/** `copyFrom` closes its source for writes, and takes the stored outcomes of calls along. */
+import { assert, it } from "vitest"
+import { Deferred, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
+import { Backup, DCounter, DJobs, DMap, Move, type Partitions, Store } from "../../src/index.ts"
+import { Servers, simulate } from "./support.ts"
+
+const { Int, String: Text } = Schema
+const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
+const visits = DCounter.make("visits")
+const collections = [balances]
+
+const messageOf = <A, R>(self: Effect.Effect<A, Error, R>) => Effect.map(Effect.flip(self), ({ message }) => message)
+
+const during =
+  (wanted: Partitions.CopyProgress["phase"], self: Effect.Effect<unknown, unknown>) =>
+  ({ phase }: Partitions.CopyProgress) =>
+    phase === wanted ? Effect.orDie(Effect.asVoid(self)) : Effect.void
+
+const setUp = Effect.gen(function* () {
+  const servers = new Servers()
+  for (const name of ["old", "next", "0", "1"]) servers.lasting.add(name)
+  const old = servers.layer("old")
+  const inOld = Effect.provide(yield* Layer.build(Store.layer(old)))
+  const write = inOld(balances.set(1, 1))
+  yield* write
+  const isClosed = Effect.map(messageOf(write), (message) => assert.match(message, /closed for writes.*Move\.cancel/))
+  const Other = servers.partitions(3, (index) => `other ${index}`)
+  return { servers, old, inOld, write, isClosed, Bank: servers.partitions(2), Other }
+})
+
+it("refuses writers from the copy on, serves readers and backups, and opens again by Move.cancel", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, isClosed, old, write } = yield* setUp
+      const mails = DJobs.make("mails", { value: Int })
+      yield* inOld(Effect.all([mails.add(1, { delay: "1 day" }), balances.set(2, 2, { timeToLive: "1 minute" })]))
+      // The entry expires, and no process can evict it.
+      const onProgress = during("copy", Effect.andThen(isClosed, Effect.sleep("3 minutes")))
+      yield* Bank.copyFrom(old, { collections, leave: ["mails"], onProgress })
+      yield* isClosed
+      const inNewProcess = Effect.provide(Layer.fresh(Store.layer(old, { reportMillis: 5000 })))
+      assert.include(yield* messageOf(inNewProcess(visits.add(1))), "closed for writes")
+      for (const use of [inOld, inNewProcess]) {
+        assert.deepStrictEqual(yield* use(balances.entries()), [[1, 1]])
+        assert.deepStrictEqual(yield* use(balances.get(2)), Option.none())
+        assert.lengthOf(yield* use(mails.list("delayed")), 1)
+        yield* Backup.verify(Stream.fromIterable(yield* use(Stream.runCollect(Backup.stream()))))
+      }
+      assert.isTrue(yield* Move.cancel({ from: old }))
+      yield* write
+    })
+  ))
+
+it("closes all partitions of a source, also for their own process, and can still back them up", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, Other, servers } = yield* setUp
+      const inBank = Effect.provide(yield* Layer.build(Bank.layer))
+      yield* inBank(Effect.provide(balances.set(1, 1), Bank.get(1)))
+      yield* inBank(Other.copyFrom(Bank, { collections }))
+      const write = Effect.exit(DMap.make("own", { key: Int, value: Int, partitionBy: "local" }).set(1, 1))
+      assert.deepStrictEqual((yield* inBank(Bank.all(write))).map(Exit.isSuccess), [false, false])
+      assert.lengthOf(yield* Bank["~wholeSet"].backupTo((bytes) => Backup.verify(bytes)), 2)
+      for (const name of ["0", "1"]) yield* Move.cancel({ from: servers.layer(name) })
+      assert.deepStrictEqual((yield* inBank(Bank.all(write))).map(Exit.isSuccess), [true, true])
+    })
+  ))
+
+it("misses no collection that a writer begins during the check, and leaves the source as it was if it fails", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, inOld, isClosed, old, Other, write } = yield* setUp
+      const onProgress = during("check", Effect.ignore(inOld(visits.add(1))))
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections, onProgress })), '"visits"')
+      yield* write
+      const options = { collections, leave: ["visits"] }
+      const stopped = { ...options, onProgress: during("copy", Effect.interrupt) }
+      yield* Effect.exit(Bank.copyFrom(old, stopped))
+      yield* write
+      assert.isFalse(yield* Move.cancel({ from: old }))
+      yield* Bank.copyFrom(old, options)
+      yield* Effect.exit(Other.copyFrom(old, stopped))
+      yield* isClosed
+    })
+  ))
+
+it("fails if the source was opened meanwhile, and does not open it under a later run", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, isClosed, old, Other } = yield* setUp
+      const opened = { collections, onProgress: during("copy", Move.cancel({ from: old })) }
+      assert.include(yield* messageOf(Bank.copyFrom(old, opened)), "could not keep its source closed")
+      assert.include(yield* messageOf(Effect.scoped(Layer.build(Bank.layer))), "is being filled")
+      const overtaken = { collections, onProgress: during("copy", Other.copyFrom(old, { collections })) }
+      assert.include(yield* messageOf(Bank.copyFrom(old, overtaken)), "could not keep its source closed")
+      yield* isClosed
+    })
+  ))
+
+it("leaves the fence of a move alone", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, old, servers } = yield* setUp
+      const copying = yield* Deferred.make<void>()
+      const onProgress = ({ phase }: Move.Progress) =>
+        phase === "copy" ? Effect.andThen(Deferred.succeed(copying, undefined), Effect.sleep(1000)) : Effect.void
+      const move = yield* Effect.forkChild(Move.run({ from: old, to: servers.layer("next"), name: "next", onProgress }))
+      yield* Deferred.await(copying)
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections })), "is being moved")
+      yield* Fiber.join(move)
+      yield* Bank.copyFrom(servers.layer("next"), { collections })
+    })
+  ))
+
+it("gives each partition the latest of the outcomes that meet, with its chunks and its expiry time", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, Other } = yield* setUp
+      const calls = DMap.make("weft.calls", { key: Text, value: Text, timeToLive: "2 hours", partitionBy: "local" })
+      const earlier = { series: "9 long+", "series.1": "old", "series.2": "old", same: "1 a", waits: "4 0 3", key: "x" }
+      const later = { series: "10 long+", "series.1": "new", same: "1 a", waits: "4 0" }
+      // In each partition, half of the entries are the later ones.
+      const of = (prefix: string, entries: object) =>
+        Object.entries(entries).map(([key, text]): [string, string] => [prefix + key, text])
+      const store = (index: number, [first, second]: string) =>
+        Effect.all([
+          calls.setMany([...of(first!, earlier), ...of(second!, later)]),
+          calls.set(`${second}key`, "longer", { timeToLive: "5 hours" })
+        ]).pipe(Effect.provide(Bank.at(index)))
+      yield* Effect.provide(Effect.all([store(0, "ab"), store(1, "ba")], { concurrency: 2 }), Bank.layer)
+      assert.deepStrictEqual(yield* Other.copyFrom(Bank, {}), { copied: {}, left: [] })
+      const all = Effect.provide(Other.all(calls.entries()), Other.layer)
+      const expected = ["a", "b"].flatMap((prefix) => of(prefix, { ...later, key: "longer" }))
+      for (const entries of yield* all) assert.sameDeepMembers([...entries], expected)
+      yield* Effect.sleep("3 hours")
+      for (const entries of yield* all) assert.lengthOf(entries, 2)
+    })
+  ))
