@@ -19,7 +19,8 @@ import { startPostgres } from "../../packages/backends/test/services/postgres.ts
 import { startCluster } from "../../packages/backends/test/services/redis.ts"
 import { directory, kill } from "../../packages/server/test/support/serveProcess.ts"
 import { accounts, api, balances, claims, credits, gift, inOneStore, inPartitions } from "./bank.ts"
-import { lastAuditId, prices, statementOf } from "./bank.ts"
+import { lastAuditId, prices, statementOf, visitors } from "./bank.ts"
+import { openPage } from "./page.ts"
 
 const remote = Api.remote(api)
 const maxMillis = 900_000
@@ -167,10 +168,10 @@ const grow = Effect.fnUntraced(
     const [one, eight, sixteen] = [urlsOf("one", 1), urlsOf("eight", 8), urlsOf("sixteen", 16)]
     const [Eight, Sixteen] = [inPartitions(eight).Bank, inPartitions(sixteen).Bank]
     const copied = {
-      collections: [claims, accounts, balances, lastAuditId],
+      collections: [claims, accounts, balances, lastAuditId, visitors],
       byName: (name: string) => statementOf(name.slice("statement/".length)),
       everywhere: [prices],
-      leave: ["credits", "weft.calls", "weft.pipelines"]
+      leave: ["credits"]
     }
     /** The counter of ids goes on in its home, and fails in all other partitions. */
     const takesId = (Bank: typeof Eight, id: number) =>
@@ -185,12 +186,13 @@ const grow = Effect.fnUntraced(
         Effect.provide(agrees(Effect.all([books])), inOneStore(one[0]!).store)
       )
     )
-    yield* Eight.copyFrom(Backends.layer(one[0]!), copied)
+    const page = yield* openPage(serve, one)
+    yield* page.through(Eight.copyFrom(Backends.layer(one[0]!), copied), eight)
     yield* takesId(Eight, 2)
     yield* Effect.scoped(
       Effect.andThen(doBusiness(ledger, eight, Effect.void), Effect.provide(agrees(Eight.all(books)), Eight.layer))
     )
-    yield* Sixteen.copyFrom(Eight, copied)
+    yield* page.through(Sixteen.copyFrom(Eight, copied), sixteen)
     yield* takesId(Sixteen, 3)
     const backup = path.join(yield* directory, "backup")
     const claimsBefore = ledger.claims.size
