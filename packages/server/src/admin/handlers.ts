@@ -25,7 +25,7 @@ import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
 import { loadOf } from "./load.ts"
 import { watchWorkers } from "./lostWorkers.ts"
-import { openAll, splitByNeed } from "./manyCollections.ts"
+import { survey } from "./manyCollections.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { searchStepOf } from "./mapSearch.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
@@ -59,23 +59,18 @@ type Shared = Effect.Success<ReturnType<typeof makeShared>>
 const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const { asServer, lostWorkers, storeName, storeProblems } = shared
   const problems = yield* storeProblems
-  const kinds = [...(yield* asServer(InspectCollections.kinds))].filter(([name]) => mayRead(viewer, name))
-  const { opened, others } = splitByNeed(kinds)
-  const ofWorkflows = Workflows.mapsOf(Workflows.among(opened))
+  const names = (yield* asServer(Catalog.names)).filter((name) => mayRead(viewer, name))
+  const ofWorkflows = Workflows.mapsOf(Workflows.among(names))
   // The messages of store problems name nodes and files. So only administrators see them, and other users get one
   // general message.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
-  const found = yield* statusOf(viewer, yield* openAll(opened), shown, lostWorkers, shared)
-  return {
-    ...found,
-    mayWrite: found.mayWrite || others.some(({ name }) => mayWrite(viewer, name)),
-    collections: [...found.collections, ...others].filter(({ name }) => !ofWorkflows.has(name)),
-    store: storeName
-  }
+  const collections = names.map((name) => ({ name }))
+  const found = yield* statusOf(viewer, collections, shown, lostWorkers, shared)
+  return { ...found, collections: found.collections.filter(({ name }) => !ofWorkflows.has(name)), store: storeName }
 })
 
 const collectionsOf = Effect.fnUntraced(function* (viewer: Viewer, names: ReadonlyArray<string>) {
-  const entries = yield* openAll(names.slice(0, pageRows).filter((name) => mayRead(viewer, name)))
+  const entries = yield* survey(names.slice(0, pageRows).filter((name) => mayRead(viewer, name)))
   const found = yield* Effect.forEach(entries, (entry) => collectionOf(viewer, entry), { concurrency: 16 })
   return found.flatMap((collection) => collection ?? [])
 })

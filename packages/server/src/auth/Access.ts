@@ -7,6 +7,7 @@
  * | priority cells, quotas of waiters | its own | its own, if it may write or lock anything |
  * | reports | none | appends its own, if it may write or lock anything, about its own collections |
  * | reminders | none | sets those of the collections that it may write |
+ * | the number of dropped names | only as the sum of its addition | adds 1, if it may write any collection |
  * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |
  * | cleanup actions | its own | the same, if it may do itself what the action does |
  * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
@@ -93,6 +94,7 @@ export class Access {
   private readonly tickets: ReadonlyArray<KeySpan>
   private readonly latches: ReadonlyArray<KeySpan>
   private readonly mayOpenSessions: boolean
+  private readonly mayDrop: boolean
   private readonly reports: Key
 
   constructor(user: string, rights: Rights) {
@@ -100,6 +102,7 @@ export class Access {
     const tickets = ticketRanges(rights)
     const own = [keysWithin(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
     this.mayOpenSessions = mayHaveSessions(rights)
+    this.mayDrop = collections.length > 0
     this.reports = newReportsOf(user)
     this.writable = [...collections, ...(this.mayOpenSessions ? own : [])]
     this.sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
@@ -167,6 +170,8 @@ export class Access {
           this.maySet(write.prefix + stampBytes(0, 0), write.value)
         )
       case "Add":
+        // A larger step could make the counter overflow, and each drop would then be refused.
+        if (write.key === SystemKeys.droppedNames) return this.mayDrop && write.delta === 1
         return isCovered(this.latches, onlyKey(write.key)) && isNames(write.key, 2)
       case "Delete":
         // A relay deletes a backup's pause when that has expired. Deleting it earlier only makes the backup fail.

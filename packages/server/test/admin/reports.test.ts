@@ -31,7 +31,6 @@ import { openProcess, remote } from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Sim } from "@weft/domain/testing/Sim"
 import { until } from "@weft/domain/test/until"
-import { openAll } from "../../src/admin/manyCollections.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
@@ -197,7 +196,12 @@ it.effect("the status of many queues costs a remote store few round trips in a r
     const names = Array.makeBy(count, (i) => `queue ${i}`)
     yield* Effect.forEach(names, (name) => DJobs.make(name, { value: Schema.Int }).add(1))
     const { run } = yield* openProcess(remote(yield* Backend, { back: Effect.void }))
-    const status = Effect.flatMap(openAll(names), (entries) => statusOf(administrator, entries, [], noneLost))
+    const status = statusOf(
+      administrator,
+      names.map((name) => ({ name })),
+      [],
+      noneLost
+    )
     const fiber = yield* Effect.forkChild(run(status))
     // Each round trip takes a millisecond. Time passes only when all fibers wait for it.
     const step = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 20), TestClock.adjust(1))

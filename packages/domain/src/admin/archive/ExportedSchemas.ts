@@ -130,7 +130,7 @@ export class ExportedSchemas {
     // A schema that the store has already keeps its number. Each other one gets the next number.
     const numbers = this.stored.registered.map(({ text }) => {
       if (known.has(text)) return known.get(text)!
-      tx.set(SchemaCells.schemaKey(name, ++last, this.subSchema), SchemaCells.jsonValue(text))
+      SchemaCells.writeSchema(tx, name, ++last, text, this.subSchema)
       known.set(text, last)
       return last
     })

@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { withIndexNames } from "../../core/commits/Generations.ts"
+import * as SystemKeys from "../../core/SystemKeys.ts"
 import { JobCells } from "../../work/jobs/stored/JobCells.ts"
 import * as Gates from "../../work/jobs/stored/limits/gates.ts"
 import * as Flows from "../../work/jobs/stored/states/flows.ts"
@@ -33,6 +34,11 @@ export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store
  */
 export const kindsAndIndexes: typeof kinds = Effect.flatMap(kinds, (found) =>
   Operation.make(Store, "inspect.indexes", (tx) => withIndexNames(tx, found))
+)
+
+/** How many names were ever dropped. Reads one cell, which only an administrator may read. */
+export const droppedNames: Effect.Effect<number, StoreError, Store> = Operation.make(Store, "inspect.drops", (tx) =>
+  tx.counter(SystemKeys.droppedNames)
 )
 
 /** The children of a job in all queues, in the order in which they were given, without their results. */

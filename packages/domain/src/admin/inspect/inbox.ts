@@ -18,7 +18,7 @@ type Read<A> = Effect.Effect<A, StoreError, Store>
 export type { Row }
 
 /** Most queues that `queues` returns. Each costs a round trip. */
-const maxQueues = 200
+export const maxQueues = 200
 
 /** Most rows that `remove` reads at once. */
 const pageRows = 200

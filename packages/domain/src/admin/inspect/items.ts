@@ -29,6 +29,8 @@ export interface Items {
   readonly dead: ReadonlyArray<Found>
 }
 
+export const none: Items = { waiting: [], inFlight: [], dead: [] }
+
 type Read = Effect.Effect<Items, StoreError, Store>
 
 /** Most dead letters that are read. */

@@ -21,7 +21,7 @@ import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { JobCells, marker } from "../../work/jobs/stored/JobCells.ts"
 import { Codec } from "../../data/schema/Codec.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import { type Description, schemaKey, schemasPrefix } from "../../data/schema/SchemaCells.ts"
+import { type Description, freedPrefix, schemaKey, schemasPrefix } from "../../data/schema/SchemaCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /** The cells of a store. */
@@ -75,8 +75,8 @@ class Salvaged {
 
   /** The kind that the newest schema names, unless all schemas are lost. */
   kind(): string | undefined {
-    const numbered = schemasPrefix + encodePart(this.name) + String.fromCharCode(typeBytes.number)
-    const newest = [...this.within(numbered)].at(-1)
+    const numbered = encodePart(this.name) + String.fromCharCode(typeBytes.number)
+    const newest = [freedPrefix, schemasPrefix].flatMap((root) => [...this.within(root + numbered)]).at(-1)
     return newest && Result.getOrUndefined(Result.try(() => descriptionIn(newest.value).kind))
   }
 

@@ -1,10 +1,13 @@
 /**
  * Reads and writes the cells in which a store records the schemas of its collections.
  *
- * Each schema has a number, and each value contains the number of its schema. The cell of a schema is never changed or
- * removed, because a running process may still write under that number. All that can change is in one more cell per
- * collection, the `History`. Each sub-schema, such as that of the results of a job queue, has numbers and a history of
- * its own.
+ * Each schema has a number, and each value contains the number of its schema. A schema is never changed or forgotten,
+ * because a running process may still write under that number. All that can change is in one more cell per collection,
+ * the `History`. Each sub-schema, such as that of the results of a job queue, has numbers and a history of its own.
+ *
+ * All these cells of a name are in one of two places. The end of a drop moves them from `schemasPrefix` to
+ * `freedPrefix`, and the next write of a schema or a history moves them back. So a list of the collections reads
+ * nothing for the names that were dropped, while a process that opens such a name still finds its history.
  */
 import { corrupt } from "../../backend/errors.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -62,6 +65,8 @@ export interface History {
   readonly isReset?: true
   /** The revision that began with the last drop (`revision.ts`), or 0. */
   readonly droppedIn: number
+  /** Set once `SystemKeys.droppedNames` includes this name. */
+  readonly isCounted?: true
 }
 
 /**
@@ -98,6 +103,9 @@ export interface StoredSchemas {
 /** The schemas of all collections are below this key. */
 export const schemasPrefix = SystemKeys.perCollection.schemas
 
+/** Those of dropped collections are below this key instead. */
+export const freedPrefix = SystemKeys.perCollection.freed
+
 const historyPart = "history"
 
 const prefixOf = (name: string, subSchema: string | undefined): Key =>
@@ -114,6 +122,8 @@ export const schemaKey = (name: string, number: number, subSchema?: string): Key
  * also cover longer names that continue with a zero byte.
  */
 export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
+
+const placeOf = (root: Key, name: string) => keysBelow(root + encodePart(name))
 
 /**
  * Reads the schema cells below a key, and groups them by the name of their collection. Ignores cells with malformed
@@ -177,13 +187,15 @@ const noSchemas: StoredSchemas = { registered: [], history: noHistory }
 
 /** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
 export const readStored = (tx: TxView, name: string, subSchema?: string): StoredSchemas => {
-  const stored = storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
+  prefetchStored(tx, name, [])
+  const inUse = readUnlessRestoring(tx, placeOf(schemasPrefix, name))
+  const stored = storedOf(inUse.length > 0 ? inUse : tx.range(placeOf(freedPrefix, name)), name)
   return subSchema === undefined ? stored : (stored.subSchemas?.get(subSchema) ?? noSchemas)
 }
 
 /** Fetches what `readStored` reads, together with other keys. */
 export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<Key>): void =>
-  tx.prefetch([SystemKeys.restoreMarker, ...others], [keysBelow(schemasPrefix + encodePart(name))])
+  tx.prefetch([SystemKeys.restoreMarker, ...others], [placeOf(schemasPrefix, name), placeOf(freedPrefix, name)])
 
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
@@ -226,8 +238,30 @@ const rankOf = (schema: RegisteredSchema, { migrations, retired }: History): num
   }
 }
 
+const move = (tx: TxView, name: string, from: Key, to: Key): void => {
+  for (const { key, value } of tx.range(placeOf(from, name))) {
+    tx.delete(key)
+    tx.set(to + key.slice(from.length), value)
+  }
+}
+
+/** Takes a name off the list of collections. A drop calls it after its last write of a history. */
+export const setAside = (tx: TxView, name: string): void => move(tx, name, schemasPrefix, freedPrefix)
+
+const write = (tx: TxView, name: string, key: Key, value: Value): void => {
+  if (tx.range(placeOf(schemasPrefix, name)).length === 0) move(tx, name, freedPrefix, schemasPrefix)
+  tx.set(key, value)
+}
+
+/** Returns the cell that it has written. */
+export const writeSchema = (tx: TxView, name: string, number: number, text: string, subSchema?: string): Item => {
+  const [key, value] = [schemaKey(name, number, subSchema), jsonValue(text)]
+  write(tx, name, key, value)
+  return { key, value }
+}
+
 export const writeHistory = (tx: TxView, name: string, history: History, subSchema?: string): void =>
-  tx.set(historyKey(name, subSchema), jsonValue(JSON.stringify(history)))
+  write(tx, name, historyKey(name, subSchema), jsonValue(JSON.stringify(history)))
 
 export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
 

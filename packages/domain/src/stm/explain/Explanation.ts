@@ -67,7 +67,7 @@ const distinct = <A>(all: ReadonlyArray<A>): ReadonlyArray<A> => [...new Set(all
  */
 const bookkeepingOf = (kinds: Kinds): ((key: Key) => boolean) => {
   const own = new Set([...kinds.keys()].flatMap((name) => [encode([name]), generationsKey(encode([name, null]))]))
-  const prefixes = [perCollection.schemas, shared.reminders]
+  const prefixes = [perCollection.schemas, perCollection.freed, shared.reminders]
   return (key) => own.has(key) || key === restoreMarker || prefixes.some((prefix) => key.startsWith(prefix))
 }
 

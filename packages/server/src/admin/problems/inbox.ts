@@ -3,7 +3,7 @@
  * SQL statement has succeeded in both cases, so this is the only place where they show. `questions.ts` has the rules.
  */
 import * as Effect from "effect/Effect"
-import { InspectInbox } from "@weft/domain/internal"
+import { InspectInbox, type InspectSurvey } from "@weft/domain/internal"
 import { manyAtOnce } from "../manyCollections.ts"
 import { mayRead, type Read, type Viewer } from "../Viewer.ts"
 import { minutes, some } from "../words.ts"
@@ -40,15 +40,24 @@ const ofInbox = Effect.fnUntraced(function* (look: Look, collection: string, isK
   )
 })
 
-/** `known` has the job queues of the store, and `inboxes` the names for which SQL has added jobs. */
+const tooMany = overdue(`SQL has added jobs for at least ${InspectInbox.maxQueues} queues`, {
+  detail: `Jobs for further unknown queues may be missing from this list. ${see}`
+})
+
+/** `queues` has the job queues of the store, and `inboxes` the first names for which SQL has added jobs. */
 export const inboxProblems = Effect.fnUntraced(function* (
   look: Look,
   viewer: Viewer,
-  known: ReadonlyArray<string>,
+  queues: ReadonlyArray<InspectSurvey.Surveyed>,
   inboxes: Read<ReadonlyArray<string>>
 ) {
-  // A client with a user's token may ask only for the queues that it can name.
-  const names = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.succeed(known))
-  const readable = names.filter((name) => mayRead(viewer, name))
-  return (yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.includes(name)), manyAtOnce)).flat()
+  const known = new Set(queues.map(({ name }) => name))
+  const listed = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.undefined)
+  const isCut = listed !== undefined && listed.length >= InspectInbox.maxQueues
+  // A client with a user's token may ask only for the queues that it can name. A quiet queue has no rows.
+  const unlisted = listed === undefined || isCut ? queues.filter(({ quiet }) => quiet === undefined) : []
+  const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
+  const readable = [...names].filter((name) => mayRead(viewer, name))
+  const found = yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.has(name)), manyAtOnce)
+  return [...found.flat(), ...about({ subject: "inbox" }, isCut && viewer.user === undefined && tooMany)]
 })

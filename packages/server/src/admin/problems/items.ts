@@ -131,8 +131,8 @@ const lateItems = Effect.fnUntraced(function* (
   })
 })
 
-export const queueProblems = Effect.fnUntraced(function* (look: Look, collection: string) {
-  const items = yield* InspectItems.ofQueue(collection)
+export const queueProblems = Effect.fnUntraced(function* (look: Look, collection: string, isEmpty: boolean) {
+  const items = isEmpty ? InspectItems.none : yield* InspectItems.ofQueue(collection)
   const late = yield* Effect.forEach(items.waiting, (item) => lateItems(look, collection, item, "item"))
   return about({ subject: "queue", collection }, ...(yield* ofHandlers(look, collection, items, "item")), ...late)
 })
@@ -141,8 +141,8 @@ export const queueProblems = Effect.fnUntraced(function* (look: Look, collection
  * Finds the problems of a tuple space. Old tuples need not be a backlog, because they may be data that is only read. So
  * they count only if tuples of their kind were taken before, or if takers wait and no take was ever reported.
  */
-export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string) {
-  const items = yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
+export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string, isEmpty: boolean) {
+  const items = isEmpty ? InspectItems.none : yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
   const problems = [
     ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")))
   ]

@@ -1,0 +1,62 @@
+/**
+ * Tells a check for problems which of many collections it must open and read. It reads their schemas together, and then
+ * their probes (`probes.ts`). These reads are outside transactions, so they conflict with no writer.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import type { KeySpan } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import * as SchemaCells from "../../data/schema/SchemaCells.ts"
+import * as Catalog from "../Catalog.ts"
+import { never, probeOfWork, probesByKind, type Quiet, readTogether, runProbes } from "./probes.ts"
+
+export interface Surveyed {
+  readonly name: string
+  /** As in `Catalog.Entry`, or as it is stored if Weft has no handle for it. Empty if it is corrupted. */
+  readonly kind: string
+  /** `undefined` if the collection needs a check of its own. */
+  readonly quiet: Quiet | undefined
+  /** Opens the collection at the first call. That reads nothing, but costs far more CPU time than the survey. */
+  readonly entry: () => Catalog.Entry | Catalog.Unreadable
+}
+
+const kindOf = ({ text }: SchemaCells.RegisteredSchema): string =>
+  String((JSON.parse(text) as SchemaCells.Description).kind).replace(" (highest first)", "")
+
+/** `isSound` is false if the opening of the collection may fail. */
+const describe = (stored: SchemaCells.StoredSchemas) => {
+  const schemas = Result.getOrUndefined(Result.try(() => SchemaCells.fromOldToCurrent(stored))) ?? stored.registered
+  const kind = Result.getOrUndefined(Result.try(() => kindOf(schemas.at(-1)!))) ?? ""
+  const isSound = Result.try(() => stored.registered.map(kindOf).length > 0 && !stored.history.isDropping)
+  return { schemas, kind, isSound: Result.getOrElse(isSound, () => false) }
+}
+
+/**
+ * Surveys the collections with these names, without those that don't exist. `workOfSpace` returns the ranges in which a
+ * tuple space has its tuples.
+ */
+export const of = Effect.fnUntraced(function* (
+  names: ReadonlyArray<string>,
+  workOfSpace: (name: string) => ReadonlyArray<KeySpan>
+) {
+  const checks = yield* Catalog.StoredChecks
+  const replies = yield* readTogether(
+    names.map((name) => ({ keys: [], ranges: [SchemaCells.keysBelow(SchemaCells.schemasPrefix + encodePart(name))] }))
+  )
+  const found = (yield* Effect.fromResult(Result.all(replies)))
+    .map(({ ranges: [entries] }, i) => {
+      const [name, cells] = [names[i]!, entries!.map(({ cell, key }) => ({ key, value: cell.value }))]
+      return { name, ...describe(SchemaCells.storedOf(cells, name)) }
+    })
+    .filter(({ schemas }) => schemas.length > 0)
+  const quiet = yield* runProbes(
+    found.map(({ isSound, kind, name }) => {
+      if (!isSound) return never
+      return kind === "TupleSpace" ? probeOfWork(name, workOfSpace(name)) : (probesByKind.get(kind)?.(name) ?? never)
+    })
+  )
+  return found.map(({ kind, name, schemas }, i): Surveyed => {
+    let entry: ReturnType<Surveyed["entry"]> | undefined
+    return { name, kind, quiet: quiet[i], entry: () => (entry ??= Catalog.open(name, schemas, checks)) }
+  })
+})
