@@ -12,6 +12,7 @@ import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Description } from "@weft/domain/internal"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { checkMonitoring } from "./monitoring.ts"
 import { droppedCells, uses } from "./uses.ts"
 import { dayMillis, type Process, World } from "./World.ts"
 
@@ -99,6 +100,13 @@ class Year {
     }
   })
 
+  readonly lookForProblems = Effect.suspend(() => {
+    const all = [...this.names]
+    const dropped = new Set(all.flatMap(([name, { fate }]) => (fate === "dropped" ? [name] : [])))
+    const living = all.filter(([name, { period }]) => !dropped.has(name) && this.period - period < periodsToExpire)
+    return checkMonitoring(this.world, dropped, living.length)
+  })
+
   readonly doSharedWork = Effect.gen({ self: this }, function* () {
     const { open, period } = this
     const ran = yield* this.somewhere((maybeDie) => nightly.withLockIfFree(maybeDie))
@@ -168,7 +176,8 @@ class Year {
           [...this.open].filter(([, since]) => this.period - since > periodsToFinish),
           "blocked work"
         ).toEqual([])
-        if (this.period % Math.floor(periods / (isFullScale ? 10 : 2)) === 0) sizes.push(this.check())
+        if (this.period % Math.floor(periods / (isFullScale ? 10 : 2)) === 0)
+          sizes.push({ ...this.check(), monitoringCalls: yield* this.lookForProblems })
         yield* this.world.skip(periodMillis)
         yield* Effect.sleep("1 second")
       }

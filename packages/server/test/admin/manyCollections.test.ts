@@ -1,0 +1,225 @@
+/** What the monitoring costs beside many dropped or empty collections, and that it still finds what is wrong. */
+import { Array, Effect, Layer, Logger, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import * as Weft from "@weft/domain"
+import { generationsKey } from "@weft/domain/core/commits/Generations"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { droppedNames } from "@weft/domain/core/SystemKeys"
+import { fromCounter, Value } from "@weft/domain/core/values/Value"
+import { encodeString } from "@weft/domain/core/values/ValueCodec"
+import { Operation } from "@weft/domain/extension"
+import { InspectCollections } from "@weft/domain/internal"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreError from "@weft/domain/StoreError"
+import * as FarStore from "@weft/domain/test/FarStore"
+import { isFullScale } from "@weft/domain/testing/scale"
+import * as Sim from "@weft/domain/testing/Sim"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { manyNames } from "../../src/admin/problems/names.ts"
+import { lookAt, statusOf } from "../../src/admin/status.ts"
+import { administrator } from "../../src/admin/Viewer.ts"
+import { Access } from "../../src/auth/Access.ts"
+import { problemLine } from "../../src/protocol/operators/problemLine.ts"
+import { scrape } from "../support/scrape.ts"
+
+const { Archive, Backend, Backup, Catalog, DJobs, DList, DMap, DPriorityQueue, DQueue, DTopic, Migrations, Store } =
+  Weft
+
+type Server = Weft.Backend["Service"]
+type Work<A = unknown> = Effect.Effect<A, unknown, Weft.Store>
+
+const [key, value] = [Schema.Int, Schema.Int]
+const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
+
+const on = <A>(server: Server, work: Work<A>) =>
+  Effect.provide(work, Store.layer(Layer.succeed(Backend, server), { reportMillis: 0 }), { local: true })
+
+const simulate = (name: string, body: (server: Server) => Generator<Effect.Effect<unknown, unknown>, void, never>) =>
+  it(name, () =>
+    Sim.make({ idleIterations: 1 }).run(
+      Effect.provide(
+        Effect.gen(() => body(MemoryBackend.make())),
+        Logger.layer([])
+      )
+    )
+  )
+
+const problems = Effect.flatMap(Catalog.names, (names) => lookAt(administrator, names, [], noneLost)).pipe(
+  Effect.map((found) => found.problems.map(problemLine))
+)
+
+const setCell = (cell: Key, content: Value) => Operation.make(Store, "test", (tx) => tx.set(cell, content))
+
+const carts = (count: number) => Array.makeBy(count, (i) => `cart/${i}`)
+
+const using =
+  <C>(make: (name: string) => C, steps: (handle: C) => ReadonlyArray<Work>) =>
+  (name: string): Work =>
+    Effect.all(steps(make(name)))
+
+/** Each uses a collection, and leaves it empty. */
+const emptied = {
+  lists: using(
+    (name) => DList.make(name, { value }),
+    (list) => [list.append(1), list.clear]
+  ),
+  queues: using(
+    (name) => DQueue.make(name, { value, capacity: 100 }),
+    (queue) => [queue.offer(1), queue.process(() => Effect.void)]
+  ),
+  "priority queues": using(
+    (name) => DPriorityQueue.make(name, { value, first: "highest" }),
+    (queue) => [queue.offer(1), queue.take]
+  ),
+  maps: using(
+    (name) => DMap.indexed(name, { key, value, indexes: { same: { key, of: (n) => [n] } } }),
+    (map) => [map.set(1, 1), map.remove(1)]
+  ),
+  "job queues": using(
+    (name) => DJobs.make(name, { value, keepCompleted: "1 day" }),
+    (jobs) => [jobs.add(1), jobs.pause, jobs.resume, jobs.process(() => Effect.void)]
+  ),
+  topics: using(
+    (name) => DTopic.make(name, { value }),
+    (topic) => [topic.subscribe("mail")]
+  ),
+  "tuple spaces": using(
+    (name) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([value]) }),
+    (space) => [space.out([1]), space.take([1])]
+  )
+}
+
+for (const [kind, use] of Object.entries(emptied))
+  simulate(`/metrics and the page make no call for each of many empty ${kind}`, function* (server) {
+    const names = carts(isFullScale ? 2_000 : 60)
+    yield* on(server, Effect.forEach(names, use))
+    const { calls, isMeasured, named } = yield* scrape(server)
+    expect([isMeasured, named("weft_problems")]).toEqual([true, []])
+    expect(calls).toBeLessThanOrEqual(50)
+    const completed = named("weft_jobs").filter(
+      ({ attributes, value }) => attributes?.["state"] === "completed" && value === 1
+    )
+    expect(completed).toHaveLength(kind === "job queues" ? names.length : 0)
+
+    let ofPage = 0
+    const far = FarStore.remote(server, { there: Effect.sync(() => void ofPage++) })
+    const listed = names.map((name) => ({ name }))
+    const { collections, queues } = yield* on(far, statusOf(administrator, listed, [], noneLost))
+    expect(ofPage).toBeLessThanOrEqual(30)
+    expect([...collections, ...queues]).toHaveLength(kind === "tuple spaces" ? 0 : names.length)
+  })
+
+simulate("/metrics reads no cell of a dropped collection", function* (server) {
+  const names = carts(isFullScale ? 10_000 : 10)
+  const uses = Object.values(emptied)
+  yield* on(
+    server,
+    Effect.forEach(names, (name, i) => Effect.andThen(uses[i % uses.length]!(name), Migrations.drop(name)))
+  )
+  const { cells } = yield* scrape(server)
+  expect(cells.filter((cell) => cell.includes("cart/"))).toEqual([])
+  expect(cells.length).toBeLessThanOrEqual(100)
+})
+
+const text = new Value(encodeString("no counter", 0))
+const building = [{ id: 1, name: "same", version: 0, isUnique: false, state: "building" }]
+
+const damage: ReadonlyArray<readonly [string, keyof typeof emptied, Work, RegExp]> = [
+  ["a pause", "job queues", DJobs.make("it", { value }).pause, /it: paused/],
+  ["a bad count", "job queues", setCell(encode(["it", null, "dead"]), text), /it: can't be read/],
+  ["a bad end", "lists", setCell(encode(["it", null, "end"]), text), /it: can't be read/],
+  ["a bad revision", "lists", setCell(encode(["it"]), text), /it: can't be read/],
+  ["a bad history", "lists", setCell(encode([null, "schema", "it", "history"]), text), /it: can't be read/],
+  ["a bad Schema", "lists", setCell(encode([null, "schema", "it", 1]), text), /it: can't be read/],
+  ["a bad count", "queues", setCell(encode(["it", null, "taken"]), text), /it: can't be read/],
+  ["a bad capacity", "queues", setCell(encode(["it", null, "capacity", null]), text), /it: can't be read/],
+  ["a bad size", "maps", setCell(encode(["it", null, "size"]), text), /it: can't be read/],
+  [
+    "a build",
+    "maps",
+    setCell(generationsKey(encode(["it", null])), new Value(encodeString(JSON.stringify(building), 0))),
+    /it: the build of index "same"/
+  ],
+  [
+    "an unfinished drop",
+    "lists",
+    Effect.andThen(
+      DList.make("it", { value }).appendAll(Array.range(1, 600)),
+      Effect.flip(Migrations.drop("it", { onProgress: () => Effect.fail("killed") }))
+    ),
+    /is being dropped/
+  ]
+]
+
+for (const [what, kind, cause, line] of damage)
+  simulate(`${what} is found among empty ${kind}`, function* (server) {
+    yield* on(server, Effect.andThen(Effect.forEach(["a", "it", "z"], emptied[kind]), cause))
+    expect(yield* on(server, problems)).toEqual([expect.stringMatching(line)])
+  })
+
+simulate("a cell that the store can't read hides no other collection of its call", function* (server) {
+  yield* on(server, Effect.forEach(carts(9), emptied.lists))
+  const corrupted = StoreError.make(new StoreError.Corrupt({ message: "bad checksum" }))
+  const read: Server["read"] = (request) =>
+    request.keys.includes(encode(["cart/4", null, "end"])) ? Effect.fail(corrupted) : server.read(request)
+  expect(yield* on(FarStore.remote({ ...server, read }), problems)).toEqual(["bad checksum · cart/4: can't be read"])
+})
+
+simulate("a measurement that runs out of time says so, and keeps the problems that it has found", function* (server) {
+  const offerTo = (name: string) => DQueue.make(name, { value }).offer(1)
+  yield* on(server, Effect.andThen(DJobs.make("a", { value }).pause, Effect.forEach(carts(400), offerTo)))
+  const { named } = yield* scrape(server, { there: Effect.sleep(320) })
+  expect(named("weft_problems_measured")[0]!.value).toBe(0)
+  expect(named("weft_problems").map(({ attributes }) => attributes)).toMatchObject([
+    { kind: "overdue", subject: "store" },
+    { kind: "paused", collection: "a" }
+  ])
+})
+
+simulate("very many dropped names are a warning, which an export leaves behind", function* (server) {
+  const kept = DList.make("kept", { value })
+  const useAndDrop = (name: string) => Effect.andThen(emptied.lists(name), Migrations.drop(name))
+  yield* on(server, Effect.andThen(kept.append(1), setCell(droppedNames, fromCounter(manyNames - 2))))
+  // A name counts once, however often it is dropped.
+  yield* on(server, Effect.forEach(["a", "a", "a"], useAndDrop))
+  expect(yield* on(server, problems)).toEqual([])
+  yield* on(server, useAndDrop("b"))
+  expect(yield* on(server, problems)).toEqual([expect.stringMatching(/remembers 10,000 dropped names.*weft export/)])
+
+  const exported = Effect.flatMap(Catalog.list, (all) =>
+    Stream.runCollect(Archive.export(all.flatMap((entry) => (entry.kind === "DList" ? [entry.handle] : []))))
+  )
+  const lines = Stream.fromArray(yield* on(server, exported))
+  const imported = Effect.all([Stream.runDrain(Archive.import([kept], lines)), problems, kept.size])
+  expect(yield* on(MemoryBackend.make(), imported)).toEqual([undefined, [], 1])
+})
+
+simulate("very many collections are a warning", function* (server) {
+  const { problems: found } = yield* on(server, lookAt(administrator, carts(manyNames), [], noneLost))
+  expect(found.map(({ message }) => message)).toEqual(["The store has 10,000 collections"])
+})
+
+simulate("a dropped name keeps its history in a backup, and takes it back when it is used again", function* (server) {
+  yield* on(server, Effect.andThen(emptied.lists("cart"), Migrations.drop("cart")))
+  const backup = yield* on(server, Stream.runCollect(Backup.stream()))
+  const restored = MemoryBackend.make()
+  yield* on(restored, Backup.restore(Stream.fromArray(backup)))
+  expect(yield* on(restored, Effect.all([Catalog.names, InspectCollections.droppedNames]))).toEqual([[], 1])
+  yield* on(restored, DQueue.make("cart", { value: Schema.String }).offer("tea"))
+  expect(yield* on(restored, Catalog.list)).toMatchObject([{ name: "cart", kind: "DQueue" }])
+  // The number of the list's Schema is still taken.
+  const has = (place: string, number: number) =>
+    restored.sync!.cell(encode([null, place, "cart", number])) !== undefined
+  expect([has("schema", 1), has("schema", 2), has("freed", 1)]).toEqual([true, true, false])
+})
+
+it("only a user who may write counts a dropped name, and only one at a time", () => {
+  const mayAdd = (write: ReadonlyArray<string>, delta: number) =>
+    new Access("ada", { read: ["*"], write }).forbiddenKey({
+      reads: [],
+      ranges: [],
+      writes: [{ _tag: "Add", key: droppedNames, delta }]
+    }) === undefined
+  expect([mayAdd(["cart"], 1), mayAdd(["cart"], 2 ** 52), mayAdd([], 1)]).toEqual([true, false, false])
+})

@@ -1,0 +1,25 @@
+/** Bounds what one look of the monitoring costs, however many names a store has had. */
+import { Effect } from "effect"
+import { expect } from "vitest"
+import { scrape } from "../../packages/server/test/support/scrape.ts"
+import type { World } from "./World.ts"
+
+/** For the store as a whole, and for the queue, the job queue and the workflow that all periods share. */
+const maxSharedCalls = 50
+
+/** For each name that may still have data. */
+const maxCallsPerName = 4
+
+/** Returns the calls. `living` is the number of names that may still have data. All others are empty or `dropped`. */
+export const checkMonitoring = Effect.fnUntraced(function* (
+  world: World,
+  dropped: ReadonlySet<string>,
+  living: number
+) {
+  const { calls, cells, isMeasured } = yield* scrape(world.server)
+  expect(isMeasured).toBe(true)
+  const ofDropped = cells.filter((cell) => dropped.has(/\w+#\d+#/.exec(cell)?.[0] ?? ""))
+  expect(ofDropped, "cells of dropped names that the monitoring has read").toEqual([])
+  expect(calls, "calls of the monitoring").toBeLessThanOrEqual(maxSharedCalls + maxCallsPerName * living)
+  return calls
+})
