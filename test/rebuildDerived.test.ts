@@ -1,7 +1,7 @@
 /** A salvage computes the same derived cells as the operations of the collections do, with and without their Schemas. */
 import { Effect, Layer, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, Store } from "@weft/domain"
+import { DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
@@ -18,6 +18,7 @@ const server = MemoryBackend.make()
 
 const sound = await Effect.gen(function* () {
   yield* DMap.make("single", { key: value, value: Schema.Uint8Array }).set(0, new Uint8Array(9))
+  yield* Effect.andThen(DList.make("dropped", { value }).append(1), Migrations.drop("dropped"))
   yield* DBytes.make("bytes").write(40_000, Uint8Array.of(1))
   yield* DRef.make("ref", { value, initial: 0 }).set(1, expiring)
   for (const i of [1, 2, 3, 4]) {
@@ -41,10 +42,10 @@ const sound = await Effect.gen(function* () {
 const nameOf = (key: Key) => decode(key).map(String).join(" ")
 const cellsOf = () => new Map(sound.map(({ cell, key }) => [key, cell.value]))
 
-const salvaged = (...lost: ReadonlyArray<RegExp>) => {
+const salvage = (...lost: ReadonlyArray<RegExp>) => {
   const cells = cellsOf()
   for (const key of cells.keys()) if (lost.some((pattern) => pattern.test(nameOf(key)))) cells.delete(key)
-  rebuildDerived(
+  const notes = rebuildDerived(
     {
       get: (key) => cells.get(key),
       set: (key, value) => void cells.set(key, value),
@@ -58,8 +59,13 @@ const salvaged = (...lost: ReadonlyArray<RegExp>) => {
     },
     true
   )
-  return cells
+  return { cells, notes }
 }
+
+const salvaged = (...lost: ReadonlyArray<RegExp>) => salvage(...lost).cells
+
+it("a salvage does not say that a dropped name has lost its Schema", () =>
+  expect(salvage().notes.filter((note) => note.includes('"dropped"'))).toEqual([]))
 
 /** A counter of 0 is the same as none. */
 const matching = (cells: ReadonlyMap<Key, Value>, pattern: RegExp) =>

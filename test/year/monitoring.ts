@@ -7,8 +7,8 @@ import type { World } from "./World.ts"
 /** For the store as a whole, and for the queue, the job queue and the workflow that all periods share. */
 const maxSharedCalls = 50
 
-/** For each name that may still have data. */
-const maxCallsPerName = 4
+/** For each name that may still have data, on average. Most of them are empty long before they must be. */
+const maxCallsPerName = 1
 
 /** Returns the calls. `living` is the number of names that may still have data. All others are empty or `dropped`. */
 export const checkMonitoring = Effect.fnUntraced(function* (

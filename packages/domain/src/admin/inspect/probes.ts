@@ -1,9 +1,9 @@
 /**
- * Finds the *quiet* collections among many, with one call for hundreds of them. A quiet collection has no work that
+ * Finds the *calm* collections among many, with one call for hundreds of them. A calm collection has no work that
  * could be late or dead, and its counters can be read. So a check for problems need not read it.
  *
  * A *probe* has the few reads that tell this for one collection. It must cover each cell from which the checks of its
- * kind could make a problem. In doubt, a collection is not quiet: that only costs the calls of its own check.
+ * kind could make a problem. In doubt, a collection is not calm: that only costs the calls of its own check.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -72,8 +72,8 @@ export const readTogether = Effect.fnUntraced(function* (all: ReadonlyArray<Read
   return (yield* Effect.forEach(calls, send)).flat()
 })
 
-/** What is known of a quiet collection. */
-export interface Quiet {
+/** What is known of a calm collection. */
+export interface Calm {
   /** Whether its size, or its value as a counter, is 0. */
   readonly isEmpty: boolean
   /** Only of a job queue. */
@@ -81,14 +81,14 @@ export interface Quiet {
 }
 
 export interface Probe extends Reads {
-  /** Returns `undefined` unless the collection is quiet. Throws if a cell is corrupted. */
-  readonly judge: (reply: Reply) => Quiet | undefined
+  /** Returns `undefined` unless the collection is calm. Throws if a cell is corrupted. */
+  readonly judge: (reply: Reply) => Calm | undefined
 }
 
 /** Returns the result of each probe. */
 export const runProbes = (
   probes: ReadonlyArray<Probe>
-): Effect.Effect<ReadonlyArray<Quiet | undefined>, StoreError, Store> =>
+): Effect.Effect<ReadonlyArray<Calm | undefined>, StoreError, Store> =>
   Effect.map(readTogether(probes), (replies) =>
     replies.map((reply, i) =>
       Result.getOrUndefined(Result.flatMap(reply, (cells) => Result.try(() => probes[i]!.judge(cells))))
@@ -114,7 +114,7 @@ const without = (name: string, work: ReadonlyArray<KeySpan>, { judge, keys, rang
 
 const nothing: Probe = { keys: [], ranges: [], judge: () => ({ isEmpty: false }) }
 
-/** The probe of a collection that is never quiet. */
+/** The probe of a collection that is never calm. */
 export const never: Probe = { ...nothing, judge: () => undefined }
 
 const ofList = (name: string): Probe =>
@@ -162,7 +162,7 @@ const ofTopic = (name: string): Probe =>
 
 const noOpenJobs = { waiting: 0, delayed: 0, blocked: 0, active: 0, dead: 0 }
 
-/** A quiet job queue may still keep jobs that were completed or cancelled. */
+/** A calm job queue may still keep jobs that were completed or cancelled. */
 export const probeOfJobs = (name: string): Probe => {
   const cells = new JobCells(name)
   const { active, blocked, dead, delayed, waiting } = cells.lists

@@ -8,14 +8,14 @@ import type { KeySpan } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import * as Catalog from "../Catalog.ts"
-import { never, probeOfWork, probesByKind, type Quiet, readTogether, runProbes } from "./probes.ts"
+import { never, probeOfWork, probesByKind, type Calm, readTogether, runProbes } from "./probes.ts"
 
 export interface Surveyed {
   readonly name: string
   /** As in `Catalog.Entry`, or as it is stored if Weft has no handle for it. Empty if it is corrupted. */
   readonly kind: string
   /** `undefined` if the collection needs a check of its own. */
-  readonly quiet: Quiet | undefined
+  readonly calm: Calm | undefined
   /** Opens the collection at the first call. That reads nothing, but costs far more CPU time than the survey. */
   readonly entry: () => Catalog.Entry | Catalog.Unreadable
 }
@@ -49,7 +49,7 @@ export const of = Effect.fnUntraced(function* (
       return { name, ...describe(SchemaCells.storedOf(cells, name)) }
     })
     .filter(({ schemas }) => schemas.length > 0)
-  const quiet = yield* runProbes(
+  const calm = yield* runProbes(
     found.map(({ isSound, kind, name }) => {
       if (!isSound) return never
       return kind === "TupleSpace" ? probeOfWork(name, workOfSpace(name)) : (probesByKind.get(kind)?.(name) ?? never)
@@ -57,6 +57,6 @@ export const of = Effect.fnUntraced(function* (
   )
   return found.map(({ kind, name, schemas }, i): Surveyed => {
     let entry: ReturnType<Surveyed["entry"]> | undefined
-    return { name, kind, quiet: quiet[i], entry: () => (entry ??= Catalog.open(name, schemas, checks)) }
+    return { name, kind, calm: calm[i], entry: () => (entry ??= Catalog.open(name, schemas, checks)) }
   })
 })

@@ -54,8 +54,8 @@ export const inboxProblems = Effect.fnUntraced(function* (
   const known = new Set(queues.map(({ name }) => name))
   const listed = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.undefined)
   const isCut = listed !== undefined && listed.length >= InspectInbox.maxQueues
-  // A client with a user's token may ask only for the queues that it can name. A quiet queue has no rows.
-  const unlisted = listed === undefined || isCut ? queues.filter(({ quiet }) => quiet === undefined) : []
+  // A client with a user's token may ask only for the queues that it can name. A calm queue has no rows.
+  const unlisted = listed === undefined || isCut ? queues.filter(({ calm }) => calm === undefined) : []
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))
   const found = yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.has(name)), manyAtOnce)
