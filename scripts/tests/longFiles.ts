@@ -90,7 +90,8 @@ const takingLong = [
   "test/copies/otherVersion.test.ts",
   "test/copies/sameVersion.test.ts",
   "test/effect/activities.test.ts",
-  "test/joins/law.test.ts"
+  "test/joins/law.test.ts",
+  "test/year/deleted.test.ts"
 ]
 
 /** These skip the tests that don't apply to their store or size, and `npm test` skips nothing. */

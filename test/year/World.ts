@@ -34,6 +34,14 @@ export class World {
     return this.server.sync!.range({ start: "", end: "\xff" }).map(({ key }) => format(key))
   }
 
+  /** The keys of the cells that have an ASCII text in their key or their value. */
+  tracesOf(text: string): ReadonlyArray<string> {
+    return this.server
+      .sync!.range({ start: "", end: "\xff" })
+      .filter(({ cell, key }) => key.includes(text) || Buffer.from(cell.value.bytes).includes(text))
+      .map(({ key }) => format(key))
+  }
+
   /** Skips idle time. To running processes, it is as if all of them had been paused. */
   skip(millis: number): Effect.Effect<void> {
     return Effect.suspend(() => {

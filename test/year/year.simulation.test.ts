@@ -1,6 +1,6 @@
 /**
  * A year in which nobody looks. In each period, processes use new names of every kind, drop some old ones, and share a
- * lock, a queue, a job queue and a workflow. Some are killed at a random call. The rest of the period is skipped.
+ * lock, a queue, a job queue and a workflow. They also store new keys, and delete them. Some are killed at a random call. The rest of the period is skipped.
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
@@ -12,12 +12,14 @@ import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Description } from "@weft/domain/internal"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { deletedPrefix, deletions } from "./deletions.ts"
 import { droppedCells, uses } from "./uses.ts"
 import { dayMillis, type Process, World } from "./World.ts"
 
 const periods = isFullScale ? 730 : 24
 const periodMillis = (365 * dayMillis) / periods
 const namesPerPeriod = 6
+const deletionsPerPeriod = 2
 const kinds = Object.keys(uses)
 
 /** After so many periods, all work is done, and nothing of a name is alive. Elections last longest. */
@@ -52,6 +54,8 @@ class Year {
   readonly names = new Map<string, Name>()
   /** The period of each piece of work that was accepted, and is not done. */
   readonly open = new Map<string, number>()
+  /** The texts that were stored and deleted, each with its period. */
+  readonly deleted = new Map<string, number>()
   readonly lasting: Array<Process> = []
   readonly prng: Prng
   period = 0
@@ -93,6 +97,15 @@ class Year {
     this.names.set(name, { kind, period: this.period, base, fate })
   })
 
+  /** Stores a new key and deletes it, in a process that may be killed right afterwards. */
+  readonly deleteNewKey = Effect.gen({ self: this }, function* () {
+    const text = `secret${this.deleted.size}.`
+    const { run } = deletions[this.deleted.size % deletions.length]!
+    const isKilled = this.prng.chance(0.5)
+    yield* this.world.once(({ die }) => Effect.andThen(run(text), isKilled ? die : Effect.void))
+    this.deleted.set(text, this.period)
+  })
+
   readonly dropOldNames = Effect.gen({ self: this }, function* () {
     for (const [name, each] of this.names) {
       while (each.fate === "to drop") if (yield* this.somewhere(() => Migrations.drop(name))) each.fate = "dropped"
@@ -124,7 +137,9 @@ class Year {
     const { lasting, names, period, world } = this
     collectGarbage()
     const heapBytes = process.memoryUsage().heapUsed
-    const cells = world.cells()
+    for (const [text, since] of this.deleted)
+      if (period - since >= periodsToExpire) expect(world.tracesOf(text), `traces of ${text}`).toEqual([])
+    const cells = world.cells().filter((cell) => !cell.includes(deletedPrefix))
     const ownerOf = (cell: string) => /\w+#\d+#/.exec(cell)?.[0] ?? (cell.includes('"report"') ? "reports" : "other")
     const byName = Map.groupBy(cells, ownerOf)
     const inHeap: Array<string> = []
@@ -163,6 +178,7 @@ class Year {
         yield* this.doSharedWork
         yield* this.dropOldNames
         yield* Effect.replicateEffect(this.useNewName, namesPerPeriod)
+        yield* Effect.replicateEffect(this.deleteNewKey, deletionsPerPeriod)
         yield* Effect.sleep("15 seconds")
         expect(
           [...this.open].filter(([, since]) => this.period - since > periodsToFinish),

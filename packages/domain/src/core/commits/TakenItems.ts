@@ -24,6 +24,7 @@ import type { Version } from "./Version.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
+import { shared } from "../SystemKeys.ts"
 import { hasSameBytes, Value } from "../values/Value.ts"
 import { encodeString } from "../values/ValueCodec.ts"
 
@@ -55,6 +56,8 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
     // must change in one commit, but a large take is requeued in several. So the requeue leaves totals alone. Instead
     // it marks the entry as pending, and the next reader of the total counts it again.
     if (kind === WriteKind.none || isOfTotal(key)) continue
+    // A reminder only asks the cleanup to look, so it may stay.
+    if (key.startsWith(shared.reminders)) continue
     if (kind === WriteKind.add) counts.push({ key, delta })
     else if (kind === WriteKind.delete && value !== undefined) cells.push({ key, value })
     else return undefined

@@ -8,10 +8,14 @@
  *
  * `sweep.ts` uses this for maps with indexes and for tuple spaces. It knows a collection only by its name, and so lacks
  * the application's code that finds the index cells of an item.
+ *
+ * A writer may lack that code too, as an older release does. If it removes an entry, it requests such a search by the
+ * cell `(name, null, "search", time)`.
  */
 import type { Collection } from "../collections/base/Collection.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { graceMillis } from "../../core/ReminderCells.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
@@ -42,6 +46,31 @@ interface Pass {
 const never = Number.MAX_VALUE
 
 const beginning: Pass = { phase: "items", from: "", hasRemoved: false, nextMillis: never, steps: 0 }
+
+/** A search reads all index cells of a map. So all requests of a day share one. In milliseconds. */
+const searchEveryMillis = 86_400_000
+
+const requestsOf = ({ meta }: Collection<any>): Key => meta + encodePart("search")
+
+/**
+ * Asks for a search, because the transaction removes an entry and leaves its index cells. Reads nothing. The request is a
+ * counter for the same reason as a stale flag (`flagAsStale`).
+ */
+export const requestSearch = (tx: TxView, base: Collection<any>): void => {
+  const remind = base.expiring?.remind
+  // Only the collection of a sweep sets no reminders. Its pass searches anyway.
+  if (remind === undefined) return
+  const millis = Math.ceil((tx.nowMillis() + graceMillis) / searchEveryMillis) * searchEveryMillis
+  tx.add(requestsOf(base) + encodePart(millis), 1)
+  remind(tx, millis)
+}
+
+/** Returns the first requests, the earliest first. */
+const requestsIn = (tx: TxView, base: Collection<any>, limit: number) => {
+  const start = requestsOf(base)
+  const cells = tx.peek({ start, end: prefixEnd(start), limit })
+  return cells.map(({ key }) => ({ key, millis: Number(decodePart(key, start.length).part) }))
+}
 
 /** Reads a page without a conflict with writers. `from` is where the next page begins, if there may be one. */
 const pageOf = (tx: TxView, prefix: Key, pass: Pass, limit: number) => {
@@ -75,11 +104,19 @@ const removeIndexCells = (tx: TxView, layout: Layout, pass: Pass, limit: number)
   return from === undefined ? { ...pass, phase: "done" } : { ...pass, from }
 }
 
+/** Begins a pass, which takes over the requests that are due. */
+const begin = (tx: TxView, requests: ReturnType<typeof requestsIn>): Pass => {
+  const due = requests.filter(({ millis }) => millis <= tx.nowMillis())
+  for (const { key } of due) tx.delete(key)
+  return { ...beginning, hasRemoved: due.length > 0 }
+}
+
 /** Does the next step of a collection's pass. Returns when more is due, or `Infinity`. */
 export const continuePass = (tx: TxView, base: Collection<unknown>, limit: number, layout: Layout): number => {
   const key = base.meta + encodePart("pass")
   const stored = tx.get(key)
-  let pass = stored === undefined ? beginning : (jsonOf(stored) as Pass)
+  const requests = requestsIn(tx, base, limit)
+  let pass = stored === undefined ? begin(tx, requests) : (jsonOf(stored) as Pass)
   if (pass.phase === "items") pass = removeItems(tx, layout, pass, limit)
   if (pass.phase === "indexCells") pass = removeIndexCells(tx, layout, pass, limit)
   const steps = pass.steps + 1
@@ -94,5 +131,7 @@ export const continuePass = (tx: TxView, base: Collection<unknown>, limit: numbe
   // While a pass of several steps ran, a writer may have added an item at a position that it had already passed. The
   // reminder of that item may have been used up for a step of this pass. So plan another pass.
   if (stored !== undefined && pass.hasRemoved) return restedMillis
-  return pass.nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(pass.nextMillis, restedMillis)
+  const requested = requests.filter((each) => !tx.hasWritten(each.key)).map(({ millis }) => millis)
+  const nextMillis = Math.min(pass.nextMillis, ...requested)
+  return nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(nextMillis, restedMillis)
 }

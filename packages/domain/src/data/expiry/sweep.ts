@@ -13,6 +13,7 @@ import { ShardedCapacity } from "../collections/base/ShardedCapacity.ts"
 import { evictCounters } from "../collections/counters/evictCounters.ts"
 import { rangeWithin } from "../collections/map/IndexRegistry.ts"
 import { MapIndexes } from "../collections/map/MapIndexes.ts"
+import { TotalCounters } from "../collections/map/TotalCells.ts"
 import { QueueCells } from "../collections/queue/QueueCells.ts"
 import { Retention } from "../collections/topic/Retention.ts"
 import { cellPrefix, type Generation, indexCellsPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
@@ -48,7 +49,8 @@ type Sweep = (tx: TxView, base: Collection<unknown>, limit: number) => number | 
  * - The index cells, which make up the indexes that the application has declared (`mapIndexes`).
  *
  * Only the application's code can compute the index cells of an entry. So if the map has indexes, this removes the
- * entries first, and then searches the indexes for cells without an entry (`pass.ts`).
+ * entries first, and then searches the indexes for cells without an entry (`pass.ts`). This also removes the
+ * empty counters of totals.
  */
 const sweepMap: Sweep = (tx, { index: expiryPrefix, items: entryPrefix, meta, name }, limit) => {
   const hooks: Hooks = {
@@ -60,17 +62,24 @@ const sweepMap: Sweep = (tx, { index: expiryPrefix, items: entryPrefix, meta, na
   const mapIndexes = new MapIndexes(base, new KeyOf(Schema.String, name))
   const generations = mapIndexes.registry.list(tx)
   if (generations.length === 0) return Items.evictSome(base, tx, limit)
+  const totals = generations.filter(({ isTotal }) => isTotal === true)
+  const nextOfTotals = totals.map((total) => new TotalCounters(base, total).removeEmpty(tx, limit))
   const next = continuePass(tx, base, limit, {
     // The pass finds the expired entries by going through their expiry cells.
     items: expiryPrefix,
     isOrdered: true,
     expiryOf: ({ key }) => decodePart(key, expiryPrefix.length).part as number,
-    remove: (expired) => Items.evictExpired(base, tx, expired.length),
+    remove: (expired) => {
+      Items.evictExpired(base, tx, expired.length)
+      // These removals leave notes, but `base` sets no reminders.
+      if (totals.length > 0) nextOfTotals.push(tx.nowMillis() + graceMillis)
+    },
     indexCells: indexCellsPrefix(meta),
     // Returns the key of the entry that an index cell points to.
     itemOf: (cell) => entryPrefix + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
   })
-  return generations.some((each) => removeStaleFlagsIfEmpty(tx, meta, each, limit)) ? tx.nowMillis() : next
+  const hasMoreFlags = generations.some((each) => removeStaleFlagsIfEmpty(tx, meta, each, limit))
+  return hasMoreFlags ? tx.nowMillis() : Math.min(next, ...nextOfTotals)
 }
 
 /**
@@ -81,7 +90,10 @@ const sweepMap: Sweep = (tx, { index: expiryPrefix, items: entryPrefix, meta, na
 const removeStaleFlagsIfEmpty = (tx: TxView, meta: Key, generation: Generation, limit: number): boolean => {
   // Returns the range of the first cells of one kind. The kind "by" is the index cells, and "stale" the stale flags.
   const first = (kind: "by" | "stale", limit: number) => ({ ...rangeWithin(cellPrefix(meta, kind, generation)), limit })
-  if (generation.state !== "ready" || tx.range(first("by", 1)).length > 0) return false
+  if (generation.state !== "ready" || generation.isTotal === true) return false
+  // The peek keeps the sweep of an index that is in use from conflicting with its writers.
+  const isInUse = tx.peek(first("by", 1)).some(({ key }) => !tx.hasWritten(key))
+  if (isInUse || tx.range(first("by", 1)).length > 0) return false
   const staleFlags = tx.range(first("stale", limit))
   for (const { key } of staleFlags) tx.delete(key)
   return staleFlags.length === limit

@@ -369,15 +369,15 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
       const older = DMap.make(name, options)
       const read = Tx.transact(Effect.all([keysOf(users.by.email.entries()), keysOf(users.totals.uses.entries())]))
       yield* users.set(1, { email: "ada" })
-      // Stale flags stay until a read needs to be rid of them.
+      // Stale flags stay until a read needs to be rid of them. The other kinds wait for the cleanup.
       const cells = Effect.zipWith(
         cellsOf(name),
-        cellsOf(name, null, "stale"),
-        (all, flags) => all.length - flags.length
+        Effect.forEach(["stale", "search", "totalCount", "totalCheck"], (kind) => cellsOf(name, null, kind)),
+        (all, staying) => all.length - staying.flat().length
       )
       const length = yield* cells
       const later = Effect.all([TestClock.withLive(Effect.sleep(1)), TestClock.adjust(100)])
-      // The first change leaves notes. The second leaves only a stale cell and an empty counter.
+      // The first change leaves notes. The second leaves only a stale cell.
       for (const change of [
         older.set(1, { email: "bob" }),
         Effect.andThen(users.set(2, { email: "cy" }), older.remove(2))

@@ -279,8 +279,9 @@ const laws: ReadonlyArray<Law> = [
       yield* users.set(0, { email: "", tags: [] })
       const cells = Effect.zipWith(
         cellsOf("indexed-abandoned", null),
-        cellsOf("indexed-abandoned", null, "stale"),
-        (all, flags) => all.length - flags.length
+        // A request for a search has no key of an entry, and all removals of a day share it.
+        Effect.forEach(["stale", "search"], (kind) => cellsOf("indexed-abandoned", null, kind)),
+        (all, flags) => all.length - flags.flat().length
       )
       const before = yield* cells
       for (const key of [1, 2, 3]) {

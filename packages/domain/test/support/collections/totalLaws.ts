@@ -159,16 +159,15 @@ export const totalLaws: ReadonlyArray<Law> = [
       yield* Migrations.migrate(doubled)
       yield* isExact(doubled, undefined, 2)
       const cells = Effect.map(
-        Effect.forEach(["totalCount", "totalSum", "totalShare"], (kind) => cellsOf(name, null, kind)),
+        Effect.forEach(["totalCount", "totalSum", "totalShare", "totalCheck"], (kind) => cellsOf(name, null, kind)),
         (all) => all.map(({ length }) => length)
       )
       yield* doubled.removeMany([0, 1, 20])
       assert.deepEqual(yield* doubled.totals.sales.entries({ limit: 1 }), [[2, { count: 1, sum: 0 }]])
-      assert.deepEqual(yield* cells, [38, 1, 37])
-      yield* Migrations.migrate(doubled)
-      assert.deepEqual(yield* cells, [37, 0, 37])
+      // The cleanup removes the empty counters later, and the drop must take its notes along.
+      assert.deepEqual(yield* cells, [40, 1, 37, 3])
       const dropped = yield* DMap.dropUnusedIndexes(DMap.make(name, options))
-      assert.deepEqual([dropped.map(({ isTotal }) => isTotal), yield* cells], [[true], [0, 0, 0]])
+      assert.deepEqual([dropped.map(({ isTotal }) => isTotal), yield* cells], [[true], [0, 0, 0, 0]])
     })
   }
 ]

@@ -36,6 +36,7 @@ import { decodePart, format, formatPart } from "../../../core/keys/KeyDecode.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../../core/values/ValueMetadata.ts"
+import { requestSearch } from "../../expiry/pass.ts"
 import { hasExpired } from "../../expiry/renewals.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { ifEnough } from "../../schema/keptFields.ts"
@@ -141,7 +142,7 @@ export class IndexCells<K, V> {
    * reads nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
-  /** A read calls this when it finds stale flags, which slow it down. `MapIndexes` then removes the stale cells. */
+  /** An operation calls this when it finds stale flags or pending entries. `MapIndexes` then removes the stale cells. */
   onStaleFlags: (tx: TxView) => void = () => {}
   /**
    * A request calls this when it finds many pending entries. `MapIndexes` then indexes them in the background, because
@@ -348,6 +349,7 @@ export class IndexCells<K, V> {
     const before = Result.getOrElse(known, () => noCells)
     const isKnown = old === undefined || (Result.isSuccess(known) && !this.isNewer(tx, old))
     if (!isKnown) flagAsStale(tx, this.staleFlags, entrySuffix)
+    if (!isKnown && next === undefined) requestSearch(tx, this.base)
     // If the old value has expired, another entry may have taken its unique keys since.
     const hasCells = isKnown && !(this.isUnique && old !== undefined && next !== undefined && isExpiredNow(tx, old))
     const added = [...after].filter((cell) => !hasCells || !before.has(cell))
@@ -375,6 +377,8 @@ export class IndexCells<K, V> {
     // an interrupted take puts the entry back, it must be indexed anew. Deleting its `todo` cell with a value achieves
     // that, because the engine then writes that cell back, too.
     if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
+    // If the entry was pending, no catch-up will notice any more that it may have stale cells.
+    if (isEntryRemoved) this.onStaleFlags(tx)
     if (this.hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
   }

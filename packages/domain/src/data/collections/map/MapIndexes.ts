@@ -26,6 +26,7 @@ import {
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import * as Shape from "../../../core/values/Shape.ts"
 import type { Value } from "../../../core/values/Value.ts"
+import { requestSearch } from "../../expiry/pass.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { sortable } from "../../schema/keyOrder.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
@@ -409,14 +410,15 @@ export class MapIndexes<K, V> {
 
   /**
    * Records a change for a generation that this process can't update: a `todo` cell for a new value, and a stale flag
-   * for an old one. In a total, a removed entry loses its share at once.
+   * for an old one. In a total, a removed entry loses its share at once. In an index, the cleanup removes its cells.
    */
   private setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
     const isRemoved = after === undefined
     const entrySuffix = cellKey.slice(items.length)
     const todo = cellPrefix(meta, "todo", generation) + entrySuffix
-    if (isRemoved && generation.isTotal === true) new TotalCounters(meta, generation).setShare(tx, entrySuffix, "")
+    if (isRemoved && generation.isTotal === true) new TotalCounters(this.base, generation).setShare(tx, entrySuffix, "")
+    if (isRemoved && generation.isTotal !== true) requestSearch(tx, this.base)
     if (before !== undefined && generation.isTotal !== true)
       flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
     // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the

@@ -235,7 +235,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
  * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
  *
  * With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes. Each total
- * adds 1 read, and up to 1 write and 2 additions for each key.
+ * adds 1 read, 1 write, and up to 2 additions for each key. A key that loses an entry costs 1 more write.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
  *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise. A write fails with
@@ -832,8 +832,7 @@ export interface MapTotal<in out I, out R = Store> {
    * Returns the keys that have entries, in their order, each with its count and its sum.
    *
    * - Conflicts: writers that change a count in the range, or a sum that it returns.
-   * - Cost: 1 range, and 1 read per key. The range also has keys whose entries are gone, until a call outside a
-   *   transaction or `Migrations.migrate` removes them.
+   * - Cost: 1 range, and 1 read per key. The range also has keys whose entries have gone in the last minutes.
    */
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [I, Total]>, StoreError, R>
 }

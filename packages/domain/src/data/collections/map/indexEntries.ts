@@ -217,6 +217,8 @@ const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<Inde
     tx.delete(index.changedEntries + entrySuffix)
     if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
   }
+  // The writers of these entries may have left the cells of earlier values, which no read may ever pass.
+  if (index.kind === "index" && entries.some(({ found }) => Result.isSuccess(found))) index.onStaleFlags(tx)
 }
 
 const suffixesIn = (

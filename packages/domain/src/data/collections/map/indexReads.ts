@@ -80,7 +80,7 @@ interface Reading<K, V, P extends Plan = PagePlan> {
  * these cases the read undoes its writes once it has its result.
  *
  * But the read then leaves the work undone, and a server's queries and functions always read inside transactions. The
- * pending entries, stale cells and empty counters that another release has left would slow them down for ever. So the
+ * pending entries and stale cells that another release has left would slow them down for ever. So the
  * process repeats such a read in the background, and this time commits its writes.
  */
 export const read = <K, V, P extends Plan, A>(

@@ -22,7 +22,6 @@ import { findDifferences, markVerified, type Verification, replace } from "./ind
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
-import { removeEmptyKeys } from "./totalReads.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
@@ -201,7 +200,7 @@ export class IndexUpkeep {
 
   /**
    * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that differ. Removes
-   * stale cells, the cells of mended flaws, and the empty keys of totals.
+   * stale cells, and the cells of mended flaws.
    */
   mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.indexes
@@ -245,7 +244,7 @@ export class IndexUpkeep {
     return Effect.gen({ self: this }, function* () {
       yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
       yield* indexes.indexPending(index)
-      yield* index.kind === "total" ? removeEmptyKeys(indexes, index) : removeStaleCells(indexes, index, pace)
+      if (index.kind === "index") yield* removeStaleCells(indexes, index, pace)
       yield* this.pruneFlaws(index)
     })
   }

@@ -1,0 +1,118 @@
+/** What is deleted leaves the store, whoever has deleted it, and that costs the writers no round trip and no conflict. */
+import { Array, Effect, Layer, Logger, Option, Schema } from "effect"
+import { expect, it } from "vitest"
+import { DMap, Lock, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { deletions } from "./deletions.ts"
+import { dayMillis, World } from "./World.ts"
+
+const scenario = (title: string, play: (world: World) => Generator<Effect.Effect<unknown, unknown>, void>) =>
+  it(title, () => {
+    const world = new World()
+    const played = Effect.gen(() => play(world))
+    return world.sim.run(Effect.provide(played, Logger.layer([])))
+  })
+
+const options = { key: Schema.Int, value: Schema.String }
+const byValue = { key: Schema.String, of: (customer: string) => [customer] }
+const old = DMap.make("orders", options)
+const orders = DMap.indexed("orders", { ...options, totals: { sales: { ...byValue, sum: () => 250 } } })
+const indexed = DMap.indexed("orders", { ...options, indexes: { customer: byValue } })
+const customers = (count: number) => Array.makeBy(count, (id) => [id, `${id}@example.org`] as const)
+const cellsWith = (world: World, text: string) => world.cells().filter((cell) => cell.includes(text))
+
+/** Lets time pass. Then a process of another application, which knows none of the collections, runs for a moment. */
+const strangerAfter = (world: World, millis: number) =>
+  Effect.andThen(
+    world.skip(millis),
+    world.once(() => Lock.write("/other").withLock(Effect.sleep("1 second")))
+  )
+
+scenario("no kind keeps a deleted key or value, although its process is killed at once", function* (world) {
+  // Only a process that runs workflows removes old executions. The year has that case.
+  const all = deletions.filter(({ kind }) => kind !== "workflow")
+  for (const [i, { run }] of all.entries()) yield* world.once(({ die }) => Effect.andThen(run(`secret${i}.`), die))
+  expect(world.tracesOf("secret")).not.toEqual([])
+  yield* Effect.replicateEffect(strangerAfter(world, 5 * dayMillis), 3)
+  expect(world.tracesOf("secret")).toEqual([])
+  expect(world.cells().filter((cell) => /"(due|search|totalCheck)"/.test(cell))).toEqual([])
+})
+
+scenario("the empty counters of a total go within minutes, the others stay, and the store rests", function* (world) {
+  const { close, engine, run } = yield* world.start()
+  yield* run(orders.setMany([...customers(300), [-1, "0@example.org"]]))
+  yield* run(orders.removeRange({ from: 0, until: 299 }))
+  // These notes have a later time, and rely on the reminder of the first ones.
+  yield* run(Effect.delay(orders.remove(299), "65 seconds"))
+  yield* Effect.sleep("3 minutes")
+  expect(cellsWith(world, "@example.org")).toHaveLength(2)
+  expect(yield* run(orders.totals.sales.entries())).toEqual([["0@example.org", { count: 1, sum: 250 }]])
+  yield* Effect.sleep("1 hour")
+  const { calls } = world
+  yield* Effect.sleep("3 days")
+  expect([world.calls - calls, engine.dueWork.size, cellsWith(world, '"due"')]).toEqual([0, 0, []])
+  yield* close
+})
+
+scenario("a store in memory removes empty counters, too", function* (world) {
+  const inMemory = Store.layer(Layer.succeed(Backend, world.server))
+  yield* Effect.provide(Effect.all([orders.set(1, "ada"), orders.remove(1), Effect.sleep("3 minutes")]), inMemory)
+  expect(world.tracesOf("ada")).toEqual([])
+})
+
+scenario("a counter stays if its key gets an entry at any step of the cleanup", function* (world) {
+  const [cleaner, writer] = [yield* world.start(), yield* world.start()]
+  for (let millis = -6; millis < 24; millis += 2) {
+    yield* cleaner.run(Effect.andThen(orders.set(1, "ada"), orders.remove(1)))
+    // The reminder is due at the second full minute from now.
+    const dueMillis = 120_000 - (world.sim.elapsedMillis % 60_000)
+    yield* writer.run(Effect.delay(orders.set(1, "ada"), dueMillis + millis))
+    yield* Effect.sleep("1 second")
+    expect(cellsWith(world, "totalCheck")).toEqual([])
+    expect(yield* writer.run(orders.totals.sales.get("ada"))).toEqual({ count: 1, sum: 250 })
+  }
+  yield* Effect.all([cleaner.close, writer.close])
+})
+
+scenario("a removal takes two round trips, and the cleanup of a busy key causes no conflict", function* (world) {
+  const processes = yield* Effect.replicateEffect(world.start(), 2)
+  const [first] = processes
+  yield* first!.run(orders.setMany([-1, -2].map((id) => [id, "ada"] as const)))
+  // After this write, the process no longer guesses that entries are new.
+  yield* first!.run(Effect.delay(orders.set(-2, "ada"), "1 second"))
+  const { calls } = world
+  yield* first!.run(orders.remove(-2))
+  expect(world.calls - calls).toBe(2)
+  // The reminder is due two minutes after the start.
+  yield* Effect.sleep(119_950 - world.sim.elapsedMillis)
+  const churn = (id: number) => Effect.replicateEffect(Effect.andThen(orders.set(id, "ada"), orders.remove(id)), 40)
+  const [note] = cellsWith(world, "totalCheck")
+  yield* Effect.forEach(processes, ({ run }, id) => run(churn(id)), { concurrency: 2 })
+  expect(world.cells()).not.toContain(note)
+  expect(processes.map(({ engine }) => engine.stats.foreignConflicts + engine.stats.localConflicts)).toEqual([0, 0])
+  yield* Effect.forEach(processes, ({ close }) => close)
+})
+
+scenario("an interrupted removal puts its entry back, although it has set a reminder", function* (world) {
+  const { close, run } = yield* world.start()
+  yield* run(orders.set(1, "ada"))
+  const removal = yield* Effect.forkChild(run(orders.remove(1)))
+  world.server.sync!.watch(() => removal.interruptUnsafe())
+  yield* Effect.sleep("1 second")
+  expect(cellsWith(world, '"due"')).toHaveLength(1)
+  expect(yield* run(orders.get(1))).toEqual(Option.some("ada"))
+  yield* close
+})
+
+scenario("the index cells that an old release leaves go in one search, and the others stay", function* (world) {
+  yield* world.once(() => indexed.setMany(customers(300)))
+  yield* world.once(({ die }) => Effect.andThen(old.removeRange({ from: 2 }), die))
+  yield* Effect.replicateEffect(strangerAfter(world, 2 * dayMillis), 3)
+  expect(cellsWith(world, "@example.org")).toHaveLength(2)
+  expect(cellsWith(world, '"due"')).toEqual([])
+  // The reminder of the total comes first, and must not make the cleanup forget the search.
+  yield* world.once(() => Effect.all([orders.totals.sales.get(""), orders.set(0, "other"), orders.remove(1)]))
+  yield* Effect.andThen(strangerAfter(world, 180_000), strangerAfter(world, 2 * dayMillis))
+  expect(cellsWith(world, "1@example.org")).toEqual([])
+  expect(yield* world.once(() => indexed.by.customer.keys())).toEqual([0])
+})
