@@ -16,6 +16,8 @@ import { Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
 import { readUnlessRestoring } from "../../stm/store/restoreMarker.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import { formatHistory, parseHistory } from "./historyText.ts"
+import { parseOnce } from "./parsedTexts.ts"
 
 /** What a schema's cell contains. */
 export interface Description {
@@ -168,7 +170,7 @@ const schemasOf = (cells: ReadonlyArray<SchemaCell>, subSchema: string | undefin
       return (history ??=
         cell === undefined
           ? noHistory
-          : parse(cell.value, cell.key, (text): History => ({ ...noHistory, ...(JSON.parse(text) as History) })))
+          : parse(cell.value, cell.key, (text) => parseOnce(text, parseHistory)))
     }
   }
 }
@@ -227,7 +229,7 @@ const rankOf = (schema: RegisteredSchema, { migrations, retired }: History): num
 }
 
 export const writeHistory = (tx: TxView, name: string, history: History, subSchema?: string): void =>
-  tx.set(historyKey(name, subSchema), jsonValue(JSON.stringify(history)))
+  tx.set(historyKey(name, subSchema), jsonValue(formatHistory(history)))
 
 export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
 

@@ -62,13 +62,10 @@ export const lifted = ({ fenced }: History, numbers: ReadonlyArray<number>): Rea
  * Whether a process converts values that are in use. Its Schema is then that of a later release, although it equals one
  * that was fenced off. With `countsBack`, a migration back counts, too: `migrate` then undoes the earlier migration.
  */
-export const isSuccessor = ({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>, countsBack: boolean): boolean => {
-  const { history } = stored
-  return verdicts.some(({ number, reading }) => {
-    if (history.dropped.includes(number) || history.retired.includes(number) || isFenced(history, number)) return false
-    return reading?.how === "migrate" && (countsBack || reading.migrations[0]!.isBack !== true)
-  })
-}
+export const isSuccessor = (comparison: Comparison, verdicts: ReadonlyArray<Verdict>, countsBack: boolean): boolean =>
+  verdicts
+    .filter(({ number }) => comparison.isInUse(number) && !isFenced(comparison.stored.history, number))
+    .some(({ reading }) => reading?.how === "migrate" && (countsBack || reading.migrations[0]!.isBack !== true))
 
 export const wasDropped = (name: string): StoreError =>
   schemaMismatch(

@@ -29,6 +29,7 @@ import * as Shape from "../../../core/values/Shape.ts"
 import { Value } from "../../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../../core/values/ValueCodec.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
+import { parseOnce } from "../../schema/parsedTexts.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { getUsuallyAbsent } from "../../../stm/reads/guesses.ts"
 import type { Collection } from "../base/Collection.ts"
@@ -97,9 +98,6 @@ export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: pr
 export const jsonValue = (json: unknown): Value => new Value(encodeString(JSON.stringify(json), 0))
 export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.bytes))
 
-const includes = (all: ReadonlyArray<Shape.Shape>, shape: Shape.Shape): boolean =>
-  all.some((each) => ShapeOrder.isSame(each, shape))
-
 export const isDeclaredAlike = (stored: Definition, own: DeclaredDefinition): boolean =>
   stored.version === own.version &&
   stored.isUnique === own.isUnique &&
@@ -132,8 +130,10 @@ const fitsIn = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape, b: Sha
  * values may differ by a compatible change, and by migrations that keep the fields `roots`.
  */
 const fits = (stored: Definition, own: Definition, roots: Declared<any, any>["roots"]): boolean => {
-  const addsNoChange = (a: Definition, b: Definition) =>
-    a.migrations.every((from) => includes(b.migrations, from) || areKept(roots, from, a.value))
+  const addsNoChange = (a: Definition, b: Definition) => {
+    const isShared = ShapeOrder.isAmong(b.migrations)
+    return a.migrations.every((from) => isShared(from) || areKept(roots, from, a.value))
+  }
   return (
     isDeclaredAlike(stored, own) &&
     addsNoChange(stored, own) &&
@@ -217,7 +217,7 @@ export class IndexRegistry {
 
   definitionOf(tx: TxView, id: number): Definition | undefined {
     const value = tx.get(this.definitionKey(id))
-    return value && (jsonOf(value) as Definition)
+    return value && (parseOnce(decodeString(value.bytes), JSON.parse) as Definition)
   }
 
   /** Adds this process's Schema and migrations to the declared part of a definition. */
@@ -246,8 +246,9 @@ export class IndexRegistry {
   migrationsAfter(tx: TxView, id: number): ReadonlyArray<PreparedMigration> {
     const { fields, isTotal, migrations, value } = this.definitionOf(tx, id)!
     const roots = fields && rootsOf(fields)
+    const wasKnown = ShapeOrder.isAmong(migrations)
     return this.base.registration.migrations
-      .filter(({ shape }) => fitsIn(roots, value, shape) && !includes(migrations, shape))
+      .filter(({ shape }) => !wasKnown(shape) && fitsIn(roots, value, shape))
       .filter(({ shape }) => isTotal === true || !areKept(roots, shape, this.base.codec!.shape))
   }
 

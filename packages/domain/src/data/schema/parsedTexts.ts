@@ -1,0 +1,29 @@
+/**
+ * Caches what the cells with shapes parse to: schemas, histories and the definitions of indexes.
+ *
+ * An opening reads these cells in several transactions, and most tenants have the same ones. All that is known of a
+ * shape is cached by its identity (`ShapeOrder.ts`), so equal texts must give the same object. That knowledge goes when
+ * the text leaves this cache.
+ */
+
+/** The most characters of all texts. Beyond that, the longest unused text goes. */
+export const maxCachedChars = 4 * 2 ** 20
+
+/** The longest unused text comes first. */
+const cache = new Map<string, { readonly parse: unknown; readonly parsed: unknown }>()
+let cachedChars = 0
+
+/** Returns `parse(text)`, which must not be changed. */
+export const parseOnce = <A>(text: string, parse: (text: string) => A): A => {
+  const known = cache.get(text)
+  // One store may have a text as a schema that another store has as a history.
+  const entry = known?.parse === parse ? known : { parse, parsed: parse(text) }
+  if (!cache.delete(text)) cachedChars += text.length
+  cache.set(text, entry)
+  while (cachedChars > maxCachedChars) {
+    const oldest = cache.keys().next().value!
+    cache.delete(oldest)
+    cachedChars -= oldest.length
+  }
+  return entry.parsed as A
+}
