@@ -64,9 +64,11 @@ export class World {
       const onMachine = Effect.provideService(Clock.Clock, this.newClock())
       const killed = Deferred.makeUnsafe<undefined>()
       let callsLeft = Infinity
+      let ownCalls = 0
       const there = Effect.suspend(() => {
         if (callsLeft-- <= 0) return Effect.andThen(Deferred.succeed(killed, undefined), Effect.fail(dead))
         this.calls++
+        ownCalls++
         return Effect.sleep(this.latencyMillis)
       })
       const opened = FarStore.openProcess(FarStore.remote(this.server, { there }))
@@ -75,6 +77,7 @@ export class World {
       return {
         engine,
         killAfter,
+        calls: () => ownCalls,
         isDead: () => Deferred.isDoneUnsafe(killed),
         die: Effect.suspend(() => {
           killAfter(0)

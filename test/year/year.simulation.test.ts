@@ -12,11 +12,13 @@ import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Description } from "@weft/domain/internal"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { isOfReleases, Releases } from "./releases.ts"
 import { droppedCells, uses } from "./uses.ts"
 import { dayMillis, type Process, World } from "./World.ts"
 
 const periods = isFullScale ? 730 : 24
 const periodMillis = (365 * dayMillis) / periods
+const periodsPerRelease = isFullScale ? 14 : 2
 const namesPerPeriod = 6
 const kinds = Object.keys(uses)
 
@@ -126,7 +128,10 @@ class Year {
     const heapBytes = process.memoryUsage().heapUsed
     const cells = world.cells()
     const ownerOf = (cell: string) => /\w+#\d+#/.exec(cell)?.[0] ?? (cell.includes('"report"') ? "reports" : "other")
-    const byName = Map.groupBy(cells, ownerOf)
+    const byName = Map.groupBy(
+      cells.filter((cell) => !isOfReleases(cell)),
+      ownerOf
+    )
     const inHeap: Array<string> = []
     for (const [name, { base, fate, kind, period: since }] of names) {
       // A chore lets go of its handle long before it is due, unless the kind has indexes.
@@ -158,9 +163,11 @@ class Year {
   play(lastingProcesses: number) {
     return Effect.gen({ self: this }, function* () {
       const sizes = []
+      const releases = new Releases(this.world)
       this.lasting.push(...(yield* Effect.replicateEffect(this.world.start(), lastingProcesses)))
       for (this.period = 1; this.period <= periods; this.period++) {
         yield* this.doSharedWork
+        if (this.period % periodsPerRelease === 0) yield* releases.deploy
         yield* this.dropOldNames
         yield* Effect.replicateEffect(this.useNewName, namesPerPeriod)
         yield* Effect.sleep("15 seconds")

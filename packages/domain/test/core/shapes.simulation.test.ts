@@ -14,6 +14,7 @@ import { restoreSchema } from "../../src/data/schema/restoreSchema.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import * as Shape from "../../src/core/values/Shape.ts"
 import { differences } from "../../src/core/values/ShapeDifference.ts"
+import { hashOf, mayFit } from "../../src/core/values/ShapeOutline.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { drawAllowedChange, drawOtherChange } from "../support/schemas/changes.ts"
@@ -72,6 +73,26 @@ describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
       expect(planDiff(old, next), labelOf(old, next)).toEqual([])
       expect(findMisread(random, old, next, 6), labelOf(old, next)).toBeUndefined()
     }
+  })
+
+  it("the outlines of two shapes rule out no change that is accepted, and most others", () => {
+    const random = Prng.make(seed)
+    const counts = { refused: 0, ruledOut: 0 }
+    for (let i = 0; i < 300 * scale; i++) {
+      const plans = [drawPlan(random)]
+      for (let steps = 0; steps < 3; steps++)
+        plans.push(random.pick([drawAllowedChange, drawOtherChange])(random, plans.at(-1)!)?.plan ?? plans[0]!)
+      const shapes = plans.map((plan) => Shape.of(build(plan).schema))
+      for (const [old, next] of shapes.flatMap((a) => shapes.map((b) => [a, b] as const))) {
+        const label = () => `${JSON.stringify(old)}\n${JSON.stringify(next)}\n${replay}`
+        if (differences(old, next).length > 0) {
+          counts.refused++
+          if (!mayFit(old, next)) counts.ruledOut++
+        } else if (!mayFit(old, next) || (differences(next, old).length === 0 && hashOf(old) !== hashOf(next)))
+          expect.fail(label())
+      }
+    }
+    expect(counts.ruledOut).toBeGreaterThan(counts.refused / 2)
   })
 
   it("accepts another change only if old values read the same, and refuses almost none of those", () => {

@@ -17,7 +17,7 @@ import * as Bytes from "../../core/values/ValueCodec.ts"
 import { readUnlessRestoring } from "../../stm/store/restoreMarker.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { formatHistory, parseHistory } from "./historyText.ts"
-import { parseOnce } from "./parsedTexts.ts"
+import { parseOnce, textOf } from "./parsedTexts.ts"
 
 /** What a schema's cell contains. */
 export interface Description {
@@ -168,9 +168,7 @@ const schemasOf = (cells: ReadonlyArray<SchemaCell>, subSchema: string | undefin
     subSchemas: new Map(Array.from(subSchemas, (each) => [each, schemasOf(cells, each)])),
     get history() {
       return (history ??=
-        cell === undefined
-          ? noHistory
-          : parse(cell.value, cell.key, (text) => parseOnce(text, parseHistory)))
+        cell === undefined ? noHistory : parse(cell.value, cell.key, (text) => parseOnce(text, parseHistory)))
     }
   }
 }
@@ -243,7 +241,7 @@ const partsOf = (key: Key): ReadonlyArray<unknown> => {
 
 const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
   try {
-    return fromText(Bytes.decodeString(value.bytes, Bytes.codecBytes.json))
+    return fromText(textOf(value, Bytes.codecBytes.json))
   } catch (error) {
     throw corrupt(`A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`, {
       key: format(key)

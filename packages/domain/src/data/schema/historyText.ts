@@ -5,6 +5,7 @@
  * only 100 shapes. So the cell has each shape once, and a migration names it by its position.
  */
 import type { Shape } from "../../core/values/Shape.ts"
+import { sharedShape } from "./parsedTexts.ts"
 import type { History } from "./SchemaCells.ts"
 
 interface Stored extends Omit<History, "migrations" | "readThrough"> {
@@ -34,7 +35,8 @@ export const formatHistory = (history: History): string => {
 }
 
 export const parseHistory = (text: string): History => {
-  const { migrations, readThrough, shapes, ...rest } = JSON.parse(text) as Stored
+  const { migrations, readThrough, shapes: parsed, ...rest } = JSON.parse(text) as Stored
+  const shapes = parsed.map(sharedShape)
   return {
     ...rest,
     migrations: migrations.map(([from, to]) => ({ from: shapes[from]!, to })),

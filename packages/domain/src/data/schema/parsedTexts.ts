@@ -5,6 +5,17 @@
  * shape is cached by its identity (`ShapeOrder.ts`), so equal texts must give the same object. That knowledge goes when
  * the text leaves this cache.
  */
+import type { Shape } from "../../core/values/Shape.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { decodeString } from "../../core/values/ValueCodec.ts"
+
+const texts = new WeakMap<Value, string>()
+
+/** Decodes a cell, but only once. Its text has up to one shape for each release. */
+export const textOf = (value: Value, codec?: number): string => {
+  if (!texts.has(value)) texts.set(value, decodeString(value.bytes, codec))
+  return texts.get(value)!
+}
 
 /** The most characters of all texts. Beyond that, the longest unused text goes. */
 export const maxCachedChars = 4 * 2 ** 20
@@ -27,3 +38,6 @@ export const parseOnce = <A>(text: string, parse: (text: string) => A): A => {
   }
   return entry.parsed as A
 }
+
+/** Returns one object for equal shapes of different cells, so that they are examined once. */
+export const sharedShape = (shape: Shape): Shape => parseOnce(JSON.stringify(shape), JSON.parse) as Shape

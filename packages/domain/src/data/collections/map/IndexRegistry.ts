@@ -29,7 +29,7 @@ import * as Shape from "../../../core/values/Shape.ts"
 import { Value } from "../../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../../core/values/ValueCodec.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
-import { parseOnce } from "../../schema/parsedTexts.ts"
+import { parseOnce, sharedShape, textOf } from "../../schema/parsedTexts.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { getUsuallyAbsent } from "../../../stm/reads/guesses.ts"
 import type { Collection } from "../base/Collection.ts"
@@ -97,6 +97,11 @@ export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: pr
 
 export const jsonValue = (json: unknown): Value => new Value(encodeString(JSON.stringify(json), 0))
 export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.bytes))
+
+const parseDefinition = (text: string): Definition => {
+  const definition = JSON.parse(text) as Definition
+  return { ...definition, migrations: definition.migrations.map(sharedShape) }
+}
 
 export const isDeclaredAlike = (stored: Definition, own: DeclaredDefinition): boolean =>
   stored.version === own.version &&
@@ -217,7 +222,7 @@ export class IndexRegistry {
 
   definitionOf(tx: TxView, id: number): Definition | undefined {
     const value = tx.get(this.definitionKey(id))
-    return value && (parseOnce(decodeString(value.bytes), JSON.parse) as Definition)
+    return value && parseOnce(textOf(value), parseDefinition)
   }
 
   /** Adds this process's Schema and migrations to the declared part of a definition. */
@@ -326,9 +331,10 @@ export class IndexRegistry {
     change: Pick<Definition, "verifiedCode" | "mayHaveFlaws" | "isOnTrial" | "refutedCode">
   ): void {
     const stored = this.definitionOf(tx, id)
-    const next = { ...stored, ...change }
-    if (stored !== undefined && JSON.stringify(next) !== JSON.stringify(stored))
-      tx.set(this.definitionKey(id), jsonValue(next))
+    if (stored === undefined) return
+    const differs = (name: keyof typeof change) => JSON.stringify(change[name]) !== JSON.stringify(stored[name])
+    if ((Object.keys(change) as Array<keyof typeof change>).some(differs))
+      tx.set(this.definitionKey(id), jsonValue({ ...stored, ...change }))
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {

@@ -1,0 +1,102 @@
+/** An opening must not compare all pairs of a collection's past Schemas. `test/year` bounds whole starts. */
+import * as Schema from "effect/Schema"
+import { describe, expect, it } from "vitest"
+import * as Shape from "../../../src/core/values/Shape.ts"
+import { counts } from "../../../src/core/values/ShapeOrder.ts"
+import { Comparison } from "../../../src/data/schema/Comparison.ts"
+import { formatHistory, parseHistory } from "../../../src/data/schema/historyText.ts"
+import type { PreparedMigration } from "../../../src/data/schema/Migration.ts"
+import { maxCachedChars, parseOnce } from "../../../src/data/schema/parsedTexts.ts"
+import { type Description, type History, noHistory } from "../../../src/data/schema/SchemaCells.ts"
+
+const releases = 40
+const upTo = (end: number) => Array.from({ length: end }, (_, i) => i)
+const flags = (n: number, flag: Schema.Top) => Schema.Struct(Object.fromEntries(upTo(n).map((i) => [`flag${i}`, flag])))
+
+/** The Schema of a field in release `n`. Each change comes with a migration. */
+const changes: Record<string, (n: number) => Schema.Top> = {
+  "a required field": (n) => flags(n, Schema.Boolean),
+  "an optional field": (n) => flags(n, Schema.optionalKey(Schema.Boolean)),
+  "a renamed field in a list": (n) => Schema.Array(Schema.Struct({ [`price${n}`]: Schema.Int })),
+  "a renamed literal": (n) => Schema.Literals(["open", `closed${n}`]),
+  "a version": (n) => Schema.Int.annotate({ storedVersion: n + 1 })
+}
+
+/** The `from` of the migrations in release `n`. */
+type InCode = (n: number) => ReadonlyArray<number>
+
+const last: InCode = (n) => [n - 1]
+
+let collections = 0
+
+/** Makes a collection whose releases have all finished their migrations. Nothing is cached about its shapes. */
+const aged = (change: (n: number) => Schema.Top, inCode: InCode) => {
+  const field = `field${collections++}`
+  const shapes = upTo(releases + 2).map((n) => Shape.of(Schema.Struct({ [field]: change(n) })))
+  const descriptionOf = (n: number): Description => ({ format: 1, kind: "DRef", key: undefined, value: shapes[n] })
+  const steps = upTo(releases).flatMap((n) => inCode(n + 1).map((from) => ({ from: shapes[from]!, n: n + 1 })))
+  const history: History = {
+    ...noHistory,
+    migrations: steps.map(({ from, n }) => ({ from, to: n + 1 })),
+    readThrough: steps.map(({ from, n }) => ({ from, to: shapes[n]!, after: n })),
+    retired: upTo(releases).map((n) => n + 1)
+  }
+  const text = formatHistory(history)
+  const registered = upTo(releases + 1).map((n) => ({
+    key: `${n}`,
+    name: "c",
+    number: n + 1,
+    text: JSON.stringify(descriptionOf(n))
+  }))
+  const compare = (n: number, froms: ReadonlyArray<number>) => {
+    const migrations = froms.map((from) => ({ shape: shapes[from] }) as PreparedMigration)
+    const declared = { name: "c", description: descriptionOf(n), text: JSON.stringify(descriptionOf(n)), migrations }
+    return new Comparison(declared, { registered, history: parseHistory(text) })
+  }
+  return { compare, history, text }
+}
+
+describe.for(Object.entries(changes))("after many migrations for %s", ([, change]) => {
+  it.for<readonly [string, number, InCode, ReadonlyArray<number>]>([
+    ["no migration", releases, last, []],
+    ["its migration", releases, last, last(releases)],
+    ["all migrations", releases, upTo, upTo(releases)],
+    ["a new migration", releases + 1, last, last(releases + 1)]
+  ])("a release with %s looks at a few pairs of shapes for each Schema", ([, release, inCode, froms]) => {
+    const comparison = aged(change, inCode).compare(release, froms)
+    const before = counts.pairs
+    const verdicts = comparison.stored.registered.map((schema) => comparison.verdictOn(schema))
+    expect(verdicts.flatMap(({ mismatch }) => mismatch ?? [])).toEqual([])
+    expect(comparison.unusedMigrations(verdicts)).toEqual([])
+    expect(comparison.unrecorded(verdicts).shapes).toHaveLength(release - releases)
+    expect(comparison.migratedFrom).toHaveLength(release)
+    expect(counts.pairs - before).toBeLessThan(10 * releases)
+    // A value of a retired schema may still turn up.
+    expect(verdicts[0]!.reading?.how).toBe(froms.includes(0) ? "migrate" : "refuse")
+  })
+})
+
+it("a history has each shape once", () => {
+  const { history, text } = aged(changes["a required field"]!, upTo)
+  expect(text.match(/"flag0"/g)).toHaveLength(releases)
+  expect(JSON.stringify(parseHistory(text))).toHaveLength(JSON.stringify(history).length)
+  expect(formatHistory(parseHistory(text))).toHaveLength(text.length)
+})
+
+describe("the cache of parsed texts", () => {
+  const parse = (text: string) => ({ length: text.length })
+
+  it("forgets the longest unused text when it is full", () => {
+    const [a, b, c] = ["a", "b", "c"].map((letter) => letter.repeat(0.4 * maxCachedChars)) as [string, string, string]
+    const [parsedA, parsedB] = [parseOnce(a, parse), parseOnce(b, parse)]
+    parseOnce(a, parse)
+    parseOnce(c, parse)
+    expect(parseOnce(a, parse)).toBe(parsedA)
+    expect(parseOnce(b, parse)).not.toBe(parsedB)
+  })
+
+  it("does not return what a text means in another kind of cell", () => {
+    parseOnce("[]", JSON.parse)
+    expect(parseOnce("[]", parse)).toEqual({ length: 2 })
+  })
+})
