@@ -8,25 +8,27 @@ import type { World } from "./World.ts"
 /** Each third release makes a compatible change. The others need a migration. */
 const isCompatible = (release: number) => release % 3 === 0
 
-const flagsOf = <A>(release: number, flag: (n: number) => A) =>
-  Object.fromEntries(Array.makeBy(release + 1, (n) => [`flag${n}`, flag(n)]))
+const flagsOf = <A>(releases: ReadonlyArray<number>, flag: (n: number) => A) =>
+  Object.fromEntries(releases.map((n) => [`flag${n}`, flag(n)]))
+
+const migratingUpTo = (release: number) => Array.range(0, release).filter((n) => !isCompatible(n))
 
 const schemaOf = (release: number) =>
   Schema.Struct({
-    ...flagsOf(release, (n) => (isCompatible(n) ? Schema.optionalKey(Schema.Boolean) : Schema.Boolean)),
+    ...flagsOf(Array.range(0, release), (n) => (isCompatible(n) ? Schema.optionalKey(Schema.Boolean) : Schema.Boolean)),
     email: Schema.String,
     visits: Schema.Int
   }) as Schema.Codec<unknown> as Schema.Codec<{ readonly email: string; readonly visits: number }>
 
 const convert = (release: number) => (old: { readonly email: string; readonly visits: number }) => ({
-  ...flagsOf(release, () => false),
+  ...flagsOf(migratingUpTo(release), () => false),
   ...old
 })
 
 /** The map has only the migration of its release. The job queue keeps all that it has ever had. */
 const collectionsOf = (release: number) => {
   const migrationOf = (n: number) => (isCompatible(n) ? [] : [Migrations.migration(schemaOf(n - 1), convert(release))])
-  const [value, all] = [schemaOf(release), Array.makeBy(release + 1, migrationOf).flat()]
+  const [value, all] = [schemaOf(release), migratingUpTo(release).flatMap(migrationOf)]
   return {
     members: DMap.indexed("members", {
       key: Schema.Int,
@@ -48,7 +50,7 @@ const collectionsOf = (release: number) => {
 export const isOfReleases = (cell: string): boolean => /"(members|welcomes)"/.test(cell)
 
 /** For each release, the pairs of shapes that a start may look at, and the cells that may stay: one for each Schema. */
-const maxPairsPerRelease = 20
+const maxPairsPerRelease = 10
 const cellsPerRelease = 3
 const maxOtherCells = 30
 
@@ -76,9 +78,9 @@ export class Releases {
       })
     )
     const { calls, pairs } = yield* this.start(release)
-    expect(pairs, `pairs of shapes at a start of release ${release}`).toBeLessThan(maxPairsPerRelease * (release + 1))
+    expect(pairs, `pairs of shapes at a start of release ${release}`).toBeLessThan(maxPairsPerRelease * (release + 6))
     if (release > 0)
-      expect(calls, `calls at a start of release ${release}`).toBeLessThan(2 * (this.firstCalls ??= calls))
+      expect(calls, `calls at a start of release ${release}`).toBeLessThan(1.2 * (this.firstCalls ??= calls))
     const cells = this.world.cells().filter(isOfReleases)
     expect(cells.length, cells.join("\n")).toBeLessThan(maxOtherCells + cellsPerRelease * release)
   })

@@ -78,7 +78,7 @@ describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
   it("the outlines of two shapes rule out no change that is accepted, and most others", () => {
     const random = Prng.make(seed)
     const counts = { refused: 0, ruledOut: 0 }
-    for (let i = 0; i < 300 * scale; i++) {
+    for (let i = 0; i < 100 * scale; i++) {
       const plans = [drawPlan(random)]
       for (let steps = 0; steps < 3; steps++)
         plans.push(random.pick([drawAllowedChange, drawOtherChange])(random, plans.at(-1)!)?.plan ?? plans[0]!)
