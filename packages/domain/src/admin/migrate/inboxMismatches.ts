@@ -19,7 +19,7 @@ export const inboxMismatches = Effect.fnUntraced(function* (inbox: Inbox, { read
   const check = ({ cell, job, key }: Row, schemas: ReturnType<typeof schemasInUse>): void => {
     const { id, options } = rowOf(cell.value)
     const stored = schemas.get(Object(options).schema)
-    const reading = typeof stored === "number" ? readings.get(stored) : undefined
+    const reading = typeof stored === "number" ? readings.get(stored)?.reading : undefined
     const refusal = reading?.how === "refuse" ? reading : undefined
     const why = Result.isFailure(job) ? job.failure : refusal?.error(key).reason.message
     const severity = stored === "fenced" || refusal?.isNewer === false ? "error" : "warning"

@@ -1,6 +1,8 @@
 /** An opening must not compare all pairs of a collection's past Schemas. `test/year` bounds whole starts. */
+import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
+import { DRef, Migrations, Store } from "../../../src/index.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
 import { counts } from "../../../src/core/values/ShapeOrder.ts"
 import { Comparison } from "../../../src/data/schema/Comparison.ts"
@@ -74,6 +76,27 @@ describe.for(Object.entries(changes))("after many migrations for %s", ([, change
     // A value of a retired schema may still turn up.
     expect(verdicts[0]!.reading?.how).toBe(froms.includes(0) ? "migrate" : "refuse")
   })
+})
+
+it("a retired Schema still stops a migration from it to an earlier one", () => {
+  const comparison = aged(changes["a required field"]!, last).compare(1, [2])
+  expect(comparison.verdictOn(comparison.stored.registered[2]!).mismatch?.message).toContain("has had before")
+})
+
+it("a handle notices a new Schema that has not changed the history", async () => {
+  const priceOf = <S extends Schema.Codec<any>>(value: S, initial: S["Type"]) => DRef.make("price", { value, initial })
+  const value = Schema.Struct({ cents: Schema.Int })
+  const migrations = [Migrations.migration(Schema.Int, (cents) => ({ cents }))]
+  const running = DRef.make("price", { value, initial: { cents: 0 }, migrations })
+  const next = priceOf(Schema.Struct({ ...value.fields, note: Schema.optionalKey(Schema.String) }), { cents: 0 })
+  const program = Effect.gen(function* () {
+    yield* priceOf(Schema.Int, 0).set(1)
+    yield* Migrations.migrate(running)
+    yield* Migrations.check([running])
+    yield* next.set({ cents: 2 })
+    return yield* running.get
+  })
+  expect(await Effect.runPromise(Effect.provide(program, Store.layerMemory))).toEqual({ cents: 2 })
 })
 
 it("a history has each shape once", () => {
