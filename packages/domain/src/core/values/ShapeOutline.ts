@@ -2,8 +2,8 @@
  * Tells most shapes apart without comparing them. A collection has a shape for each release, and `ShapeDifference.ts`
  * is too slow to compare all pairs of these.
  *
- * The *outline* of a shape lists its fields and their types, each with its path. A compatible change only adds to that
- * list. So an outline can prove that a shape does not fit another one, but never that it does. It ignores checks, and
+ * For each shape, this file lists its fields and their types, each with its path. A compatible change only adds to that
+ * list. So such an outline can prove that a shape does not fit another one, but never that it does. It ignores checks, and
  * the order and the layout of members.
  */
 import { murmur3 } from "../keys/murmur3.ts"

@@ -16,7 +16,7 @@ import { Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
 import { readUnlessRestoring } from "../../stm/store/restoreMarker.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import { formatHistory, parseHistory } from "./historyText.ts"
+import { formatHistory, parseHistory, type RecordedMigrations } from "./historyText.ts"
 import { parseOnce, textOf } from "./parsedTexts.ts"
 
 /** What a schema's cell contains. */
@@ -36,17 +36,7 @@ export interface RegisteredSchema {
 }
 
 /** What has happened to the schemas of a collection. */
-export interface History {
-  /**
-   * The migrations of all processes that have written to the collection. Each has the shape that it converts from, and
-   * the number of the schema that it converts to.
-   */
-  readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
-  /**
-   * The migrations that processes have used for reading before their first write. Their own schemas had no numbers yet,
-   * so `to` is a shape. `after` is the highest schema number at that time.
-   */
-  readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
+export interface History extends RecordedMigrations {
   /** The schemas under which `migrate` has forbidden to write. */
   readonly fenced: ReadonlyArray<FencedSchema>
   /** The numbers of the schemas of which `migrate` has left no value. */
@@ -168,7 +158,9 @@ const schemasOf = (cells: ReadonlyArray<SchemaCell>, subSchema: string | undefin
     subSchemas: new Map(Array.from(subSchemas, (each) => [each, schemasOf(cells, each)])),
     get history() {
       return (history ??=
-        cell === undefined ? noHistory : parse(cell.value, cell.key, (text) => parseOnce(text, parseHistory)))
+        cell === undefined
+          ? noHistory
+          : parse(cell.value, cell.key, (text) => parseOnce(text, parseHistory) as History))
     }
   }
 }

@@ -6,15 +6,28 @@
  */
 import type { Shape } from "../../core/values/Shape.ts"
 import { sharedShape } from "./parsedTexts.ts"
-import type { History } from "./SchemaCells.ts"
 
-interface Stored extends Omit<History, "migrations" | "readThrough"> {
+/** The part of a `History` that has shapes. Its other fields are stored as they are. */
+export interface RecordedMigrations {
+  /**
+   * The migrations of all processes that have written to the collection. Each has the shape that it converts from, and
+   * the number of the schema that it converts to.
+   */
+  readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
+  /**
+   * The migrations that processes have used for reading before their first write. Their own schemas had no numbers yet,
+   * so `to` is a shape. `after` is the highest schema number at that time.
+   */
+  readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
+}
+
+interface Stored {
   readonly shapes: ReadonlyArray<Shape>
   readonly migrations: ReadonlyArray<readonly [fromPosition: number, toNumber: number]>
   readonly readThrough: ReadonlyArray<readonly [fromPosition: number, toPosition: number, after: number]>
 }
 
-export const formatHistory = (history: History): string => {
+export const formatHistory = (history: RecordedMigrations): string => {
   const shapes: Array<Shape> = []
   const byText = new Map<string, number>()
   const byIdentity = new Map<Shape, number>()
@@ -34,7 +47,7 @@ export const formatHistory = (history: History): string => {
   } satisfies Stored)
 }
 
-export const parseHistory = (text: string): History => {
+export const parseHistory = (text: string): RecordedMigrations => {
   const { migrations, readThrough, shapes: parsed, ...rest } = JSON.parse(text) as Stored
   const shapes = parsed.map(sharedShape)
   return {

@@ -9,31 +9,31 @@ import type { Shape } from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { decodeString } from "../../core/values/ValueCodec.ts"
 
-const texts = new WeakMap<Value, string>()
+const cellTexts = new WeakMap<Value, string>()
 
 /** Decodes a cell, but only once. Its text has up to one shape for each release. */
 export const textOf = (value: Value, codec?: number): string => {
-  if (!texts.has(value)) texts.set(value, decodeString(value.bytes, codec))
-  return texts.get(value)!
+  if (!cellTexts.has(value)) cellTexts.set(value, decodeString(value.bytes, codec))
+  return cellTexts.get(value)!
 }
 
 /** The most characters of all texts. Beyond that, the longest unused text goes. */
 export const maxCachedChars = 4 * 2 ** 20
 
 /** The longest unused text comes first. */
-const cache = new Map<string, { readonly parse: unknown; readonly parsed: unknown }>()
+const parsedByText = new Map<string, { readonly parse: unknown; readonly parsed: unknown }>()
 let cachedChars = 0
 
 /** Returns `parse(text)`, which must not be changed. */
 export const parseOnce = <A>(text: string, parse: (text: string) => A): A => {
-  const known = cache.get(text)
+  const known = parsedByText.get(text)
   // One store may have a text as a schema that another store has as a history.
   const entry = known?.parse === parse ? known : { parse, parsed: parse(text) }
-  if (!cache.delete(text)) cachedChars += text.length
-  cache.set(text, entry)
+  if (!parsedByText.delete(text)) cachedChars += text.length
+  parsedByText.set(text, entry)
   while (cachedChars > maxCachedChars) {
-    const oldest = cache.keys().next().value!
-    cache.delete(oldest)
+    const oldest = parsedByText.keys().next().value!
+    parsedByText.delete(oldest)
     cachedChars -= oldest.length
   }
   return entry.parsed as A

@@ -53,7 +53,7 @@ const aged = (change: (n: number) => Schema.Top, inCode: InCode) => {
   const compare = (n: number, froms: ReadonlyArray<number>) => {
     const migrations = froms.map((from) => ({ shape: shapes[from] }) as PreparedMigration)
     const declared = { name: "c", description: descriptionOf(n), text: JSON.stringify(descriptionOf(n)), migrations }
-    return new Comparison(declared, { registered, history: parseHistory(text) })
+    return new Comparison(declared, { registered, history: { ...history, ...parseHistory(text) } })
   }
   return { compare, history, text }
 }
