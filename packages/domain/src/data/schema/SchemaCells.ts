@@ -19,6 +19,8 @@ import { Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
 import { readUnlessRestoring } from "../../stm/store/restoreMarker.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import { formatHistory, parseHistory, type RecordedMigrations } from "./historyText.ts"
+import { parseOnce, textOf } from "./parsedTexts.ts"
 
 /** What a schema's cell contains. */
 export interface Description {
@@ -37,17 +39,7 @@ export interface RegisteredSchema {
 }
 
 /** What has happened to the schemas of a collection. */
-export interface History {
-  /**
-   * The migrations of all processes that have written to the collection. Each has the shape that it converts from, and
-   * the number of the schema that it converts to.
-   */
-  readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
-  /**
-   * The migrations that processes have used for reading before their first write. Their own schemas had no numbers yet,
-   * so `to` is a shape. `after` is the highest schema number at that time.
-   */
-  readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
+export interface History extends RecordedMigrations {
   /** The schemas under which `migrate` has forbidden to write. */
   readonly fenced: ReadonlyArray<FencedSchema>
   /** The numbers of the schemas of which `migrate` has left no value. */
@@ -178,7 +170,7 @@ const schemasOf = (cells: ReadonlyArray<SchemaCell>, subSchema: string | undefin
       return (history ??=
         cell === undefined
           ? noHistory
-          : parse(cell.value, cell.key, (text): History => ({ ...noHistory, ...(JSON.parse(text) as History) })))
+          : parse(cell.value, cell.key, (text) => parseOnce(text, parseHistory) as History))
     }
   }
 }
@@ -261,7 +253,7 @@ export const writeSchema = (tx: TxView, name: string, number: number, text: stri
 }
 
 export const writeHistory = (tx: TxView, name: string, history: History, subSchema?: string): void =>
-  write(tx, name, historyKey(name, subSchema), jsonValue(JSON.stringify(history)))
+  write(tx, name, historyKey(name, subSchema), jsonValue(formatHistory(history)))
 
 export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
 
@@ -275,7 +267,7 @@ const partsOf = (key: Key): ReadonlyArray<unknown> => {
 
 const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
   try {
-    return fromText(Bytes.decodeString(value.bytes, Bytes.codecBytes.json))
+    return fromText(textOf(value, Bytes.codecBytes.json))
   } catch (error) {
     throw corrupt(`A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`, {
       key: format(key)

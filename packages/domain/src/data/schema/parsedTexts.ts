@@ -1,0 +1,43 @@
+/**
+ * Caches what the cells with shapes parse to: schemas, histories and the definitions of indexes.
+ *
+ * An opening reads these cells in several transactions, and most tenants have the same ones. All that is known of a
+ * shape is cached by its identity (`ShapeOrder.ts`), so equal texts must give the same object. That knowledge goes when
+ * the text leaves this cache.
+ */
+import type { Shape } from "../../core/values/Shape.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { decodeString } from "../../core/values/ValueCodec.ts"
+
+const cellTexts = new WeakMap<Value, string>()
+
+/** Decodes a cell, but only once. Its text has up to one shape for each release. */
+export const textOf = (value: Value, codec?: number): string => {
+  if (!cellTexts.has(value)) cellTexts.set(value, decodeString(value.bytes, codec))
+  return cellTexts.get(value)!
+}
+
+/** The most characters of all texts. Beyond that, the longest unused text goes. */
+export const maxCachedChars = 4 * 2 ** 20
+
+/** The longest unused text comes first. */
+const parsedByText = new Map<string, { readonly parse: unknown; readonly parsed: unknown }>()
+let cachedChars = 0
+
+/** Returns `parse(text)`, which must not be changed. */
+export const parseOnce = <A>(text: string, parse: (text: string) => A): A => {
+  const known = parsedByText.get(text)
+  // One store may have a text as a schema that another store has as a history.
+  const entry = known?.parse === parse ? known : { parse, parsed: parse(text) }
+  if (!parsedByText.delete(text)) cachedChars += text.length
+  parsedByText.set(text, entry)
+  while (cachedChars > maxCachedChars) {
+    const oldest = parsedByText.keys().next().value!
+    parsedByText.delete(oldest)
+    cachedChars -= oldest.length
+  }
+  return entry.parsed as A
+}
+
+/** Returns one object for equal shapes of different cells, so that they are examined once. */
+export const sharedShape = (shape: Shape): Shape => parseOnce(JSON.stringify(shape), JSON.parse) as Shape
