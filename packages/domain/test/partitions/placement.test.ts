@@ -8,7 +8,7 @@ import * as WeftKeyValueStore from "../../src/effect/WeftKeyValueStore.ts"
 import * as WeftPersistence from "../../src/effect/WeftPersistence.ts"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import { Archive, Catalog, DBytes, DCounter, DDoc, DList, DMap, DPriorityQueue, DQueue, DRef } from "../../src/index.ts"
-import { DSet, DTopic, Migrations, Store, type StoreError, Tx } from "../../src/index.ts"
+import { DJobs, DSet, DTopic, Migrations, Partitions, Store, type StoreError, Tx } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 const { Int } = Schema
@@ -271,6 +271,72 @@ it("a misplaced collection can be exported, checked, migrated, read and dropped,
       assert.match(yield* refusalOf(importOf(lines)), /Line 3 .* collection "\w+" belongs to partition 1/)
     })
   ))
+
+const errorsOf = (collections: ReadonlyArray<{ readonly name: string }>) =>
+  Effect.map(Migrations.check(collections), (all) => all.filter(({ severity }) => severity === "error"))
+
+const start = (collections: ReadonlyArray<{ readonly name: string }>) =>
+  Effect.scoped(Layer.build(Migrations.layerCheck(collections)))
+
+it("a check and a migration pass a collection in all partitions, if it has data only in its home", () => {
+  const servers = new Servers()
+  const wholes = wholesOf(() => foreign)
+  const all = Object.values(wholes)
+  const migrations = [Migrations.migration(Schema.Struct({ n: Int }), ({ n }) => ({ m: n }))]
+  const doc = DDoc.make("doc", { value: Schema.Struct({ m: Int }), initial: { m: 0 }, migrations, partitionBy: () => foreign })
+  const next = Object.values({ ...wholes, doc })
+  const backend = (index: number) => servers.layer(String(index))
+  const layer = Migrations.layerCheck(all)
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend, layer }) {}
+  const test = Effect.gen(function* () {
+    yield* Effect.provide(Effect.all(writesOf(wholes)), Shards.get(foreign))
+    for (const release of [all, next]) {
+      for (const each of release) yield* Shards.all(Migrations.migrate(each))
+      assert.deepStrictEqual(yield* Shards.all(errorsOf(release)), [[], []])
+    }
+  })
+  return simulate(Effect.provide(test, Shards.layer))
+})
+
+it("a check names a collection that has data outside its home, until that is emptied or dropped", () =>
+  inPartition(() =>
+    Effect.gen(function* () {
+      const [local, all] = [wholesOf("local"), Object.values(wholesOf(() => foreign))]
+      const named = Effect.map(errorsOf(all), (errors) => errors.map(({ collection }) => collection))
+      yield* Effect.all(writesOf(local))
+      assert.deepStrictEqual(yield* named, Object.keys(local))
+      for (const { message } of yield* errorsOf(all)) assert.include(message, "has data, but it belongs to partition 1")
+      assert.deepStrictEqual(yield* errorsOf([local.list, wholesOf(() => own).ref]), [])
+      yield* start(all)
+
+      const { bytes, counter, list, queue, ref, topic, urgent } = local
+      const emptied = [list.clear, ref.reset, counter.set(0), bytes.resize(0), queue.clear, urgent.clear]
+      yield* Tx.transact(Effect.all([...emptied, topic.trim({ last: 0 })]))
+      assert.deepStrictEqual(yield* named, ["doc"])
+      yield* Migrations.drop("doc")
+      assert.deepStrictEqual(yield* named, [])
+    })
+  ))
+
+it("a start fails for a collection that has no home", () =>
+  inPartition(() =>
+    Effect.gen(function* () {
+      assert.include(yield* refusalOf(start([wholesOf(undefined).list])), "does not say in which partition")
+      assert.match(yield* refusalOf(start([wholesOf(() => 0.5).list])), /has no partition.*whole number/)
+    })
+  ))
+
+it("Tx.explain checks keys as the partition does, and can send", () => {
+  const Shards = new Servers().partitions(2)
+  const jobs = DJobs.make("jobs", { value: Int })
+  const test = Effect.gen(function* () {
+    assert.include(yield* refusalOf(Tx.explain(map.get(foreign))), "belongs to partition 1")
+    yield* Tx.explain(Effect.andThen(map.set(own, 1), Shards.send(jobs, foreign, 1)))
+    yield* Effect.sleep("1 second")
+    for (const { waiting } of yield* Shards.all(jobs.counts)) assert.strictEqual(waiting, 0)
+  })
+  return simulate(Effect.provide(test, Layer.provideMerge(Shards.at(0), Shards.layer)))
+})
 
 it("Weft's own maps need no option", () =>
   inPartition(() =>

@@ -1,5 +1,6 @@
-/** Finds the entries that a partition has although `partitionBy` puts them into another, for `Migrations.check`. */
+/** Finds the data that a partition has although `partitionBy` puts it into another, for `Migrations.check`. */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -9,6 +10,9 @@ import type { Description } from "../../data/collections/base/Description.ts"
 import { hasExpired } from "../../data/expiry/renewals.ts"
 import type { Partition } from "../../stm/client/StoreClient.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import { exportTo } from "../archive/Exporter.ts"
+import type { Line } from "../archive/Layout.ts"
+import { layoutOf } from "../archive/layouts.ts"
 import { pagesOf } from "./storedValues.ts"
 
 /** The message names so many entries, and the search ends with them. */
@@ -27,15 +31,14 @@ const liveAmong = <A extends Item>({ counterCells }: Description, tx: TxView, it
   })
 }
 
-/** Returns a message that names the first such entries, if there are any. Reads about `maxEntries` entries at most. */
+/** For a collection with keys: returns a message that names the first such entries. Reads about `maxEntries` entries at most. */
 export const misplacedEntries = Effect.fnUntraced(function* (
   description: Description,
   { count, index, label }: Partition,
   maxEntries: number
 ): Effect.fn.Return<string | undefined, StoreError, any> {
   const { base, placement } = description
-  if (maxEntries === 0 || description.key === undefined || typeof placement?.partitionBy !== "function")
-    return undefined
+  if (maxEntries === 0 || typeof placement?.partitionBy !== "function") return undefined
   const strayOf = (item: Item) => {
     const home = Result.try(() => placement.homeOfCell(count, item.key, base.items.length))
     if (Result.isFailure(home)) return [{ ...item, why: `has no partition (${String(home.failure)})` }]
@@ -61,4 +64,26 @@ export const misplacedEntries = Effect.fnUntraced(function* (
     "They are unchanged. If `partitionBy` is wrong, correct it. Otherwise move each entry: " +
       "read it by a range in this partition, remove it, and `send` it in the same transaction (docs/guide/partitions.md)"
   ].join("\n")
+})
+
+/** An export also has a line for a counter that is 0 again, and for bytes that were emptied. */
+const isData = ({ size, value }: Line) => size !== 0 && value !== 0
+
+/** For a collection without keys that lives in the partition `home`: returns a message if it has data in this one. */
+export const misplacedWhole = Effect.fnUntraced(function* (
+  description: Description,
+  { index, label }: Partition,
+  home: number
+): Effect.fn.Return<string | undefined, StoreError, any> {
+  if (home === index) return undefined
+  const { base } = description
+  const data = exportTo({ name: "Migrations.check", ofSchemas: () => [], ofLines: (_, lines) => lines.filter(isData) }, [
+    { base, description, layout: layoutOf(description) }
+  ])
+  if (Option.isNone(yield* Stream.runHead(data))) return undefined
+  return (
+    `In ${label}, ${JSON.stringify(base.name)} has data, but it belongs to partition ${home}, so no call finds that data. It is unchanged. ` +
+    'If `partitionBy` is wrong, correct it. Otherwise read the data in this partition by a second handle with `partitionBy: "local"`, ' +
+    "`send` it, and empty the collection in the same transaction. `Migrations.drop` in this partition removes what is left (docs/guide/partitions.md)"
+  )
 })
