@@ -25,7 +25,8 @@ it("no operation passes because its handle is open in another store, or its name
     for (const { call, fill, name, open } of collectionRows.filter(({ name }) => usesNoKeys.test(name))) {
       const handle = yield* Effect.provide(Effect.tap(open, fill), Store.layerMemory, { local: true })
       const exit = yield* Effect.exit(Effect.scoped(call(handle)))
-      if (Exit.isSuccess(exit) || !Cause.pretty(exit.cause).includes("does not say in which partition")) passed.push(name)
+      if (Exit.isSuccess(exit) || !Cause.pretty(exit.cause).includes("does not say in which partition"))
+        passed.push(name)
     }
     assert.deepStrictEqual(passed, [])
   }).pipe(Effect.provide(Layer.provide(Shards.at(0), Shards.layer)), (test) => Effect.runPromise(test as never)))

@@ -1,7 +1,19 @@
 /** A process crashes after each of its commits: while it copies into partitions, and while it claims an address. */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Layer, Option, Schema } from "effect"
-import { Backend, DCounter, DJobs, DList, DMap, Partitions, Store, Tx } from "../../src/index.ts"
+import {
+  Backend,
+  DCounter,
+  DJobs,
+  DList,
+  DMap,
+  DRef,
+  DSet,
+  Migrations,
+  Partitions,
+  Store,
+  Tx
+} from "../../src/index.ts"
 import { Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema
@@ -68,6 +80,30 @@ for (const hasChanged of [false, true])
     })
     assert.isAbove(await eachCommit(crashAfter), 7)
   })
+
+it("a copy that crashes goes on with what goes everywhere, also if that has changed or has an older Schema", async () => {
+  const partitionBy = "local"
+  const older = DMap.make("prices", { key: Int, value: Int })
+  const migrations = [Migrations.migration(Int, String)]
+  const prices = DMap.make("prices", { key: Int, value: Text, migrations, partitionBy })
+  const banned = DSet.make("banned", { value: Int, partitionBy })
+  const motto = DRef.make("motto", { value: Int, initial: 0, partitionBy })
+  const crashAfter = Effect.fnUntraced(function* (commits: number) {
+    const servers = new Servers()
+    const [Bank, old] = [servers.partitions(2), servers.layer("old")]
+    const inOld = Effect.provide(Store.layer(old))
+    yield* inOld(Effect.all([older.set(1, 1), prices.set(2, "two"), banned.addMany([1, 2]), motto.set(7)]))
+    const copy = (Shards: typeof Bank) => Shards.copyFrom(old, { everywhere: [prices, banned, motto] })
+    yield* crashing(servers, commits, copy)
+    const read = Effect.provide(Bank.all(Effect.all([prices.values(), banned.values(), motto.get])), Bank.layer)
+    const isOpen = Exit.isSuccess(yield* Effect.exit(read))
+    if (!isOpen) yield* Effect.andThen(inOld(Effect.all([banned.remove(1), motto.reset])), copy(Bank))
+    const expected = isOpen ? [["1", "two"], [1, 2], 7] : [["1", "two"], [2], 0]
+    assert.deepStrictEqual<unknown>(yield* read, [expected, expected], `after ${commits} commits`)
+    return !isOpen
+  })
+  assert.isAbove(await eachCommit(crashAfter), 7)
+})
 
 /** The recipe of "Unique across partitions" in docs/guide/partitions.md. */
 it("a crash leaves no address taken twice, and none blocked", async () => {

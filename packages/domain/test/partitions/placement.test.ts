@@ -283,7 +283,12 @@ it("a check and a migration pass a collection in all partitions, if it has data 
   const wholes = wholesOf(() => foreign)
   const all = Object.values(wholes)
   const migrations = [Migrations.migration(Schema.Struct({ n: Int }), ({ n }) => ({ m: n }))]
-  const doc = DDoc.make("doc", { value: Schema.Struct({ m: Int }), initial: { m: 0 }, migrations, partitionBy: () => foreign })
+  const doc = DDoc.make("doc", {
+    value: Schema.Struct({ m: Int }),
+    initial: { m: 0 },
+    migrations,
+    partitionBy: () => foreign
+  })
   const next = Object.values({ ...wholes, doc })
   const backend = (index: number) => servers.layer(String(index))
   const layer = Migrations.layerCheck(all)

@@ -133,6 +133,16 @@ it("all workers of a queue share one sweep, which makes no commit, and ends afte
   return simulate(Effect.provide(test, Shards.layer))
 })
 
+it("a worker of a partition that has closed fails, and is not interrupted", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Shards } = setUp()
+      const store = yield* Effect.provide(Store, Layer.provide(Shards.at(0), Shards.layer))
+      const error = yield* Effect.flip(Effect.provideService(jobs.process(idle), Store, store))
+      assert.nestedPropertyVal(error, "reason._tag", "Closed")
+    })
+  ))
+
 describe("a process that ends", () => {
   /** Returns how long the process takes to close after `program`. */
   const closingMillis = <A, E, R, E2>(program: Effect.Effect<A, E, R>, layer: Layer.Layer<R, E2>) =>

@@ -77,9 +77,10 @@ export const misplacedWhole = Effect.fnUntraced(function* (
 ): Effect.fn.Return<string | undefined, StoreError, any> {
   if (home === index) return undefined
   const { base } = description
-  const data = exportTo({ name: "Migrations.check", ofSchemas: () => [], ofLines: (_, lines) => lines.filter(isData) }, [
-    { base, description, layout: layoutOf(description) }
-  ])
+  const data = exportTo(
+    { name: "Migrations.check", ofSchemas: () => [], ofLines: (_, lines) => lines.filter(isData) },
+    [{ base, description, layout: layoutOf(description) }]
+  )
   if (Option.isNone(yield* Stream.runHead(data))) return undefined
   return (
     `In ${label}, ${JSON.stringify(base.name)} has data, but it belongs to partition ${home}, so no call finds that data. It is unchanged. ` +
