@@ -30,6 +30,8 @@ interface EndUser {
   readonly identity: Identity | undefined
   /** What the login gives it. Its entry in the store may add more. */
   readonly rights: Rights
+  /** Tells whether its login still holds, if `login.disconnect` could end it (`confirmation.ts`). */
+  readonly confirm?: Effect.Effect<boolean> | undefined
 }
 
 /** `user` is the name under which the caller has its limits, sessions and stored calls. */
@@ -45,12 +47,17 @@ export const administrator: Caller = { _tag: "Administrator", user: undefined }
 export const userNamed = (user: string): Caller => ({ _tag: "User", user })
 
 /** End users may choose their own names. Without a prefix, they could get the rights and the sessions of a user. */
-export const endUserOf = (login: Implementation<unknown>, identity: Identity | undefined): Caller => ({
+export const endUserOf = (
+  login: Implementation<unknown>,
+  identity: Identity | undefined,
+  confirm?: EndUser["confirm"]
+): Caller => ({
   _tag: "EndUser",
   user: identity === undefined ? nobody : nameOfEndUser(identity.user),
   login,
   identity,
-  rights: login.rightsOf(identity)
+  rights: login.rightsOf(identity),
+  confirm
 })
 
 /** Throws if the fiber, or whatever has this context, has no caller. */

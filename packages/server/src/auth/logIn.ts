@@ -3,12 +3,14 @@ import type { IncomingMessage } from "node:http"
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Cookies from "effect/http/Cookies"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { type Reason, StoreError, Unauthenticated, Unavailable } from "@weft/domain/StoreError"
 import type { Claims } from "../protocol/connection/introduction.ts"
 import { type Caller, endUserOf } from "./Caller.ts"
+import { confirmation } from "./confirmation.ts"
 import type { WatchSocket } from "./disconnects.ts"
 import type { Identity, Implementation, Request } from "./identity.ts"
 import type { LoginQueue } from "./LoginQueue.ts"
@@ -39,6 +41,9 @@ const nameOf = (error: unknown): string => {
 
 const refusal = (why: string): Effect.Effect<never, Reason> =>
   Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in, and connect again` }))
+
+const isSame = ({ roles = [], user }: Identity, other: Identity | undefined): boolean =>
+  user === other?.user && Equal.equals(new Set(roles), new Set(other.roles))
 
 /** Returns the function that finds the caller of a connection. It runs `authenticate` with the services of its fiber. */
 export const logInBy = (login: Implementation<any>, refused: Refused, queue: LoginQueue, watch: WatchSocket) => {
@@ -108,6 +113,12 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
         identity === undefined ? "The login has expired or ended" : "Another user has logged in since this client began"
       )
     if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
-    return endUserOf(login, identity)
+    if (identity === undefined) return endUserOf(login, identity)
+    const again = Effect.suspend(() => queue.run(address, identityOf(requestOf(request, bearer))))
+    const holds = Effect.match(again, {
+      onFailure: () => false,
+      onSuccess: (found) => isSame(identity, Option.getOrUndefined(found))
+    })
+    return endUserOf(login, identity, confirmation(holds, yield* Effect.context()))
   })
 }

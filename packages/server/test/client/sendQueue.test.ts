@@ -6,6 +6,7 @@ const twoCalls = () => {
   const sendQueue = new SendQueue({
     isConnected: () => true,
     randomName: () => "name",
+    maxAside: 0,
     later: () => {},
     probe: () => {}
   })

@@ -16,7 +16,8 @@ import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
 import { blog, rights } from "./blog.ts"
 
-interface PageOptions {
+export interface PageOptions {
+  readonly maxCalls?: number
   readonly servers?: ReadonlyArray<string>
   readonly address?: string
   readonly roundTripMillis?: number
@@ -24,7 +25,7 @@ interface PageOptions {
   readonly isService?: boolean
 }
 
-const openPage = Effect.fnUntraced(function* (
+export const openPage = Effect.fnUntraced(function* (
   world: World,
   network: Network,
   api: {},
@@ -56,15 +57,14 @@ const openPage = Effect.fnUntraced(function* (
   })
   const addresses = servers.map((name) => ({ host: name, port: 80 }))
   const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
-  const live = yield* Effect.provide(
-    Live.client,
-    yield* Layer.build(Layer.provide(Collections.layerRemote(api), protocol))
-  )
+  const remote = Collections.layerRemote(api, { maxCalls: options.maxCalls })
+  const use = Effect.provideContext(yield* Layer.build(Layer.provide(remote, protocol)))
+  const live = yield* use(Live.client)
   const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {
     const exit = live.snapshot().get(query)
     return exit !== undefined && Exit.isSuccess(exit) ? exit.value : undefined
   }
-  return { live, sockets, valueOf, state: () => live.snapshot().connection }
+  return { live, use, sockets, valueOf, state: () => live.snapshot().connection }
 })
 
 type Authenticate = (user: string) => Effect.Effect<Login.Identity | undefined, unknown>

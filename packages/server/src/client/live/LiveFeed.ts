@@ -6,7 +6,8 @@
  * include: such a write has *arrived* (`OwnCall`).
  *
  * While the client can't tell which of its mutations a frame includes (`SentMutations.ts`), it *holds back* that frame,
- * and the snapshot keeps the earlier results.
+ * and the snapshot keeps the earlier results. If the reason is that their partition is down, the queries of other
+ * partitions go on, because they include no mutation.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -23,6 +24,7 @@ import {
   liveTag,
   maxHoldMillis,
   type Opening,
+  storeIsSilent,
   valuePrefix
 } from "../../protocol/live/liveFrames.ts"
 import { textHash } from "../../protocol/live/textHash.ts"
@@ -57,6 +59,8 @@ export interface Entry {
   /** The last result as JSON text. The server's next patch applies to this. */
   text: string
   shown: Shown | undefined
+  /** See `storeIsSilent`. */
+  isSilent?: boolean | undefined
   /** Its result in the last frame that the page has held back. */
   heldExit?: Shown["exit"] | undefined
 }
@@ -155,10 +159,16 @@ export class LiveFeed {
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
     const { isKnown } = this.mutations
     for (const [key, entry] of this.entries) {
-      if (isKnown === "soon") entry.heldExit = entry.shown?.exit
-      const shown = isKnown === "soon" ? earlier.get(key) : withoutHeld(entry, earlier.get(key))
-      if (shown !== undefined) results.set(key, isKnown === "no" ? { ...shown, isCurrent: false } : shown)
+      const isHeld = entry.isSilent === true ? isKnown === "soon" : this.holdsBack
+      if (isHeld) entry.heldExit = entry.shown?.exit
+      const shown = isHeld ? earlier.get(key) : withoutHeld(entry, earlier.get(key))
+      const isInDoubt = isKnown === "no" || entry.isSilent === true
+      if (shown !== undefined) results.set(key, isInDoubt ? { ...shown, isCurrent: false } : shown)
     }
+  }
+
+  private get holdsBack(): boolean {
+    return this.mutations.isKnown === "soon" && this.entries.get(this.mutations.key)?.isSilent !== true
   }
 
   subscribe(query: FedQuery): () => void {
@@ -213,7 +223,7 @@ export class LiveFeed {
 
   private publish(calls: ReadonlyArray<OwnCall>): void {
     const all = this.arrived.concat(calls)
-    const isHeld = this.mutations.isKnown === "soon"
+    const isHeld = this.holdsBack
     this.arrived = isHeld ? all : []
     this.owner.publish(isHeld ? [] : all)
   }
@@ -365,7 +375,7 @@ export class LiveFeed {
     if (this.state !== "open") this.schedule()
     this.state = "open"
     if (version >= 0) this.version = version
-    for (const [id, isCurrent, ...patch] of updates) {
+    for (const [id, state, ...patch] of updates) {
       const entry = this.byId.get(Number(id))
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
@@ -374,7 +384,8 @@ export class LiveFeed {
           ? (entry.shown?.misfit ?? entry.shown?.exit)
           : entry.query["~request"].decode(text, entry.shown?.exit)
       entry.text = text
-      entry.shown = exit && shownAfter(entry.shown, exit, isCurrent === 1, text)
+      entry.isSilent = state === storeIsSilent
+      entry.shown = exit && shownAfter(entry.shown, exit, state === 1, text)
     }
     const included = this.mutations.compare(this.entries.get(this.mutations.key)?.shown)
     const calls = numbers.flatMap((number) => this.calls.get(number) ?? []).concat(included)
@@ -395,6 +406,7 @@ export class LiveFeed {
     for (const entry of this.entries.values()) {
       if (isRetryable && entry.shown !== undefined) continue
       entry.text = ""
+      entry.isSilent = false
       entry.shown = shownAfter(entry.shown, Exit.fail(error), true)
     }
     this.publish(isRetryable ? [] : this.takeAnswered())

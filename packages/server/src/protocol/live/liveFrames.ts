@@ -64,10 +64,13 @@ export type Change = typeof Change.Type
 export type Patch = ReadonlyArray<number | string>
 
 /**
- * The id of a query, then 1 if its result holds at the frame's version or else 0, then the patch of the result's text.
- * Without a patch, the text stays. The text is `valuePrefix` or `errorPrefix`, and then JSON.
+ * The id of a query, then 1 if its result holds at the frame's version or else 0 or `storeIsSilent`, then the patch of
+ * the result's text. Without a patch, the text stays. The text is `valuePrefix` or `errorPrefix`, and then JSON.
  */
 export type Update = ReadonlyArray<number | string>
+
+/** The store of the query does not answer, so the frame has no new result of any query there. */
+export const storeIsSilent = -1
 
 export const valuePrefix = "v"
 export const errorPrefix = "e"

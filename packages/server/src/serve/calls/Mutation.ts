@@ -120,10 +120,10 @@ const progressSchemas = {
 /** The live query by which a page learns which of its mutations a snapshot includes. */
 export const progressQuery = (
   store: StoreKey<any>,
-  partitionOf: QueryBody<unknown, never, never>["partitionOf"]
+  placeOf: QueryBody<unknown, never, never>["placeOf"]
 ): QueryBody<any, Progress, never> => ({
   name: `${reserved}mutations`,
-  partitionOf,
+  placeOf,
   ...progressSchemas,
   body: ({ pipeline }: { readonly pipeline: string }) =>
     Effect.flatMap(visibleCaller, ({ user }) =>

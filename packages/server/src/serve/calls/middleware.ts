@@ -11,7 +11,7 @@ import type { RequestId } from "effect/rpc/RpcMessage"
 import { type WithPermit, IsYielding, OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
-import { permitted, permittedStream, type Target } from "../../auth/permitted.ts"
+import { needsOf, permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
 import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
@@ -19,6 +19,8 @@ import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
+import type { PartitionWatch } from "../store/PartitionWatch.ts"
+import { requireKnownRights } from "../storeRefusal.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { Pipelines } from "./Pipelines.ts"
 
@@ -33,16 +35,26 @@ export interface Call {
   readonly pipelined?: PipelinedCall | undefined
 }
 
+interface GuardedTarget extends Target {
+  /** Whether its calls only read. */
+  readonly isRepeatable?: boolean | undefined
+  /** The key of its member's store. */
+  readonly storeKey?: string | undefined
+  /** Whether its calls may run while the server has lost its own store. */
+  readonly isApart?: boolean | undefined
+  /** Set if its calls run in partitions. Returns `undefined` if a call has none, which the handler then refuses. */
+  readonly watchOf?: ((payload: any) => Effect.Effect<PartitionWatch | undefined, never, any>) | undefined
+}
+
 /**
- * Wraps the handler of an operation. `target` is `undefined` if its calls need no right. `isRepeatable` says that they
- * only read.
+ * Wraps the handler of an operation. `target` is `undefined` if its calls need no right.
  *
  * The guard does not check the right by itself. The handler must wrap its work in `permit`, which does. So a retried
  * call can get its stored result without the right.
  */
 type Guard<S> = (
   name: string,
-  target: (Target & { readonly isRepeatable?: boolean }) | undefined,
+  target: GuardedTarget | undefined,
   handler: (payload: unknown, call: Call, permit: (run: S) => S) => S
 ) => (payload: unknown, call: Call) => S
 
@@ -65,11 +77,11 @@ const isOfReader = (caller: Caller, target: Target | undefined): boolean =>
  */
 const permitsIn = (workload: Workload) => {
   const connections = new WeakMap<object, InFlight>()
-  return (name: string, client: object, user: string | undefined): WithPermit => {
+  return (name: string, client: object, user: string | undefined, store: string): WithPermit => {
     const connection = connections.get(client) ?? new InFlight()
     connections.set(client, connection)
     return (run) =>
-      workload.call({ name, lane: "read", connection, user, bytes: 0, weight: 1 }, () =>
+      workload.call({ name, lane: "read", store, connection, user, bytes: 0, weight: 1 }, () =>
         user === undefined ? run : Effect.provideService(run, IsYielding, true)
       )
   }
@@ -86,7 +98,30 @@ const inTraceOf = <A, E, R>(parent: ExternalSpan, call: Effect.Effect<A, E, R>):
 export interface Guards {
   readonly call: Guard<Effect.Effect<any, StoreError, any>>
   readonly stream: Guard<Stream.Stream<any, StoreError, any>>
-  readonly withPermit: (name: string, client: object, user: string | undefined) => WithPermit
+  readonly withPermit: (name: string, client: object, user: string | undefined, store: string) => WithPermit
+}
+
+const permitOf = (caller: Caller, target: GuardedTarget | undefined) => (run: Effect.Effect<any, StoreError, any>) => {
+  if (target === undefined) return run
+  const checked = permitted(caller, target, run)
+  return target.isApart === true ? Effect.andThen(requireKnownRights(needsOf(target)), checked) : checked
+}
+
+/**
+ * Admits a call under the limits of its store. The function that finds a partition is the application's, so a call counts
+ * during that, too, as if for a store of its own.
+ */
+const inStoreOf = <A>(
+  workload: Workload,
+  work: Work,
+  findWatch: Effect.Effect<PartitionWatch | undefined, never, any> | undefined,
+  start: (releasePermit: () => void) => Effect.Effect<A, StoreError, any>
+): Effect.Effect<A, StoreError, any> => {
+  if (findWatch === undefined) return workload.call(work, start)
+  const found = workload.call({ ...work, lane: "wait", store: "unknown" }, () => findWatch)
+  return Effect.flatMap(found, (watch) =>
+    watch === undefined ? workload.call(work, start) : watch.call(workload.call({ ...work, store: watch.key }, start))
+  )
 }
 
 export const guards = (limits: WorkLimits): Guards => {
@@ -94,13 +129,21 @@ export const guards = (limits: WorkLimits): Guards => {
   const pipelines = new Pipelines()
   const reportError = reportDenial(refusals())
   const connections = new WeakMap<ServerClient, InFlight>()
-  const workOf = (name: string, lane: LaneName, user: string | undefined, payload: unknown, call: Call): Work => {
+  const workOf = (
+    name: string,
+    lane: LaneName,
+    store: Work["store"],
+    { user }: Caller,
+    payload: unknown,
+    call: Call
+  ): Work => {
     let connection = connections.get(call.client)
     if (connection === undefined) connections.set(call.client, (connection = new InFlight()))
     const max = workload.limits.maxUserQueueBytes
     return {
       name,
       lane,
+      store,
       connection,
       user,
       bytes: payloadBytes(payload, max) + payloadBytes(call.headers, max),
@@ -115,8 +158,9 @@ export const guards = (limits: WorkLimits): Guards => {
       const guarded = (payload: unknown, call: Call) => {
         const counted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
-          const called = workload.call(workOf(name, lane, caller.user, payload, call), (releasePermit) => {
-            const begun = handler(payload, call, (run) => (target === undefined ? run : permitted(caller, target, run)))
+          const work = workOf(name, lane, target?.storeKey, caller, payload, call)
+          const called = inStoreOf(workload, work, target?.watchOf?.(payload), (releasePermit) => {
+            const begun = handler(payload, call, permitOf(caller, target))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // The server can't know beforehand whether a function waits for data. If it does, it frees its place in the
             // lane and in its pipeline, because a call behind it may bring that data.
@@ -134,8 +178,9 @@ export const guards = (limits: WorkLimits): Guards => {
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
         const order = isRead || lane === "wait" || lane === "upkeep" ? undefined : orderOf(headers[orderHeader])
+        // Calls in different partitions have no entry in common that could keep their order.
         const handled =
-          order === undefined
+          order === undefined || (target?.watchOf !== undefined && !order.isMutation)
             ? guarded(payload, call)
             : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
         return remoteParentSpan === undefined ? handled : inTraceOf(remoteParentSpan, handled)
@@ -147,7 +192,7 @@ export const guards = (limits: WorkLimits): Guards => {
           handler(payload, call, (run) => (target === undefined ? run : permittedStream(caller, target, run)))
         )
         const work = workload.stream(
-          workOf(name, "wait", caller.user, payload, call),
+          workOf(name, "wait", target?.storeKey, caller, payload, call),
           caller._tag === "Administrator" ? elements : Stream.tapError(elements, reportError)
         )
         return isOfReader(caller, target) ? Stream.provideService(work, IsYielding, true) : work

@@ -1,6 +1,11 @@
 /**
  * Bounds the calls that a server has accepted and not ended: in number, in bytes and in time, for each connection and each
  * user. Each user has lanes of its own (`Lane.ts`), so the calls of one never wait in line behind those of another.
+ *
+ * A server may have several stores, such as partitions, and the calls for one that hangs must not use up what the others
+ * need. So each store has its own lanes. A limit of calls or bytes applies to the mean of what this store has in flight and
+ * what all have (`shareOf`). So one store can take the whole limit, which leaves half as much for the next, and all
+ * together never take more than twice the limit.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -58,16 +63,37 @@ const smallCallBytes = 64 * 1024
 /** A connection with fewer calls in a lane is *quiet*. The lane lets its calls pass a flood from other connections. */
 const quietCalls = 4
 
+const perLane = (): Record<LaneName, number> => ({ read: 0, write: 0, wait: 0, upkeep: 0 })
+
+class Usage {
+  readonly calls = perLane()
+  readonly bytes = perLane()
+}
+
+const unused = new Usage()
+
 /** What one connection has in flight. */
 export class InFlight {
-  readonly calls: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
-  readonly bytes: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
+  readonly all = new Usage()
+  readonly byStore = new Map<Work["store"], Usage>()
+
+  of(store: Work["store"]): Usage {
+    return this.byStore.get(store) ?? unused
+  }
+}
+
+/** What one user has in flight. */
+interface UserLanes {
+  readonly bytes: Record<LaneName, number>
+  readonly byStore: Map<Work["store"], Partial<Record<LaneName, Lane>>>
 }
 
 /** One call or stream, as the limits see it. */
 export interface Work {
   readonly name: string
   readonly lane: LaneName
+  /** Names the store that it waits for, if there may be several. */
+  readonly store?: string | undefined
   readonly connection: InFlight
   /** `undefined` for an administrator. */
   readonly user: string | undefined
@@ -81,8 +107,9 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 export class Workload {
   readonly limits: { readonly [Name in keyof WorkLimits]-?: number }
-  private readonly lanesByUser = new Map<string | undefined, Partial<Record<LaneName, Lane>>>()
-  /** When `lanesByUser` has so many users, the idle ones are removed from it. */
+  private readonly lanesByUser = new Map<string | undefined, UserLanes>()
+  /** For how many pairs of a user and a store there are lanes. At `sweepAt`, the idle ones are removed. */
+  private pairs = 0
   private sweepAt = 1024
   private readonly refused = refusals()
 
@@ -112,7 +139,7 @@ export class Workload {
     return Effect.withFiber((fiber) => {
       let lane: Lane | undefined
       const { connection, weight } = work
-      const isQuiet = connection.calls[work.lane] < quietCalls
+      const isQuiet = connection.of(work.store).calls[work.lane] < quietCalls
       const permit: Permit = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
       // The counting is inside `suspend`, so that it happens only after the finalizer below is in place. Otherwise an
       // interruption between the two would leave the call counted for ever.
@@ -129,7 +156,7 @@ export class Workload {
       })
       return Effect.onExitPrimitive(counted, () => {
         if (lane === undefined) return undefined
-        add(work, lane, -1)
+        this.add(work, lane, -1)
         lane.leave(permit, fiber)
         return undefined
       })
@@ -143,7 +170,7 @@ export class Workload {
       const error = this.count(work, lane, fiber)
       return error === undefined ? Effect.succeed(lane) : this.refuse(work.user, error)
     })
-    const opened = Effect.acquireRelease(counted, (lane) => Effect.sync(() => add(work, lane, -1)))
+    const opened = Effect.acquireRelease(counted, (lane) => Effect.sync(() => this.add(work, lane, -1)))
     return Stream.unwrap(Effect.as(opened, self))
   }
 
@@ -157,19 +184,25 @@ export class Workload {
     )
   }
 
-  private laneOf({ lane, user }: Work, fiber: AnyFiber): Lane {
-    let lanes = this.lanesByUser.get(user)
+  private laneOf({ lane, store, user }: Work, fiber: AnyFiber): Lane {
+    let lanes = this.lanesByUser.get(user)?.byStore.get(store)
     if (lanes === undefined) {
-      if (this.lanesByUser.size >= this.sweepAt) this.forgetIdleUsers()
-      this.lanesByUser.set(user, (lanes = {}))
+      if (this.pairs >= this.sweepAt) this.forgetIdleLanes()
+      const ofUser = this.lanesByUser.get(user) ?? { bytes: perLane(), byStore: new Map() }
+      this.lanesByUser.set(user, ofUser)
+      ofUser.byStore.set(store, (lanes = {}))
+      this.pairs++
     }
     return (lanes[lane] ??= new Lane(policies[lane], this.limits.maxQueueMillis, fiber.getRef(Clock.Clock)))
   }
 
-  private forgetIdleUsers(): void {
-    for (const [user, lanes] of this.lanesByUser)
-      if (Object.values(lanes).every(({ bytes }) => bytes === 0)) this.lanesByUser.delete(user)
-    this.sweepAt = Math.max(this.sweepAt, 2 * this.lanesByUser.size)
+  private forgetIdleLanes(): void {
+    for (const [user, { byStore }] of this.lanesByUser) {
+      for (const [store, lanes] of byStore)
+        if (Object.values(lanes).every(({ bytes }) => bytes === 0) && byStore.delete(store)) this.pairs--
+      if (byStore.size === 0) this.lanesByUser.delete(user)
+    }
+    this.sweepAt = Math.max(this.sweepAt, 2 * this.pairs)
   }
 
   /**
@@ -180,33 +213,47 @@ export class Workload {
     const { maxCalls, maxQueueBytes, maxUserQueueBytes } = this.limits
     const { connection, name } = work
     const bytes = work.bytes + callBytes
-    const held = connection.bytes[work.lane]
-    if (callsBeside(work) >= maxCalls) return tooManyCalls(name, "maxCalls", maxCalls, "server")
+    const [own, { all }] = [connection.of(work.store), connection]
+    const held = shareOf(own.bytes[work.lane], all.bytes[work.lane])
+    const ofUser = shareOf(lane.bytes, this.lanesByUser.get(work.user)!.bytes[work.lane])
+    if (shareOf(callsBeside(work, own), callsBeside(work, all)) >= maxCalls)
+      return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
     // All visitors without a login are one user, so one of them could fill that user's limit for all. They are exempt
     // here, because `Memory` bounds them, and tells them apart by their addresses.
     const isVisitor = work.user === nobody && fiber.getRef(CurrentAccount) !== undefined
-    if (!isVisitor && lane.bytes > 0 && lane.bytes + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
+    if (!isVisitor && ofUser > 0 && ofUser + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
       return tooManyBytes(name, "user", "maxUserQueueBytes", maxUserQueueBytes)
-    add(work, lane, 1)
+    this.add(work, lane, 1)
     return undefined
   }
+
+  private add(work: Work, lane: Lane, sign: 1 | -1): void {
+    const { connection, store, user } = work
+    const bytes = sign * (work.bytes + callBytes)
+    if (!connection.byStore.has(store)) connection.byStore.set(store, new Usage())
+    const own = connection.of(store)
+    for (const usage of [own, connection.all]) {
+      usage.calls[work.lane] += sign
+      usage.bytes[work.lane] += bytes
+    }
+    const { read, upkeep, wait, write } = own.calls
+    if (read + write + wait + upkeep === 0) connection.byStore.delete(store)
+    lane.bytes += bytes
+    this.lanesByUser.get(user)!.bytes[work.lane] += bytes
+  }
 }
+
+/** What counts towards a limit for the calls of one store. With a single store, that is all that is in flight. */
+const shareOf = (ofStore: number, ofAll: number): number => (ofStore + ofAll) / 2
 
 /**
  * The number of calls that count towards `maxCalls` for this one. Upkeep is counted separately, so that other calls
  * can't crowd it out.
  */
-const callsBeside = ({ connection: { calls }, lane }: Work): number =>
+const callsBeside = ({ lane }: Work, { calls }: Usage): number =>
   lane === "upkeep" ? calls.upkeep : calls.read + calls.write + calls.wait
-
-const add = (work: Work, lane: Lane, sign: 1 | -1): void => {
-  const bytes = sign * (work.bytes + callBytes)
-  work.connection.calls[work.lane] += sign
-  work.connection.bytes[work.lane] += bytes
-  lane.bytes += bytes
-}
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
   overloaded(

@@ -7,11 +7,12 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
+import { hasCode } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
 import { requireRights } from "../../auth/permitted.ts"
-import type { Member } from "../../collections/Kind.ts"
+import type { Member, Place } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { outdated } from "../../protocol/calls/signatures.ts"
 import { pusher } from "../../protocol/connection/pushes.ts"
@@ -20,6 +21,7 @@ import {
   type Frame,
   liveCallOf,
   liveHeader,
+  maxHoldMillis,
   type Opening,
   type Wanted
 } from "../../protocol/live/liveFrames.ts"
@@ -30,10 +32,15 @@ import { requireFit } from "../calls/verdicts.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
-import { behindError, JointRuns } from "./agreement.ts"
+import { servicesOf } from "../partitions/partitionOf.ts"
+import type { PartitionWatch, PartitionWatches } from "../store/PartitionWatch.ts"
+import { presentOf } from "../store/presentOf.ts"
+import { LostStore, requireKnownRights } from "../storeRefusal.ts"
+import { JointRuns } from "./agreement.ts"
 import { Subscriber, type Surroundings } from "./Subscriber.ts"
-import { ServedQuery } from "./ServedQuery.ts"
+import { type Open, ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
+import type { Admission } from "./Subscription.ts"
 
 /**
  * Returns the name of a made-up user for one query. The runs of that query that serve several users wait in the lane of
@@ -60,31 +67,6 @@ const mayShare = (
 }
 
 /**
- * Returns the function that reads the store's present version. If the store's reads may lag, as on a Raft follower,
- * that function fails while the store is behind the version that the client has seen. Other stores can be behind only
- * if they have lost commits. They would never catch up, so their version is returned as it is.
- */
-const presentOf =
-  ({ engine: { backend } }: StoreKey<any>["Service"]): Surroundings["present"] =>
-  (minVersion, isAfterOthers) => {
-    const read = Effect.map(
-      Effect.suspend(() => backend.read({ keys: [], ranges: [] })),
-      ({ version }) => version
-    )
-    if (backend.capabilities.reads !== "local") return read
-    const atLeast = (min: number) =>
-      Effect.flatMap(read, (version) => (version >= min ? Effect.succeed(version) : Effect.fail(behindError(min))))
-    if (!isAfterOthers) return atLeast(minVersion)
-    // A commit without writes goes to the leader, and gets its version.
-    const committed = Effect.flatMap(read, (base) =>
-      backend.commit([{ id: undefined, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [], writes: [] }])
-    )
-    return Effect.flatMap(committed, ([reply]) =>
-      reply?._tag === "Committed" ? atLeast(Math.max(minVersion, reply.version)) : Effect.fail(behindError(minVersion))
-    )
-  }
-
-/**
  * A client sends the description of a query's Schemas (its *signature*) only once for each tag in a message. This
  * copies it to all queries with that tag.
  */
@@ -100,7 +82,17 @@ interface Served {
   readonly signature?: Member["signature"]
 }
 
+/** What the live queries of a server with partitions need. */
+interface Partitions {
+  readonly watches: PartitionWatches
+  readonly ofMutations: Effect.Effect<Place | undefined, StoreError, any>
+}
+
+/** Names the store of a run in the limits of the server. */
+const storeKeyOf = ({ store, watch }: Setting): string => watch?.key ?? store.key
+
 export class LiveQueries {
+  private readonly watches: PartitionWatches | undefined
   private readonly guard: Guards
   /** The context of the handlers' Layer. It has nothing of any subscriber, and no caller. */
   private readonly context: Context.Context<never>
@@ -131,8 +123,10 @@ export class LiveQueries {
     context: Context.Context<never>,
     hasEndUsers: boolean,
     memory: Memory,
-    partitionOfMutations: Effect.Effect<Context.Context<Store> | undefined, StoreError, any>
+    partitions: Partitions | undefined
   ) {
+    this.watches = partitions?.watches
+    if (this.watches !== undefined) this.watches.onChange = () => this.subscribers.forEach(({ wake }) => wake())
     this.memory = memory
     this.guard = guard
     this.context = Context.omit(Caller)(context)
@@ -142,7 +136,7 @@ export class LiveQueries {
     for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
       const query = new ServedQuery(
         progressTag(store.key),
-        progressQuery(store, store.key === Store.key ? () => partitionOfMutations : undefined),
+        progressQuery(store, store.key === Store.key && partitions ? () => partitions.ofMutations : undefined),
         hasEndUsers
       )
       this.served.set(progressTag(store.key), { query, store: store.key })
@@ -202,7 +196,7 @@ export class LiveQueries {
   }
 
   private readonly withCommonPermit: Setting["withCommonPermit"] = (label, query) =>
-    this.guard.withPermit(label, query, severalUsersOf(label))
+    this.guard.withPermit(label, query, severalUsersOf(label), storeKeyOf(query.setting))
 
   /** Gives a new subscriber what it needs of the server. `own` is the context of the subscriber's connection. */
   private surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
@@ -212,8 +206,10 @@ export class LiveQueries {
     const context = shares ? this.context : own
     const common = { store, withCommonPermit: this.withCommonPermit }
     const number = this.opened++
-    const present = presentOf(Context.getUnsafe(own, store))
-    const withPermit = (label: string) => this.guard.withPermit(label, call.client, user)
+    const ownStore = Context.getUnsafe(own, store)
+    const watch = store.key === Store.key ? this.watches?.of(undefined, ownStore) : undefined
+    const withPermit = (label: string, setting: Setting) =>
+      this.guard.withPermit(label, call.client, user, storeKeyOf(setting))
     return {
       user,
       withPermit,
@@ -224,33 +220,32 @@ export class LiveQueries {
         account.assignTo(user, "")
         return { account, close: () => account.close() }
       },
-      present,
-      presentIn: presentOf,
-      runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries")),
-      checkOf: (served) =>
-        caller._tag === "Administrator" ||
-        this.ofProgress.has(served) ||
-        isGranted(caller, [{ kind: "function", name: served.name }])
-          ? undefined
-          : Effect.catch(requireRights([{ kind: "function", name: served.name }]), this.failForCaller),
-      admit: (wanted, follow) => {
+      present: presentOf(ownStore),
+      watch,
+      runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries", queries[0]!.setting)),
+      checkOf: (served) => this.checkOf(served, own, this.isApart(store.key), watch),
+      admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
+        const open: Open = (place) => {
+          const found = (admission.subscription.watch = watch && this.watches!.of(place, ownStore))
+          return place === undefined ? Effect.undefined : found!.call(servicesOf(place))
+        }
         const admitted =
           served?.store === store.key
-            ? this.admitted(served, wanted, call, follow)
+            ? this.admitted(served, wanted, call, admission.follow, open)
             : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
-        return Effect.runForkWith(own as Context.Context<any>)(admitted)
+        return Effect.runForkWith(own as Context.Context<any>)(watch ? despiteOutages(admitted, admission) : admitted)
       },
       join: (follower, name, served, { partition: given, run }, isPersonal) => {
         const isAlone = isPersonal || !shares
-        const partition = given === Context.getUnsafe(own, store) ? undefined : given
+        const partition = given === ownStore ? undefined : given
         const placed = partition === undefined ? name : `${partition.engine.clientId} ${name}`
         const key = isAlone ? `${number} ${placed}` : placed
         const query =
           this.queries.get(key) ??
           new SharedQuery(key, served, run, {
             ...common,
-            partition,
+            watch: follower.watch,
             context: partition === undefined ? context : Context.add(context, store, partition),
             personal: isAlone ? own : undefined
           })
@@ -268,21 +263,45 @@ export class LiveQueries {
     }
   }
 
+  /** Whether the queries of a store's stream may go on while the server has lost its own store. */
+  private isApart(store: string): boolean {
+    return this.watches !== undefined || store !== Store.key
+  }
+
+  /** See `Surroundings`. `watch` is that of the store with the rights. */
+  private checkOf(served: ServedQuery, own: Context.Context<never>, isApart: boolean, watch?: PartitionWatch) {
+    const caller = callerOf({ context: own })
+    if (caller._tag === "Administrator" || this.ofProgress.has(served)) return undefined
+    const needs = [{ kind: "function", name: served.name }] as const
+    if (isApart && Context.get(own, LostStore)() !== undefined) return requireKnownRights(needs)
+    if (isGranted(caller, needs)) return undefined
+    return Effect.catch(watch?.read(requireRights(needs)) ?? requireRights(needs), this.failForCaller)
+  }
+
   /**
    * Checks the right, the signature and the payload of a query, and then follows it. This counts as a call that waits,
    * and ends only by a failure, such as the loss of the right.
    */
   private admitted(
-    { query: served, signature: own }: Served,
+    { query: served, signature: own, store }: Served,
     { payload, signature }: Wanted,
     call: Call,
-    follow: Parameters<Surroundings["admit"]>[1]
+    follow: Admission["follow"],
+    open: Open
   ) {
     const { label, name } = served
-    const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
-    const decoded = Effect.andThen(requireFit({ name, signature: own }, signature), served.bodyOf(payload))
+    const target = {
+      kind: "function",
+      name,
+      call: label,
+      isWrite: false,
+      store: undefined,
+      waits: true,
+      isApart: this.isApart(store)
+    } as const
+    const decoded = Effect.andThen(requireFit({ name, signature: own }, signature), served.bodyOf(payload, open))
     const followed = Effect.flatMap(decoded, (body) =>
-      Effect.flatMap(served.authorization?.bodyOf(payload) ?? Effect.undefined, (authorize) =>
+      Effect.flatMap(served.authorization?.bodyOf(payload, open) ?? Effect.undefined, (authorize) =>
         follow(served, body, authorize)
       )
     )
@@ -295,3 +314,22 @@ export class LiveQueries {
     return guarded([payload, signature], call) as Effect.Effect<never, StoreError, any> // as `followed`
   }
 }
+
+/**
+ * Repeats the admission of a query after an outage of its partition, or of the store with the rights. To end the stream
+ * instead would stop the client's queries in all other partitions.
+ */
+const despiteOutages = (
+  admitted: Effect.Effect<never, StoreError, any>,
+  { postpone, subscription }: Admission
+): Effect.Effect<never, StoreError, any> =>
+  Effect.forever(
+    Effect.catchIf(
+      admitted,
+      (error) => error.reason._tag === "Unavailable" && !hasCode(error, "ServerFault"),
+      () => {
+        postpone()
+        return Effect.andThen(Effect.sleep(maxHoldMillis), subscription.watch?.untilUp ?? Effect.void)
+      }
+    )
+  )

@@ -13,7 +13,7 @@ import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
-import type { QueryBody } from "../../collections/Kind.ts"
+import type { Place, QueryBody } from "../../collections/Kind.ts"
 import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
 import { errorPrefix, valuePrefix } from "../../protocol/live/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
@@ -33,6 +33,9 @@ export interface Body {
   /** The store of the transaction, if the query names its partition. */
   readonly partition: StoreShape | undefined
 }
+
+/** Returns the store and the services of a query's partition, or `undefined` for those of the server. */
+export type Open = (place: Place | undefined) => Effect.Effect<Context.Context<Store> | undefined, StoreError>
 
 /**
  * The most characters of a result. A frame escapes the text, which can double its length. A frame that is too long
@@ -99,7 +102,7 @@ export class ServedQuery {
    * that as its `Outcome`. So the transaction succeeds, and each outcome has a version and a read set. Only a failure
    * of the store fails it.
    */
-  bodyOf(payload: string): Effect.Effect<Body, StoreError, any> {
+  bodyOf(payload: string, open: Open): Effect.Effect<Body, StoreError, any> {
     // Decoding the payload may ask who the caller is, and put that into the input. The result is then personal. So in
     // that case the body asks for the caller too, which keeps its runs from being shared.
     let isPersonal = false
@@ -112,7 +115,10 @@ export class ServedQuery {
         return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)
       })
       // The partition may depend on the user. The result does not for that reason, so the users of a partition share it.
-      const services = Effect.suspend(() => this.query.partitionOf?.(input) ?? Effect.undefined)
+      const services = Effect.flatMap(
+        Effect.suspend(() => this.query.placeOf?.(input) ?? Effect.undefined),
+        open
+      )
       return Effect.map(Effect.catchDefect(Effect.catch(services, this.failForCaller), this.noPartition), (found) => ({
         run: found === undefined ? ended : Effect.provideContext(ended, found),
         partition: found && Context.get(found, Store)

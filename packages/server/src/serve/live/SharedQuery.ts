@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
-import type { StoreKey, StoreShape } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/extension"
 import {
   defaultLifetimeMillis,
   despiteOutages,
@@ -29,6 +29,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { isOutage } from "@weft/domain/internal/errors"
 import { withoutIdentity } from "../../auth/visibleCaller.ts"
 import { errorPrefix, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
+import type { PartitionWatch } from "../store/PartitionWatch.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 
@@ -89,8 +90,10 @@ export class Result {
 
 export interface Follower {
   readonly user: string | undefined
+  /** As in `Setting`. */
+  readonly watch: PartitionWatch | undefined
   /** Lets a run wait among the reads of this follower's user. */
-  readonly withPermit: (label: string) => WithPermit
+  readonly withPermit: (label: string, setting: Setting) => WithPermit
   /** Called when the query may have another result. */
   readonly wake: () => void
   /**
@@ -101,8 +104,8 @@ export interface Follower {
 
 export interface Setting {
   readonly store: StoreKey<any>
-  /** The partition that takes the place of `store` in `context`, unless it is the server's own store. */
-  readonly partition: StoreShape | undefined
+  /** On a server with partitions, the watch of the store that `context` has as `store`. */
+  readonly watch: PartitionWatch | undefined
   /** The context of the transactions. */
   readonly context: Context.Context<never>
   /** The context of the one subscriber for which the query runs. `undefined`: it runs for many, and for no identity. */
@@ -111,7 +114,7 @@ export interface Setting {
    * The lane for a run that serves several users. It is not that of one of them, who could otherwise delay the others
    * by filling its own lane.
    */
-  readonly withCommonPermit: (label: string, query: object) => WithPermit
+  readonly withCommonPermit: (label: string, query: SharedQuery) => WithPermit
 }
 
 export class SharedQuery {
@@ -259,7 +262,7 @@ export class SharedQuery {
     for (const follower of this.followers) {
       if (follower.user !== (first ??= follower).user) return this.setting.withCommonPermit(label, this)
     }
-    return first?.withPermit(label) ?? this.setting.withCommonPermit(label, this)
+    return first?.withPermit(label, this.setting) ?? this.setting.withCommonPermit(label, this)
   }
 
   /** Starts a run, keeps its result, and waits until that is outdated. If the run hangs, a timer starts it again. */

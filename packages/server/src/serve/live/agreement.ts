@@ -10,17 +10,17 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import type { StoreShape } from "@weft/domain/extension"
 import { type WithPermit, runQuery } from "@weft/domain/internal"
-import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { maxHoldMillis } from "../../protocol/live/liveFrames.ts"
+import type { PartitionWatch } from "../store/PartitionWatch.ts"
+import { behindError } from "../store/presentOf.ts"
 import { Result, type SharedQuery } from "./SharedQuery.ts"
 
 export interface Agreement {
   readonly version: number
-  /** For the results of queries in partitions, these take the place of `version` (`PartitionVersions.ts`). */
-  readonly partitions?: ReadonlyMap<StoreShape, number> | undefined
+  /** On a server with partitions, the version of each store that has answered (`PartitionVersions.ts`). */
+  readonly partitions?: ReadonlyMap<PartitionWatch, number> | undefined
   /** A *late* query, whose run takes too long, has no result, or one that does not hold at `version`. */
   readonly results: ReadonlyMap<SharedQuery, Result>
   /** The queries whose results don't hold at `version`. */
@@ -146,8 +146,3 @@ export function* agree(
   }
   return yield* behindError(version)
 }
-
-export const behindError = (version: number): StoreError =>
-  unavailable(
-    `The store of this server has not reached version ${version}, which the client's live queries need. No older result was sent. Try again`
-  )

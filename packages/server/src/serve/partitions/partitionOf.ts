@@ -5,23 +5,30 @@ import type { StoreKey } from "@weft/domain/extension"
 import { indexOf } from "@weft/domain/Partitions"
 import type { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
+import type { Place } from "../../collections/Kind.ts"
 import type { Partition } from "../../collections/serverFunction.ts"
 
-/** Returns the store of a call's partition, and the services of its Layer. */
-export const partitionOf = <P>(
-  { by, of }: Partition<P>,
-  payload: P
-): Effect.Effect<Context.Context<Store>, StoreError, any> =>
+/** Whether a function or a query of an API runs in partitions. */
+export const hasPartitions = (collections: Readonly<Record<string, any>>): boolean =>
+  Object.values(collections).some((member) => member["~serverFunction"]?.partition ?? member["~serverQuery"]?.placeOf)
+
+/** Returns the partition of a call. Does not wait for its store. */
+export const placeOf = <P>({ by, of }: Partition<P>, payload: P): Effect.Effect<Place, StoreError, any> =>
   Effect.gen(function* () {
     const given = Effect.isEffect(by) ? by : by(payload)
     const key = Effect.isEffect(given) ? yield* given : given
     // `indexOf` throws only `StoreError`.
     const index = yield* Effect.try({ try: () => indexOf(key, of.count), catch: (error) => error as StoreError })
-    // A client has no Schema for the other errors of a partition's backend or Layer.
-    return yield* Effect.catch((yield* of).servicesAt(index), (error) =>
-      StoreError.is(error) ? error : Effect.die(error)
-    )
+    return { partitions: yield* of, name: of.key, index }
   })
+
+/** Returns the store of a partition, and the services of its Layer. */
+export const servicesOf = ({ index, partitions }: Place): Effect.Effect<Context.Context<Store>, StoreError> =>
+  // A client has no Schema for the other errors of a partition's backend or Layer.
+  Effect.catch(partitions.servicesAt(index), (error) => (StoreError.is(error) ? error : Effect.die(error)))
+
+export const partitionOf = <P>(partition: Partition<P>, payload: P) =>
+  Effect.flatMap(placeOf(partition, payload), servicesOf)
 
 /** Makes a function or a query run in its partition, if it has one. Throws `RangeError` if it also has a named store. */
 export const inPartition = <P, A, E>(

@@ -1,0 +1,172 @@
+/** One live query of one client: what it follows, and what the client has of it. `Subscriber.ts` explains its life. */
+import type * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import type { StoreError } from "@weft/domain/StoreError"
+import { storeIsSilent, type Update, valuePrefix } from "../../protocol/live/liveFrames.ts"
+import type { PartitionWatch } from "../store/PartitionWatch.ts"
+import type { Agreement } from "./agreement.ts"
+import type { KeptResult } from "./KeptResult.ts"
+import type { ResultText } from "./ResultText.ts"
+import type { Body, ServedQuery } from "./ServedQuery.ts"
+import type { Follower, SharedQuery } from "./SharedQuery.ts"
+
+/**
+ * How a query runs. `shared`: once for all its subscribers. `personal`: for one subscriber, because it asks who the
+ * caller is. `withAuthorize`: for one subscriber, in one transaction with the step `authorize`.
+ */
+type Way = "shared" | "personal" | "withAuthorize"
+
+/** What the admission of a subscription tells its subscriber. */
+export interface Admission {
+  readonly subscription: Subscription
+  /** Runs for as long as the user has the right. */
+  readonly follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
+  /** Called after an outage. Frames go without the subscription until `follow` runs again. */
+  readonly postpone: () => void
+}
+
+export class Subscription implements Follower {
+  readonly id: number
+  readonly user: string | undefined
+  readonly withPermit: Follower["withPermit"]
+  readonly wake: () => void
+  /** Opens when there is a `query`, an `authorization` or a `refusal`, or when it is postponed. */
+  readonly admitted = Latch.makeUnsafe()
+  /** Whether frames go without it, because its admission waits for a store. */
+  isPostponed = false
+  /** On a server with partitions, the watch of its store, once the admission has found that. */
+  watch: PartitionWatch | undefined
+  fiber: Fiber.Fiber<unknown, unknown> | undefined
+  /** The query that it follows. Not set while `authorization` refuses the subscriber, so that it causes no runs. */
+  query: SharedQuery | undefined
+  /** The step `authorize` of the query, which runs for this subscriber alone. */
+  authorization: SharedQuery | undefined
+  /** Leaves the present `query`, and follows one that runs in the given way. */
+  join: ((way: Way) => void) | undefined
+  way: Way = "shared"
+  /**
+   * The version of the last result of `query`, if that result was too old to be covered by `authorization` (`nextWay`).
+   */
+  private missedVersion: number | undefined
+  refusal: StoreError | undefined
+  /** The result that the client has. */
+  text: ResultText | undefined
+  /** What the client was last told of `text` (`Update`). */
+  private state: number | undefined
+  /** The client must not get a result that is older. */
+  minVersion: number | undefined
+  /** Whether this is the built-in query by which a page follows its mutations (`progressQuery`). */
+  isProgress = false
+  /** Tells whether the client has a text from an earlier stream. */
+  isKnown: ((text: ResultText) => boolean) | undefined
+  /** Starts the admission of the subscription. `undefined` once it was called. */
+  start: (() => void) | undefined
+  readonly kept: KeptResult
+  readonly keep: Follower["keep"]
+
+  constructor(
+    id: number,
+    { withPermit, user }: Pick<Follower, "user" | "withPermit">,
+    wake: () => void,
+    kept: KeptResult,
+    keep: Follower["keep"]
+  ) {
+    this.id = id
+    this.kept = kept
+    this.keep = keep
+    this.user = user
+    this.withPermit = withPermit
+    this.wake = wake
+  }
+
+  /** Whether the client was told that `text` holds at the version of its last frame. */
+  get isCurrent(): boolean {
+    return this.state === 1
+  }
+
+  /** Returns what the client must learn, if anything. */
+  update(text: ResultText | undefined, state: number): Update | undefined {
+    const earlier = this.text
+    const isSame = text === undefined || (earlier === undefined ? this.isKnown?.(text) === true : text.equals(earlier))
+    this.text = text ?? earlier
+    this.kept.setSent(this.text)
+    if (isSame && state === this.state) return undefined
+    this.state = state
+    return isSame ? [this.id, state] : [this.id, state, ...text.patchFrom(earlier)]
+  }
+
+  /** Whether the newest result of `authorization` admits the subscriber. That result may be older than the frame. */
+  isAuthorized({ results }: Agreement): boolean {
+    return this.authorization !== undefined && results.get(this.authorization)?.text?.statusPrefix === valuePrefix
+  }
+
+  /**
+   * Whether the result of the query is from before the versions at which `authorization` is known to hold. That can
+   * happen with a late run, and the subscriber may not have had the right to that data.
+   */
+  private isTooOld({ results }: Agreement): boolean {
+    if (this.way === "withAuthorize") return false
+    return (results.get(this.query!)?.until ?? -1) < results.get(this.authorization!)!.from
+  }
+
+  /**
+   * Returns how the query must run from now on, if that changes.
+   *
+   * What `authorize` reads may change during every run of a slow query. Each result would then be too old (`isTooOld`),
+   * and the subscriber would never get one. So after two such runs in a row, one transaction runs both.
+   */
+  nextWay(agreement: Agreement): Way | undefined {
+    const { query } = this
+    if (query === undefined) return this.isAuthorized(agreement) ? "shared" : undefined
+    if (query.readsIdentity) return "personal"
+    const result = agreement.results.get(query)
+    if (result === undefined || this.way === "withAuthorize" || !this.isAuthorized(agreement)) return undefined
+    const before = this.missedVersion
+    this.missedVersion = query.isSlow && this.isTooOld(agreement) ? result.until : undefined
+    return (this.missedVersion ?? -1) > (before ?? Number.POSITIVE_INFINITY) ? "withAuthorize" : undefined
+  }
+
+  /** Whether a `withAuthorize` result has become outdated. The subscription then goes back to the shared query. */
+  mayShareAgain({ behind }: Agreement): boolean {
+    return this.way === "withAuthorize" && behind.includes(this.query!)
+  }
+
+  /** Returns the query whose result the client may have, if any. */
+  sourceIn(agreement: Agreement): SharedQuery | undefined {
+    const { authorization, query } = this
+    if (authorization === undefined) return query
+    if (!this.isAuthorized(agreement)) return authorization
+    return this.isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
+  }
+
+  /** Returns the version of an agreement in the store of this query, unless that store has not answered. */
+  versionIn({ partitions, version }: Agreement): number | undefined {
+    return partitions === undefined ? version : partitions.get(this.watch!)
+  }
+
+  /** Returns the update of this query for the frame of an agreement, if the client needs one. */
+  updateBy(agreement: Agreement): Update | undefined {
+    if (this.query === undefined && this.authorization === undefined) return undefined
+    const { behind, results } = agreement
+    const version = this.versionIn(agreement)
+    if (version === undefined || this.watch?.isDown === true) return this.updateWithout(true)
+    const source = this.sourceIn(agreement)
+    const result = source && results.get(source)
+    const minVersion = (this.minVersion ??= version)
+    if (result === undefined) return this.update(undefined, 0)
+    const holds = !behind.includes(source!)
+    if (!holds && result.until < minVersion) return this.update(undefined, 0)
+    this.minVersion = holds ? version : result.until
+    return this.update(result.text, Number(holds && result.text !== undefined))
+  }
+
+  /**
+   * Returns the update for a frame that goes without this query. That frame may report a write, so the next result must be
+   * from the version of a later frame.
+   */
+  updateWithout(isSilent = this.watch?.isDown === true): Update | undefined {
+    this.minVersion = undefined
+    return this.update(undefined, isSilent ? storeIsSilent : 0)
+  }
+}

@@ -1,0 +1,145 @@
+/**
+ * Notices that a partition is down, so that its calls are refused at once, and frames go without it. Otherwise these
+ * calls would fill the limits of their clients, and each frame would wait for it anew.
+ *
+ * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this watch has no timer at rest. It probes only
+ * when a call or a frame is slow or has failed. A partition is *down* from when that probe has failed, or has had no
+ * answer for `silenceMillis`, until one is answered.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Scope from "effect/Scope"
+import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
+import type { StoreShape } from "@weft/domain/extension"
+import { isStoreFailure, unavailable } from "@weft/domain/internal/errors"
+import { Store } from "@weft/domain/Store"
+import { StoreError } from "@weft/domain/StoreError"
+import type { Place } from "../../collections/Kind.ts"
+import { servicesOf } from "../partitions/partitionOf.ts"
+import { presentOf } from "./presentOf.ts"
+
+/** Whether an error may mean that a store is gone. `Overloaded` is an answer. */
+const isSuspect = (error: unknown): error is StoreError =>
+  StoreError.is(error) && isStoreFailure(error) && error.reason._tag !== "Overloaded"
+
+/** The caller's right may not be checked yet, so this names neither the partition nor the cause. */
+const refusal = unavailable(
+  "The partition of this call does not answer. Nothing was changed. Try again later, and check that its store runs, and that the server reaches it",
+  { code: "PartitionDown" }
+)
+
+export class PartitionWatch {
+  /** Names the store in the limits of the server (`Workload.ts`). */
+  readonly key: string
+  private readonly probe: Effect.Effect<unknown, unknown>
+  private readonly owner: PartitionWatches
+  private readonly down = Latch.makeUnsafe()
+  private readonly up = Latch.makeUnsafe(true)
+  /** Closed from the start of a check until it has found the partition up or down. */
+  private readonly decided = Latch.makeUnsafe(true)
+  /** Starts a check if one call is slow. Only one call at a time has a timer. */
+  private timer: Fiber.Fiber<void> | undefined
+
+  constructor(key: string, store: Effect.Effect<StoreShape, StoreError>, owner: PartitionWatches) {
+    this.key = key
+    this.probe = Effect.flatMap(store, (opened) => presentOf(opened)(-1, true))
+    this.owner = owner
+  }
+
+  get isDown(): boolean {
+    return this.down.isOpen()
+  }
+
+  get untilUp(): Effect.Effect<void> {
+    return this.up.await
+  }
+
+  /** Refuses a call while the partition is down. A call that has begun is never interrupted, because it may commit. */
+  call<A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
+    const timed = Effect.suspend(() => {
+      if (this.timer !== undefined) return call
+      const timer = (this.timer = this.owner.fork(Effect.delay(this.check, this.owner.timeouts.checkMillis)))
+      timer.addObserver(() => (this.timer = undefined))
+      return Effect.onExitPrimitive(call, () => void timer.interruptUnsafe())
+    })
+    const explained = Effect.catch(timed, (error) =>
+      Effect.flatMap(isSuspect(error) ? Effect.andThen(this.check, this.decided.await) : Effect.void, () =>
+        Effect.fail(this.isDown && StoreError.is(error) && isRefusal(error) ? refusal : error)
+      )
+    )
+    return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : explained))
+  }
+
+  /** Runs reads that end soon while the partition is up. Interrupts them, and fails, if it is down. */
+  read<A, R>(reads: Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, R> {
+    const checked = Effect.tapError(reads, (error) => (isSuspect(error) ? this.check : Effect.void))
+    const checks = Effect.forever(Effect.delay(this.check, this.owner.timeouts.checkMillis))
+    const ended = Effect.andThen(Effect.raceFirst(this.down.await, checks), Effect.fail(refusal))
+    return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : Effect.raceFirst(checked, ended)))
+  }
+
+  /** Begins to probe until the partition answers, unless that is going on already. */
+  private readonly check: Effect.Effect<void> = Effect.sync(() => {
+    if (this.isDown || !this.decided.closeUnsafe()) return
+    const { backoffMillis, checkMillis, connectMillis } = this.owner.timeouts
+    const noteDown = Effect.sync(() => this.note(true))
+    const ask: Effect.Effect<void> = Effect.catchCause(
+      Effect.asVoid(Effect.timeout(this.probe, connectMillis)),
+      (cause) =>
+        isSuspect(Cause.squash(cause)) || Cause.isTimeoutError(Cause.squash(cause))
+          ? Effect.andThen(noteDown, Effect.delay(ask, backoffMillis))
+          : Effect.void
+    )
+    const silence = Effect.andThen(Effect.replicateEffect(Effect.sleep(checkMillis), checksPerSilence), noteDown)
+    this.owner.fork(Effect.map(Effect.raceFirst(ask, Effect.andThen(silence, Effect.never)), () => this.note(false)))
+  })
+
+  private note(isDown: boolean): void {
+    const [from, to] = isDown ? [this.up, this.down] : [this.down, this.up]
+    const hasChanged = from.closeUnsafe()
+    to.openUnsafe()
+    this.decided.openUnsafe()
+    if (hasChanged) this.owner.onChange()
+  }
+}
+
+/** Whether a call has failed without an effect, for a reason that an outage explains. */
+const isRefusal = (error: StoreError): boolean => isStoreFailure(error) && !error.mayHaveTakenEffect
+
+/** The watches of one server. */
+export class PartitionWatches {
+  readonly timeouts: Timeouts
+  /** Called when a partition has gone down or has come back. */
+  onChange = (): void => {}
+  private readonly context: Context.Context<Scope.Scope>
+  private readonly ofSets = new WeakMap<object, Array<PartitionWatch>>()
+  private readonly ofStores = new WeakMap<StoreShape, PartitionWatch>()
+
+  /** The probes end with the scope of `context`. */
+  constructor(context: Context.Context<Scope.Scope>, timeouts: Timeouts) {
+    this.context = context
+    this.timeouts = timeouts
+  }
+
+  /** Returns the watch of a partition, or without a `place` that of the server's `own` store, which may be the same. */
+  of(place: Place | undefined, own: StoreShape): PartitionWatch {
+    if (place === undefined || place.partitions.stores.indexOf(own) === place.index) {
+      if (!this.ofStores.has(own)) this.ofStores.set(own, new PartitionWatch(Store.key, Effect.succeed(own), this))
+      return this.ofStores.get(own)!
+    }
+    const { index, name, partitions } = place
+    if (!this.ofSets.has(partitions)) this.ofSets.set(partitions, [])
+    return (this.ofSets.get(partitions)![index] ??= new PartitionWatch(
+      `${index} ${name}`,
+      Effect.map(servicesOf(place), Context.get(Store)),
+      this
+    ))
+  }
+
+  fork(effect: Effect.Effect<void>): Fiber.Fiber<void> {
+    return Fiber.runIn(Effect.runForkWith(this.context)(effect), Context.get(this.context, Scope.Scope))
+  }
+}

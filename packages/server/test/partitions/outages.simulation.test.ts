@@ -1,0 +1,188 @@
+/** A store that is down stops only the calls and the queries that need it. All times are simulated. */
+import { Duration, Effect, Exit, Fiber } from "effect"
+import { describe, expect, it } from "vitest"
+import type { StoreError } from "@weft/domain"
+import * as Rights from "../../src/Rights.ts"
+import { apart, archived, count, type Fault, inBank, nameIn } from "./outageWorld.ts"
+
+const faults: ReadonlyArray<Fault> = ["hangs", "fails"]
+const indexes = Array.from({ length: count }, (_, index) => index)
+const at = (index: number) => ({ account: nameIn(index) })
+
+/** What a call takes at most while all stores are up, and how long a server needs to notice an outage. */
+const [usualMillis, noticeMillis] = [50, 1300]
+
+const millisOf = <A, E, R>(call: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.timed(call), ([duration]) => Duration.toMillis(duration))
+
+const codeOf = (call: Effect.Effect<unknown, StoreError.StoreError>) =>
+  Effect.match(call, {
+    onSuccess: () => "ok",
+    onFailure: ({ reason }) => ("code" in reason ? reason.code : undefined) ?? reason._tag
+  })
+
+const start = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.forkChild(call, { startImmediately: true })
+
+describe.each(faults)("a store that %s", (fault) => {
+  it.each([0, apart])("delays no call for another one, whichever it is (own store: %i)", (own) =>
+    inBank(own, function* ({ page, remote, serve, stored, stores }) {
+      yield* serve("two")
+      const servers = ["one", "two"]
+      const service = yield* page("service", { servers, isService: true, maxCalls: 150 })
+      const follower = yield* page("follower", { servers })
+      const queries = indexes.map((index) => remote.balance.with(at(index)))
+      const visits = remote.visits.with({})
+      for (const query of [...queries, visits]) follower.live.subscribe(query)
+      const deposits = indexes.map(() => 0)
+      const deposit = ({ use }: typeof service, index: number) =>
+        Effect.tap(use(remote.deposit(at(index))), () => Effect.sync(() => deposits[index]!++))
+      yield* Effect.forEach(indexes, (index) => deposit(service, index))
+
+      for (const down of new Set([...indexes, own])) {
+        const healthy = indexes.filter((index) => index !== down)
+        const connections = () => [service, follower].map(({ sockets }) => sockets.find((each) => !each.destroyed))
+        const before = connections()
+        stores[down]!.stop(fault)
+        const waiting: Array<Fiber.Fiber<unknown>> = []
+        const followed: Array<number> = []
+        for (let round = 0; round < 20; round++) {
+          const doomed: Effect.Effect<unknown, unknown> =
+            down === apart ? service.use(remote.visit({})) : deposit(service, down)
+          // In all, these are more than the client's `maxCalls`.
+          for (let i = 0; i < (down === apart ? 2 : 10); i++) waiting.push(yield* start(Effect.ignore(doomed)))
+          const index = healthy[round % healthy.length]!
+          expect(yield* millisOf(deposit(service, index))).toBeLessThan(usualMillis)
+          if (round % 2 === 0) {
+            followed.push(yield* millisOf(deposit(follower, index)))
+            expect(follower.valueOf(queries[index]!)).toBe(deposits[index])
+          }
+          yield* Effect.sleep(150)
+        }
+        // Only the first frame waits for the store, and not even that if it fails at once.
+        expect(followed[0]).toBeLessThan(fault === "hangs" ? noticeMillis + usualMillis : usualMillis)
+        expect(Math.max(...followed.slice(1))).toBeLessThan(usualMillis)
+        const shown = (client: typeof follower) => [...queries, visits].map((query) => client.valueOf(query))
+        const expected = () => [
+          ...deposits.map((sum, index) => (index === down ? undefined : sum)),
+          down === own ? undefined : expect.any(Number)
+        ]
+        expect(shown(follower)).toEqual(expected())
+        expect(connections().map((socket, i) => socket === before[i])).toEqual([true, true])
+
+        yield* Effect.scoped(
+          Effect.gen(function* () {
+            const newcomer = yield* page("newcomer", { servers })
+            for (const query of [...queries, visits]) newcomer.live.subscribe(query)
+            yield* deposit(newcomer, healthy[0]!)
+            expect(yield* millisOf(deposit(newcomer, healthy[1]!))).toBeLessThan(usualMillis)
+            expect(shown(newcomer)).toEqual(expected())
+
+            stores[down]!.start()
+            yield* Fiber.joinAll(waiting)
+            yield* Effect.sleep(2000)
+            expect(yield* Effect.forEach(indexes, (index) => stored(nameIn(index)))).toEqual(deposits)
+            for (const client of [follower, newcomer]) expect(shown(client)).toEqual([...deposits, expect.any(Number)])
+          })
+        )
+      }
+    })
+  )
+
+  it("holds only a few calls of a client, which go on when it returns", () =>
+    inBank(0, function* ({ page, remote, stores }) {
+      const { use } = yield* page("service", { maxCalls: 50 })
+      yield* use(remote.deposit(at(1)))
+      stores[1]!.stop(fault)
+      yield* start(use(Effect.ignore(remote.balance(at(1)))))
+      yield* Effect.sleep(noticeMillis)
+      const call = codeOf(use(remote.deposit(at(1), { idempotencyKey: "once" })))
+      const calls = yield* start(Effect.replicateEffect(call, 20, { concurrency: "unbounded" }))
+      yield* Effect.sleep(3000)
+      stores[1]!.start()
+      const codes = Object.groupBy(yield* Fiber.join(calls), (code) => code)
+      // If the store fails at once, the read has taken one of the five places.
+      expect([codes["ok"]!.length, codes["PartitionDown"]!.length]).toEqual(fault === "hangs" ? [5, 15] : [4, 16])
+    }))
+
+  it("lets no call through on rights that the server can't know", () =>
+    inBank(apart, function* ({ local, page, remote, revoked, stores }) {
+      yield* local(Rights.rights.set("login:ada", { functions: ["audit"] }))
+      const [ada, bob] = [yield* page("ada"), yield* page("bob")]
+      const [balance, audit] = [remote.balance.with(at(1)), remote.audit.with(at(1))]
+      for (const query of [balance, audit]) ada.live.subscribe(query)
+      bob.live.subscribe(balance)
+      yield* Effect.sleep(1000)
+      stores[apart]!.stop(fault)
+      revoked.add("bob")
+      yield* Effect.sleep(2000)
+      const refused = [bob.use(remote.deposit(at(1))), bob.use(remote.file({})), ada.use(remote.audit(at(1)))]
+      const codes = yield* start(Effect.forEach(refused, codeOf, { concurrency: "unbounded" }))
+      expect(yield* ada.use(remote.deposit(at(1)))).toBe(1)
+      expect(yield* ada.use(remote.file({}))).toBe(1)
+      expect(yield* Fiber.join(codes)).toEqual(["StoreLost", "StoreLost", "StoreLost"])
+      expect([ada.valueOf(balance), ada.valueOf(audit), bob.valueOf(balance)]).toEqual([1, undefined, undefined])
+      expect(bob.live.snapshot().latest(balance)).toEqual(Exit.succeed(0))
+      stores[apart]!.start()
+      yield* Effect.sleep(3000)
+      expect(ada.valueOf(audit)).toBe(1)
+    }))
+
+  it("holds up a page's mutations, but not its other calls and queries", () =>
+    inBank(0, function* ({ page, remote, stores }) {
+      const { live, use, valueOf } = yield* page(nameIn(1))
+      const [mine, other] = [remote.balance.with(at(1)), remote.balance.with(at(2))]
+      for (const query of [mine, other]) live.subscribe(query)
+      yield* Effect.sleep(1000)
+      stores[1]!.stop(fault)
+      const atEnd: Array<unknown> = []
+      const mutation = use(live.mutate(remote.myDeposit({}), () => atEnd.push(valueOf(mine))))
+      const mutations = yield* start(Effect.replicateEffect(mutation, 3, { concurrency: "unbounded" }))
+      yield* Effect.sleep(2000)
+      expect(yield* millisOf(use(remote.deposit(at(2))))).toBeLessThan(usualMillis)
+      expect([valueOf(mine), valueOf(other), atEnd]).toEqual([undefined, 1, []])
+      stores[1]!.start()
+      expect(yield* Fiber.join(mutations)).toEqual([1, 2, 3])
+      expect(atEnd.map((balance, i) => Number(balance) > i)).toEqual([true, true, true])
+    }))
+})
+
+it("serves the other partitions beside one that was down at the start, which is probed only while it is down", () =>
+  inBank(0, function* ({ page, remote, serve, stores }) {
+    stores[1]!.stop("fails")
+    yield* serve("two")
+    const { live, use, valueOf } = yield* page("ada", { servers: ["two"] })
+    const queries = [1, 2].map((index) => remote.balance.with(at(index)))
+    for (const query of queries) live.subscribe(query)
+    yield* use(remote.deposit(at(2)))
+    expect(queries.map(valueOf)).toEqual([undefined, 1])
+    stores[1]!.start()
+    yield* Effect.sleep(3000)
+    expect(queries.map(valueOf)).toEqual([0, 1])
+    const { calls } = stores[1]!.state
+    yield* Effect.sleep(10_000)
+    expect(stores[1]!.state.calls).toBe(calls)
+  }))
+
+it("keeps places for other calls beside those for a named store that hangs, up to twice the limit in all", () =>
+  inBank(
+    0,
+    function* ({ page, remote, stores }) {
+      const { use } = yield* page("service")
+      yield* use(remote.file({}))
+      const codes: Array<string> = []
+      const flood = (call: Effect.Effect<unknown, StoreError.StoreError>) =>
+        Effect.andThen(
+          Effect.replicateEffect(start(Effect.map(codeOf(call), (code) => codes.push(code))), 30),
+          Effect.sleep(100)
+        )
+      stores[archived]!.stop("hangs")
+      yield* flood(use(remote.file({})))
+      expect(codes).toEqual(Array(10).fill("Overloaded"))
+      expect(yield* millisOf(use(remote.deposit(at(1))))).toBeLessThan(usualMillis)
+      stores[1]!.stop("hangs")
+      yield* flood(use(remote.deposit(at(1))))
+      expect(codes).toEqual(Array(10 + 20).fill("Overloaded"))
+      expect(yield* millisOf(use(remote.deposit(at(2))))).toBeLessThan(usualMillis)
+    },
+    { maxCalls: 20 }
+  ))
