@@ -8,6 +8,7 @@ import { HttpServer } from "effect/http/HttpServer"
 import { expect, it } from "vitest"
 import { DJobs, DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RaftBackend from "@weft/backends/RaftBackend"
@@ -18,8 +19,8 @@ import { attack, prng, random } from "../support/hostile.ts"
 import { run, serve } from "../support/served.ts"
 
 /** Answers of a server about its store. */
-const monitor = (backend: Layer.Layer<Backend>) =>
-  Effect.map(Layer.build(Monitoring.layer({ port: 0 }).pipe(Layer.provide(backend))), (context) => {
+const monitor = (backend: Layer.Layer<Backend>, options?: Monitoring.Options) =>
+  Effect.map(Layer.build(Monitoring.layer({ port: 0, ...options }).pipe(Layer.provide(backend))), (context) => {
     const { address } = Context.get(context, HttpServer)
     const port = "port" in address ? address.port : 0
     const get = (path: string) =>
@@ -95,6 +96,20 @@ it("a server is degraded while its store refuses commits, although reads work", 
         yield* motto.set("hello")
         expect((yield* get("/healthz")).status).toBe(200)
       }).pipe(Effect.provide(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}` }))))
+    })
+  ))
+
+it("stays ready without its store if it has the option for that", () =>
+  run(
+    Effect.gen(function* () {
+      const store = MemoryBackend.make()
+      let isDown = false
+      const read: typeof store.read = (request) => (isDown ? Effect.fail(unavailable("Gone")) : store.read(request))
+      const backend = Layer.succeed(Backend, { ...store, read })
+      const [usual, kept] = [yield* monitor(backend), yield* monitor(backend, { readyWithoutStore: true })]
+      isDown = true
+      const answers = yield* Effect.all([usual.get("/readyz"), kept.get("/readyz"), kept.get("/healthz")])
+      expect(answers.map(({ status }) => status)).toEqual([503, 200, 503])
     })
   ))
 

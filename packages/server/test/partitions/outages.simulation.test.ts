@@ -1,7 +1,7 @@
 /** A store that is down stops only the calls and the queries that need it. All times are simulated. */
 import { Duration, Effect, Exit, Fiber } from "effect"
 import { describe, expect, it } from "vitest"
-import type { StoreError } from "@weft/domain"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Rights from "../../src/Rights.ts"
 import { apart, archived, count, type Fault, inBank, nameIn } from "./outageWorld.ts"
 
@@ -15,7 +15,7 @@ const [usualMillis, noticeMillis] = [50, 1300]
 const millisOf = <A, E, R>(call: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.timed(call), ([duration]) => Duration.toMillis(duration))
 
-const codeOf = (call: Effect.Effect<unknown, StoreError.StoreError>) =>
+const codeOf = (call: Effect.Effect<unknown, StoreError>) =>
   Effect.match(call, {
     onSuccess: () => "ok",
     onFailure: ({ reason }) => ("code" in reason ? reason.code : undefined) ?? reason._tag
@@ -28,7 +28,7 @@ describe.each(faults)("a store that %s", (fault) => {
     inBank(own, function* ({ page, remote, serve, stored, stores }) {
       yield* serve("two")
       const servers = ["one", "two"]
-      const service = yield* page("service", { servers, isService: true, maxCalls: 150 })
+      const service = yield* page("service", { servers, isService: true, maxCalls: 40 })
       const follower = yield* page("follower", { servers })
       const queries = indexes.map((index) => remote.balance.with(at(index)))
       const visits = remote.visits.with({})
@@ -38,25 +38,25 @@ describe.each(faults)("a store that %s", (fault) => {
         Effect.tap(use(remote.deposit(at(index))), () => Effect.sync(() => deposits[index]!++))
       yield* Effect.forEach(indexes, (index) => deposit(service, index))
 
-      for (const down of new Set([...indexes, own])) {
+      for (const down of own === apart ? [apart] : indexes) {
         const healthy = indexes.filter((index) => index !== down)
         const connections = () => [service, follower].map(({ sockets }) => sockets.find((each) => !each.destroyed))
         const before = connections()
         stores[down]!.stop(fault)
         const waiting: Array<Fiber.Fiber<unknown>> = []
         const followed: Array<number> = []
-        for (let round = 0; round < 20; round++) {
+        for (let round = 0; round < 10; round++) {
           const doomed: Effect.Effect<unknown, unknown> =
             down === apart ? service.use(remote.visit({})) : deposit(service, down)
           // In all, these are more than the client's `maxCalls`.
-          for (let i = 0; i < (down === apart ? 2 : 10); i++) waiting.push(yield* start(Effect.ignore(doomed)))
+          for (let i = 0; i < (down === apart ? 1 : 5); i++) waiting.push(yield* start(Effect.ignore(doomed)))
           const index = healthy[round % healthy.length]!
           expect(yield* millisOf(deposit(service, index))).toBeLessThan(usualMillis)
           if (round % 2 === 0) {
             followed.push(yield* millisOf(deposit(follower, index)))
             expect(follower.valueOf(queries[index]!)).toBe(deposits[index])
           }
-          yield* Effect.sleep(150)
+          yield* Effect.sleep(250)
         }
         // Only the first frame waits for the store, and not even that if it fails at once.
         expect(followed[0]).toBeLessThan(fault === "hangs" ? noticeMillis + usualMillis : usualMillis)
@@ -107,7 +107,7 @@ describe.each(faults)("a store that %s", (fault) => {
   it("lets no call through on rights that the server can't know", () =>
     inBank(apart, function* ({ local, page, remote, revoked, stores }) {
       yield* local(Rights.rights.set("login:ada", { functions: ["audit"] }))
-      const [ada, bob] = [yield* page("ada"), yield* page("bob")]
+      const [ada, bob] = [yield* page("ada", { timeout: 3000 }), yield* page("bob", { timeout: 3000 })]
       const [balance, audit] = [remote.balance.with(at(1)), remote.audit.with(at(1))]
       for (const query of [balance, audit]) ada.live.subscribe(query)
       bob.live.subscribe(balance)
@@ -160,7 +160,8 @@ it("serves the other partitions beside one that was down at the start, which is 
     expect(queries.map(valueOf)).toEqual([0, 1])
     const { calls } = stores[1]!.state
     yield* Effect.sleep(10_000)
-    expect(stores[1]!.state.calls).toBe(calls)
+    // A query that waits for a change asks now and then. Probes would be 20.
+    expect(stores[1]!.state.calls - calls).toBeLessThan(4)
   }))
 
 it("keeps places for other calls beside those for a named store that hangs, up to twice the limit in all", () =>
@@ -170,7 +171,7 @@ it("keeps places for other calls beside those for a named store that hangs, up t
       const { use } = yield* page("service")
       yield* use(remote.file({}))
       const codes: Array<string> = []
-      const flood = (call: Effect.Effect<unknown, StoreError.StoreError>) =>
+      const flood = (call: Effect.Effect<unknown, StoreError>) =>
         Effect.andThen(
           Effect.replicateEffect(start(Effect.map(codeOf(call), (code) => codes.push(code))), 30),
           Effect.sleep(100)

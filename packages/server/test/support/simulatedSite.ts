@@ -5,6 +5,7 @@ import { Backend, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
+import type { RemoteOptions } from "../../src/client/Remote.ts"
 import { layerProtocol } from "../../src/client/transport/failover.ts"
 import { webSocketTransport } from "../../src/client/transport/webSocketTransport.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -16,8 +17,7 @@ import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
 import { blog, rights } from "./blog.ts"
 
-export interface PageOptions {
-  readonly maxCalls?: number
+export interface PageOptions extends RemoteOptions {
   readonly servers?: ReadonlyArray<string>
   readonly address?: string
   readonly roundTripMillis?: number
@@ -57,7 +57,7 @@ export const openPage = Effect.fnUntraced(function* (
   })
   const addresses = servers.map((name) => ({ host: name, port: 80 }))
   const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
-  const remote = Collections.layerRemote(api, { maxCalls: options.maxCalls })
+  const remote = Collections.layerRemote(api, options)
   const use = Effect.provideContext(yield* Layer.build(Layer.provide(remote, protocol)))
   const live = yield* use(Live.client)
   const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {
