@@ -195,13 +195,14 @@ const serverArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
 /** The same for the folders of `server/src/serve`. The files beside them connect them, so no folder imports those. */
 const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   partitions: [],
+  outages: ["partitions"],
   errors: [],
   limits: [],
   net: ["limits"],
   store: ["errors", "limits"],
-  calls: ["errors", "limits"],
+  calls: ["errors", "limits", "outages"],
   locks: ["calls", "store"],
-  live: ["errors", "limits", "net", "calls"]
+  live: ["errors", "limits", "net", "calls", "partitions", "outages"]
 }
 
 const serverBan = (folder: string): Ban => ({

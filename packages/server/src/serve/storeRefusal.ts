@@ -6,30 +6,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
 import type { StoreKey } from "@weft/domain/extension"
-import { outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { callerOf, isGranted } from "../auth/Caller.ts"
-import type { Need } from "../auth/needs.ts"
+import { LostStore } from "./outages/knownRights.ts"
 import { StoreCheck } from "./store/StoreCheck.ts"
-
-/** Returns an error while the server has lost `Store` (`storeWatch.ts`). */
-export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/server/LostStore", {
-  defaultValue: () => () => undefined
-})
-
-/**
- * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that store
- * that the caller has these rights. It can't for stored rights, and must ask whether a login still holds.
- */
-export const requireKnownRights = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
-  Effect.withFiber((fiber) => {
-    const [caller, lost] = [callerOf(fiber), fiber.getRef(LostStore)()]
-    if (lost === undefined || caller._tag === "Administrator") return Effect.void
-    if (caller._tag === "User" || !isGranted(caller, needs)) return Effect.fail(lost)
-    if (caller.confirm === undefined) return Effect.void
-    return Effect.flatMap(outsideTransactions(caller.confirm), (holds) => (holds ? Effect.void : Effect.fail(lost)))
-  })
 
 /**
  * Runs a call, unless its client expects another store. With `needsAnswer`, also refuses it while the server has lost

@@ -9,6 +9,7 @@ import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
 import type { RequestId } from "effect/rpc/RpcMessage"
 import { type WithPermit, IsYielding, OnWait } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { needsOf, permitted, permittedStream, type Target } from "../../auth/permitted.ts"
@@ -19,8 +20,8 @@ import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
-import type { PartitionWatch } from "../store/PartitionWatch.ts"
-import { requireKnownRights } from "../storeRefusal.ts"
+import type { PartitionWatch } from "../outages/PartitionWatch.ts"
+import { requireKnownRights } from "../outages/knownRights.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { Pipelines } from "./Pipelines.ts"
 
@@ -124,32 +125,30 @@ const inStoreOf = <A>(
   )
 }
 
-export const guards = (limits: WorkLimits): Guards => {
-  const workload = new Workload(limits)
-  const pipelines = new Pipelines()
-  const reportError = reportDenial(refusals())
+/** Returns the function that describes a call to the limits. A call that names no store counts as one for `Store`. */
+const workIn = (workload: Workload) => {
   const connections = new WeakMap<ServerClient, InFlight>()
-  const workOf = (
-    name: string,
-    lane: LaneName,
-    store: Work["store"],
-    { user }: Caller,
-    payload: unknown,
-    call: Call
-  ): Work => {
+  return (name: string, lane: LaneName, store: Work["store"], { user }: Caller, payload: unknown, call: Call): Work => {
     let connection = connections.get(call.client)
     if (connection === undefined) connections.set(call.client, (connection = new InFlight()))
     const max = workload.limits.maxUserQueueBytes
     return {
       name,
       lane,
-      store,
+      store: store ?? Store.key,
       connection,
       user,
       bytes: payloadBytes(payload, max) + payloadBytes(call.headers, max),
       weight: 1
     }
   }
+}
+
+export const guards = (limits: WorkLimits): Guards => {
+  const workload = new Workload(limits)
+  const pipelines = new Pipelines()
+  const reportError = reportDenial(refusals())
+  const workOf = workIn(workload)
   return {
     withPermit: permitsIn(workload),
     call: (name, target, handler) => {

@@ -33,9 +33,9 @@ import { failForCaller } from "../errors/redactErrors.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { servicesOf } from "../partitions/partitionOf.ts"
-import type { PartitionWatch, PartitionWatches } from "../store/PartitionWatch.ts"
-import { presentOf } from "../store/presentOf.ts"
-import { LostStore, requireKnownRights } from "../storeRefusal.ts"
+import type { PartitionWatch, PartitionWatches } from "../outages/PartitionWatch.ts"
+import { presentOf } from "../outages/presentOf.ts"
+import { LostStore, requireKnownRights } from "../outages/knownRights.ts"
 import { JointRuns } from "./agreement.ts"
 import { Subscriber, type Surroundings } from "./Subscriber.ts"
 import { type Open, ServedQuery } from "./ServedQuery.ts"
@@ -297,6 +297,7 @@ export class LiveQueries {
       isWrite: false,
       store: undefined,
       waits: true,
+      storeKey: store,
       isApart: this.isApart(store)
     } as const
     const decoded = Effect.andThen(requireFit({ name, signature: own }, signature), served.bodyOf(payload, open))

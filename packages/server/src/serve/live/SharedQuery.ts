@@ -29,7 +29,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { isOutage } from "@weft/domain/internal/errors"
 import { withoutIdentity } from "../../auth/visibleCaller.ts"
 import { errorPrefix, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
-import type { PartitionWatch } from "../store/PartitionWatch.ts"
+import type { PartitionWatch } from "../outages/PartitionWatch.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 

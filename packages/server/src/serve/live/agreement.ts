@@ -13,8 +13,8 @@ import * as Fiber from "effect/Fiber"
 import { type WithPermit, runQuery } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { maxHoldMillis } from "../../protocol/live/liveFrames.ts"
-import type { PartitionWatch } from "../store/PartitionWatch.ts"
-import { behindError } from "../store/presentOf.ts"
+import type { PartitionWatch } from "../outages/PartitionWatch.ts"
+import { behindError } from "../outages/presentOf.ts"
 import { Result, type SharedQuery } from "./SharedQuery.ts"
 
 export interface Agreement {

@@ -1,0 +1,25 @@
+/** The rights and the log of disconnects are in the server's own store. This decides who may go on without that store. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { outsideTransactions } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import { callerOf, isGranted } from "../../auth/Caller.ts"
+import type { Need } from "../../auth/needs.ts"
+
+/** Returns an error while the server has lost `Store` (`storeWatch.ts`). */
+export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/server/LostStore", {
+  defaultValue: () => () => undefined
+})
+
+/**
+ * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that store
+ * that the caller has these rights. It can't for stored rights, and must ask whether a login still holds.
+ */
+export const requireKnownRights = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+  Effect.withFiber((fiber) => {
+    const [caller, lost] = [callerOf(fiber), fiber.getRef(LostStore)()]
+    if (lost === undefined || caller._tag === "Administrator") return Effect.void
+    if (caller._tag === "User" || !isGranted(caller, needs)) return Effect.fail(lost)
+    if (caller.confirm === undefined) return Effect.void
+    return Effect.flatMap(outsideTransactions(caller.confirm), (holds) => (holds ? Effect.void : Effect.fail(lost)))
+  })
