@@ -104,9 +104,9 @@ it("stays ready without its store if it has the option for that", () =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       let isDown = false
-      const read: typeof store.read = (request) => (isDown ? Effect.fail(unavailable("Gone")) : store.read(request))
-      const { capabilities, changes, commit, outcome } = store
-      const backend = Layer.succeed(Backend, { capabilities, changes, commit, outcome, read })
+      const read: typeof store.read = (request) =>
+        Effect.suspend(() => (isDown ? Effect.fail(unavailable("Gone")) : store.read(request)))
+      const backend = Layer.succeed(Backend, { ...store, read })
       const [usual, kept] = [yield* monitor(backend), yield* monitor(backend, { readyWithoutStore: true })]
       isDown = true
       const answers = yield* Effect.all([usual.get("/readyz"), kept.get("/readyz"), kept.get("/healthz")])
