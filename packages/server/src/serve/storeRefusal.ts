@@ -8,12 +8,8 @@ import type { Headers } from "effect/http/Headers"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { LostStore } from "./outages/knownRights.ts"
 import { StoreCheck } from "./store/StoreCheck.ts"
-
-/** Returns an error while the server has lost `Store` (`storeWatch.ts`). */
-export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/server/LostStore", {
-  defaultValue: () => () => undefined
-})
 
 /**
  * Runs a call, unless its client expects another store. With `needsAnswer`, also refuses it while the server has lost
