@@ -15,6 +15,7 @@ import {
   startProxy
 } from "../../packages/backends/test/postgres/withSql/support.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { serveStoreHere } from "../../packages/server/test/support/serveHere.ts"
 import { directory } from "../../packages/server/test/support/serveProcess.ts"
 import { move, on, tryMove } from "./bank.ts"
 
@@ -67,8 +68,21 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       yield* sql(add(2))
       yield* copy("mails", "bills")
       expect(yield* Effect.flip(sql(add(-1)))).toContain("closed by copyFrom")
+      // A list that lacked the jobs in the inbox would lose them for a program that adds them again.
+      expect(yield* Effect.flip(on(from)(mails.list("waiting")))).toMatchObject({ reason: { code: "Moved" } })
       yield* Move.cancel({ from: Backends.layer(from) })
       yield* sql(add(3))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("is no source of copyFrom behind a server, which could not close it for add_job", () =>
+    Effect.gen(function* () {
+      const { add, file, from, sql } = yield* setUp
+      const { url: served } = yield* serveStoreHere(from, {})
+      const Shop = Partitions.Service<{ count: 1 }>()("Shop", { count: 1, backend: () => Backends.layer(file) })
+      const { message } = yield* Effect.flip(Shop.copyFrom(Backends.layer(served), { leave: ["mails"] }))
+      expect(message).toContain("Name the database itself")
+      yield* sql(add(1))
     }).pipe(Effect.scoped)
   )
 

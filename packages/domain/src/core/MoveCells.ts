@@ -52,6 +52,9 @@ export interface Fence extends Ids {
   readonly undoes?: string | undefined
 }
 
+/** The `name` in the fence of a store that `copyFrom` has closed. */
+export const copyName = "the partitions of copyFrom"
+
 /** Says which move is filling the target. */
 export interface Claim extends Ids {
   /** Whether the target has every commit up to the fence. */

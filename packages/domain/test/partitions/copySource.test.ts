@@ -1,7 +1,7 @@
 /** `copyFrom` closes its source for writes, and takes the stored outcomes of calls along. */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
-import { Backup, DCounter, DJobs, DMap, Move, type Partitions, Store } from "../../src/index.ts"
+import { Backend, Backup, DCounter, DJobs, DMap, Move, type Partitions, Store } from "../../src/index.ts"
 import { Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema
@@ -97,6 +97,20 @@ it("fails if the source was opened meanwhile, and does not open it under a later
     })
   ))
 
+it("fails if the source begins a new epoch meanwhile, and keeps it closed in later ones", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, isClosed, old, write } = yield* setUp
+      const failOver = Backend.use(({ raiseEpoch, read }) =>
+        Effect.flatMap(read({ keys: [], ranges: [] }), ({ version }) => raiseEpoch!(version))
+      ).pipe(Effect.provide(old))
+      yield* Effect.flip(Bank.copyFrom(old, { collections, onProgress: during("copy", failOver) }))
+      yield* write
+      yield* Bank.copyFrom(old, { collections })
+      yield* Effect.andThen(failOver, isClosed)
+    })
+  ))
+
 it("leaves the fence of a move alone", () =>
   simulate(
     Effect.gen(function* () {
@@ -109,6 +123,36 @@ it("leaves the fence of a move alone", () =>
       assert.include(yield* messageOf(Bank.copyFrom(old, { collections })), "is being moved")
       yield* Fiber.join(move)
       yield* Bank.copyFrom(servers.layer("next"), { collections })
+    })
+  ))
+
+it("stays closed if someone tries to move it, and is no target of a move", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, isClosed, old, servers } = yield* setUp
+      const next = servers.layer("next")
+      yield* Bank.copyFrom(old, { collections })
+      assert.include(yield* messageOf(Move.run({ from: old, to: next, name: "next" })), "a move would open it")
+      assert.include(yield* messageOf(Move.cancel({ from: old, to: next, name: "next" })), "only its address")
+      assert.include(yield* messageOf(Move.run({ from: next, to: old, name: "old" })), "closed source")
+      yield* isClosed
+    })
+  ))
+
+it("notices a writer of a source in memory, but no report, no expiry and no writer of what stays behind", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, servers } = yield* setUp
+      const old = servers.layer("in memory")
+      const inOld = Effect.provide(Store.layer(old, { reportMillis: 5000 }))
+      const copyDuring = (self: Effect.Effect<unknown, unknown>) =>
+        Bank.copyFrom(old, { collections, leave: ["visits"], onProgress: during("copy", self) })
+      yield* inOld(balances.set(1, 1, { timeToLive: "1 minute" }))
+      assert.include(yield* messageOf(copyDuring(inOld(balances.set(2, 2)))), "has written to the source")
+      yield* copyDuring(
+        Effect.andThen(inOld(Effect.andThen(visits.add(1), Effect.sleep(6000))), Effect.sleep("2 minutes"))
+      )
+      assert.deepStrictEqual((yield* Effect.provide(Bank.all(balances.keys()), Bank.layer)).flat(), [2])
     })
   ))
 

@@ -16,6 +16,7 @@ import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "../support/connection.ts"
 import { portOf } from "../support/endUsers.ts"
 import { patient } from "../support/patient.ts"
+import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
 
@@ -115,6 +116,41 @@ it("edits and calls take effect once through two copies, also those whose replie
     })
   ))
 
+it("an edit whose reply was lost takes effect once, if its page returns only after two copies", () =>
+  run(
+    Effect.gen(function* () {
+      const { connect, file, link, partitions, serve, serveAll } = yield* setUp
+      const { context, stop } = yield* serve(api, Store.layer(file("old")))
+      const use = yield* connect
+      const edit = use(Effect.flatMap(Live.client, (live) => live.mutate(remote.edit({}))))
+      yield* edit
+      link.swallowAnswers()
+      const lost = yield* Effect.forkChild(edit)
+      yield* until(Effect.provide(pointsOf("ada"), context), (now) => now === 2)
+      yield* stop
+      yield* partitions(2).copyFrom(file("old"), { collections })
+      yield* partitions(3).copyFrom(partitions(2), { collections })
+      yield* serveAll(partitions(3), 1)
+      expect([yield* Fiber.join(lost), yield* edit]).toEqual([2, 3])
+    })
+  ))
+
+it("a source behind a server is closed, and `weft move --cancel` opens it", () =>
+  run(
+    Effect.gen(function* () {
+      const { file, partitions, serve, url } = yield* setUp
+      const { context } = yield* serve(api, Store.layer(file("old")))
+      const write = Effect.provide(reward("bob"), context)
+      const weft = (...args: Array<string>) => Effect.promise(() => runWeft({})("move", url("weft"), ...args))
+      yield* write
+      yield* partitions(2).copyFrom(Backends.layer(url("weft")), { collections })
+      expect(yield* weft()).toMatchObject({ exitCode: 1, errors: expect.stringContaining("Name the new place") })
+      expect(yield* Effect.flip(write)).toMatchObject({ reason: { code: "Moved" } })
+      expect(JSON.parse((yield* weft("--cancel", "--json")).printed)).toMatchObject({ cancelled: true })
+      expect(yield* write).toBe(2)
+    })
+  ))
+
 it("a client goes on that has slept through two copies and a move, but no client of the raw store", () =>
   run(
     Effect.gen(function* () {
@@ -184,7 +220,7 @@ it("a partition requeues no cells of its source", () =>
       const on = <A, E>(name: string, self: Effect.Effect<A, E, any>) =>
         Effect.provide(self as Effect.Effect<A, E, Store>, Store.layer(file(name)))
       yield* on("old", Effect.andThen(queue.offerAll([1, 2]), take("before")))
-      yield* partitions(1).copyFrom(file("old"), { byName: () => ({ index: 0 }) })
+      yield* partitions(1).copyFrom(file("old"), { at: { queue: 0 } })
       expect((yield* Effect.flip(on("0 of 1", giveBack("before")))).message).toContain("before `copyFrom`")
       expect(yield* on("0 of 1", Effect.all([take("after"), giveBack("after"), queue.size]))).toEqual([2, undefined, 1])
     }).pipe(Effect.provideService(Caller, administrator))

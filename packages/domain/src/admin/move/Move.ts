@@ -17,6 +17,7 @@ import { ReadCacheBytes } from "../../backend/ReadCache.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { DirectWriter, withRetries } from "../../stm/store/moves/DirectWriter.ts"
+import { howToOpen } from "../../stm/store/moves/Whereabouts.ts"
 import { onlyOutside } from "../../stm/run/onlyOutside.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
 import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refusals.ts"
@@ -96,7 +97,8 @@ interface Mover {
  * If the move fails or is interrupted before `handOver`, the store stays where it is. Run it again to resume it, also after
  * the mover was killed. A second mover takes over from the first. Running a finished move again does nothing.
  *
- * - Errors: `InvalidInput` if the target is in use or unfit, with the code `NeedsForce` if `force` would help.
+ * - Errors: `InvalidInput` if `copyFrom` has closed the store, or if the target is in use or unfit, with the code
+ *   `NeedsForce` if `force` would help.
  *   `LimitExceeded` if a cell is too large for the target. `Corrupt` if the copy differs. `Denied` unless you are an
  *   administrator. `Unavailable` if it can't finish. Also those of the Layers.
  * - Conflicts: running transactions start again, and all sessions end.
@@ -129,7 +131,10 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
       return Effect.as(onCells(0), onCells)
     }
     const mover = { source, target, force, begin }
-    if ((yield* source.refresh)?.state === "moved") return yield* Effect.as(resume(mover), { cells: 0, pauseMillis: 0 })
+    const fence = yield* source.refresh
+    if (fence?.state === "moved") return yield* Effect.as(resume(mover), { cells: 0, pauseMillis: 0 })
+    // Taking over would let the writers in, even if the move is then refused.
+    if (fence?.state === "closed") return yield* closedByCopy()
     const fencedMillis = yield* Effect.onError(leave(mover, name), () => lift(source))
     yield* handOver(mover)
     return { cells: done.compare, pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedMillis) }
@@ -237,7 +242,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
 
 /**
  * Cancels a move, whether its mover runs or not, and leaves the store as it was. With `to`, it also deletes the copy.
- * Returns `false` if no move has begun.
+ * Returns `false` if no move has begun. With only `from`, it also opens a store that `copyFrom` has closed.
  *
  * - Errors: `InvalidInput` if the move has reached `handOver`, or has another `name`. `Unavailable` or `Denied` if a
  *   store does not answer or refuses. Also those of the Layers.
@@ -278,9 +283,11 @@ export const cancel = <E, R>(options: {
         `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back. ${ifLost}`
       )
     if (options.name !== undefined && options.name !== fence.name)
-      return yield* invalidInput(
-        `The store is being moved to "${fence.name}", and not to "${options.name}". Nothing was changed. Cancel with the arguments of that move`
-      )
+      return yield* fence.state === "closed"
+        ? closedByCopy()
+        : invalidInput(
+            `The store is being moved to "${fence.name}", and not to "${options.name}". Nothing was changed. Cancel with the arguments of that move`
+          )
     yield* source.takeOver(fence.name)
     const target = options.to && new Target(...(yield* open(options.to)))
     if (target !== undefined && (yield* target.inspect(source.mover)).claim?.move === fence.move)
@@ -289,6 +296,12 @@ export const cancel = <E, R>(options: {
   }).pipe(Effect.scoped)
 
 const ifLost = "If the new place is lost, save the data of the old one with `weft backup --force`"
+
+const closedByCopy = (): StoreError =>
+  invalidInput(
+    "`copyFrom` has closed the store for writes, and a move would open it. Nothing was changed. " +
+      `Use \`weft backup\` to keep its data. ${howToOpen}`
+  )
 
 const tooSlow = (): StoreError =>
   unavailable(

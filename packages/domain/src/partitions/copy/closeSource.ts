@@ -4,16 +4,21 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Stream from "effect/Stream"
 import { Source } from "../../admin/move/Source.ts"
 import { invalidInput, isDenial, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { copyName } from "../../core/MoveCells.ts"
 import { identityOf } from "../../core/StoreIdentity.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { DirectWriter } from "../../stm/store/moves/DirectWriter.ts"
+import { isInMemory } from "../../stm/store/moves/Forwarding.ts"
 import { findPredecessors, findStore } from "../../stm/store/moves/identityCells.ts"
+import { howToOpen } from "../../stm/store/moves/Whereabouts.ts"
 import { runIn } from "../marker.ts"
 
 /** How long a copy that fails or is interrupted tries to open its source again, in milliseconds. */
@@ -34,13 +39,34 @@ const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
   }
 }
 
+/**
+ * The commits of a store in memory check no fence, so this looks for those that it would have stopped. Reports and
+ * heartbeats have system keys, and don't count. Neither does what the copy's own store has evicted.
+ */
+const refuseWrites = ({ engine }: StoreShape, from: Version, upTo: Version, leave: ReadonlyArray<string>) => {
+  const isCopied = ({ key }: { readonly key: string }) => {
+    const { part } = decodePart(key, 0)
+    return typeof part === "string" && !leave.includes(part)
+  }
+  const ownClient = engine.partition === undefined ? engine.clientId : undefined
+  return engine.backend.changes({ from, values: false, progress: true }).pipe(
+    Stream.takeUntil((change) => change._tag === "Gap" || change.version >= upTo),
+    Stream.runForEach((change) =>
+      change._tag === "Gap" ||
+      (change._tag === "Commit" && change.id.client !== ownClient && change.changes.some(isCopied))
+        ? refusal("A process has written to the source, which is in memory and can't be closed", "Stop its writers")
+        : Effect.void
+    )
+  )
+}
+
 /** Reads the fence first, because the reply to the last commit may have been lost, or another run may own it. */
 const reopen = (source: Source): Effect.Effect<void> =>
   Effect.flatMap(source.refresh, (fence) =>
     fence?.mover === source.mover ? Effect.andThen(source.takeOver(fence.name), source.forget) : Effect.void
   ).pipe(
     Effect.timeout(reopenMillis),
-    Effect.catch(() => Effect.logWarning("The source of copyFrom may still be closed. Open it with `Move.cancel`"))
+    Effect.catch(() => Effect.logWarning(`The source of copyFrom may still be closed. ${howToOpen}`))
   )
 
 /**
@@ -50,24 +76,21 @@ const reopen = (source: Source): Effect.Effect<void> =>
  *   opens the source again. But a source that was closed before stays so, because another copy may be in use.
  * - `confirm` fails unless the source has stayed closed. It returns the source and its own predecessors.
  */
-export const prepareClose = Effect.fnUntraced(function* (
-  store: StoreShape,
-  name: string,
-  leave: ReadonlyArray<string>
-) {
+export const prepareClose = Effect.fnUntraced(function* (store: StoreShape, leave: ReadonlyArray<string>) {
   const { backend } = store.engine
   if (backend.capabilities.hasInbox === true && backend.external === undefined)
     return yield* refusal("A server can't close its database for `add_job`", "Name the database itself as the source")
   const source = new Source(backend, yield* DirectWriter.make(backend))
   const fence = yield* source.refresh
-  if (fence !== undefined && fence.state !== "closed")
+  if (fence !== undefined && fence.name !== copyName)
     return yield* refusal("The source is being moved", "Finish or cancel that move")
   const { mover, version } = source
   const close = Effect.gen(function* () {
     yield* explained(source.confirm)
-    if (fence === undefined) yield* Effect.addFinalizer((exit) => (Exit.isFailure(exit) ? reopen(source) : Effect.void))
+    if (fence?.state !== "closed")
+      yield* Effect.addFinalizer((exit) => (Exit.isFailure(exit) ? reopen(source) : Effect.void))
     // `takeOver` would let writers in for a moment.
-    source.fence = { move: mover, mover, name, state: "closed" }
+    source.fence = { move: mover, mover, name: copyName, state: "closed" }
     yield* explained(source.enter("closed"))
     if (backend.external !== undefined) yield* Effect.andThen(explained(source.closeInbox), source.tellSql)
     yield* runIn(store, (tx) => refuseInboxes(tx, leave))
@@ -75,6 +98,7 @@ export const prepareClose = Effect.fnUntraced(function* (
   })
   const confirm = Effect.gen(function* () {
     const upTo = yield* explained(source.confirm)
+    if (isInMemory(backend) && upTo > source.fenceVersion) yield* refuseWrites(store, source.fenceVersion, upTo, leave)
     return [{ identity: identityOf(yield* findStore(backend)), upTo }, ...(yield* findPredecessors(backend))]
   })
   return { close, confirm }

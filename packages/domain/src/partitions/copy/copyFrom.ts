@@ -95,7 +95,7 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   }
   const routeOf = yield* routesOf(options, count)
   const { close } = yield* Markers.prepareFill(targets)
-  const closings = yield* Effect.forEach(sources, (store) => prepareClose(store, name, leave), unbounded)
+  const closings = yield* Effect.forEach(sources, (store) => prepareClose(store, leave), unbounded)
   const outcomes = outcomeMaps.filter(({ name }) => !leave.includes(name))
   const check = Effect.suspend(() =>
     survey(sources, routeOf, [...leave, ...outcomes.map(({ name }) => name)], progressOf("check"))

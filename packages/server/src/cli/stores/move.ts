@@ -6,6 +6,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { completeAddress, placeName } from "@weft/backends/internal"
+import { copyName } from "@weft/domain/core/MoveCells"
 import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
 import { backendOf, credentials, refuse, refuseUnusedTls, showStoreError, type Target } from "../common.ts"
@@ -48,6 +49,13 @@ const open = Effect.fnUntraced(function* (target: Target) {
   return yield* backendOf({ ...target, store: yield* completeAddress(target.store) })
 })
 
+/** Opens the source of `copyFrom`. The name keeps it from cancelling a move, whose copy nobody could delete afterwards. */
+const reopen = Effect.fnUntraced(function* (target: Target, json: boolean) {
+  yield* refuseUnusedTls([target.store], target)
+  const cancelled = yield* Move.cancel({ from: yield* open(target), name: copyName })
+  yield* printRows(json, [{ from: placeName(target.store), cancelled }])
+})
+
 const notComplete = "The move is not complete, and writes may wait for it. Run the command again, or add --cancel."
 
 const reportOf = (name: string, { cells, pauseMillis }: Move.Summary): string =>
@@ -63,7 +71,10 @@ export const move = Command.make(
   "move",
   {
     from: Argument.String("from").pipe(Argument.withDescription("The address of the store")),
-    to: Argument.String("to").pipe(Argument.withDescription("The address of its new place, which must be empty")),
+    to: Argument.String("to").pipe(
+      Argument.withDescription("The address of its new place, which must be empty"),
+      Argument.optional
+    ),
     knownAs: optional(
       Flag.String("known-as"),
       "The address by which your processes reach the new place, if it differs"
@@ -72,12 +83,20 @@ export const move = Command.make(
       "force",
       "Also moves if a process can't follow, a cell barely fits, the new place has no disk, or your own SQL shares transactions with the store"
     ),
-    cancel: toggle("cancel", "Undoes a move that is not complete, and empties the new place"),
+    cancel: toggle(
+      "cancel",
+      "Undoes a move that is not complete, and empties the new place. Without a new place, opens the source of copyFrom"
+    ),
     ...credentials,
     json
   },
   Effect.fnUntraced(
-    function* ({ cancel, force, from, json, knownAs, to, ...credentials }) {
+    function* ({ cancel, force, from, json, knownAs, to: given, ...credentials }) {
+      if (Option.isNone(given))
+        return yield* cancel
+          ? reopen({ ...credentials, store: from }, json)
+          : refuse("Name the new place. Nothing was changed.")
+      const to = given.value
       yield* refuseUnusedTls([from, to], credentials)
       const places = {
         from: yield* open({ ...credentials, store: from }),

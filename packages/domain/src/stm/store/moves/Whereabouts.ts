@@ -116,11 +116,13 @@ const moverIsGone = (): StoreError =>
       "If `weft move` was stopped, run it again, or cancel the move"
   )
 
+export const howToOpen = "To open it again, run `weft move --cancel` with only its address, or `Move.cancel({ from })`"
+
 /** It is retryable, so that a page keeps its edits until a server of the new partitions answers. */
 const isClosed = (): StoreError =>
   unavailable(
     "The store is closed for writes, because `copyFrom` copies it into partitions, or has done so. Nothing was written. " +
-      "Use the new partitions. To give them up, open this store again with `Move.cancel({ from })`",
+      `Use the new partitions. ${howToOpen}`,
     { code: "Moved" }
   )
 
