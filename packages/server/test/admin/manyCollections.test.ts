@@ -16,6 +16,7 @@ import * as FarStore from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Sim from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { survey } from "../../src/admin/manyCollections.ts"
 import { manyNames } from "../../src/admin/problems/names.ts"
 import { lookAt, statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
@@ -23,8 +24,8 @@ import { Access } from "../../src/auth/Access.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
 import { scrape } from "../support/scrape.ts"
 
-const { Archive, Backend, Backup, Catalog, DJobs, DList, DMap, DPriorityQueue, DQueue, DTopic, Migrations, Store } =
-  Weft
+const { Archive, Backend, Backup, Catalog, Migrations, Store } = Weft
+const { DCounter, DJobs, DList, DMap, DPriorityQueue, DQueue, DSet, DTopic } = Weft
 
 type Server = Weft.Backend["Service"]
 type Work<A = unknown> = Effect.Effect<A, unknown, Weft.Store>
@@ -78,7 +79,7 @@ const emptied = {
   ),
   "job queues": using(
     (name) => DJobs.make(name, { value, keepCompleted: "1 day" }),
-    (jobs) => [jobs.add(1), jobs.pause, jobs.resume, jobs.process(() => Effect.void)]
+    (jobs) => [jobs.add(1), jobs.pause, jobs.resume, jobs.hold("1 second"), jobs.process(() => Effect.void)]
   ),
   topics: using(
     (name) => DTopic.make(name, { value }),
@@ -121,6 +122,44 @@ simulate("/metrics reads no cell of a dropped collection", function* (server) {
   expect(cells.filter((cell) => cell.includes("cart/"))).toEqual([])
   expect(cells.length).toBeLessThanOrEqual(100)
 })
+
+// The probes repeat where each kind has its cells. These tests fail if a kind moves one.
+const [list, counter] = [DList.make("it", { value }), DCounter.make("it")]
+const [queue, jobs] = [DQueue.make("it", { value }), DJobs.make("it", { value })]
+const space = StoreTupleSpace.make("it", { tuple: Schema.Tuple([value]) })
+const begin = (work: Work) => Effect.andThen(Effect.forkChild(work), Effect.sleep(10))
+const fail = () => Effect.fail("no")
+
+const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<Work>>> = {
+  work: {
+    "a ready item": [queue.offer(1)],
+    "an item with a priority": [DPriorityQueue.make("it", { value }).offer(1)],
+    "a delayed item": [queue.offer(1, { delay: "1 day" })],
+    "a message": [DTopic.make("it", { value }).publish(1)],
+    "a tuple": [space.out([1])],
+    "a waiting job": [jobs.add(1)],
+    "a delayed job": [jobs.add(1, { delay: "1 day" })],
+    "an active job": [jobs.add(1), begin(jobs.process(() => Effect.never))],
+    "a dead job": [jobs.add(1, { maxAttempts: 1 }), Effect.ignore(jobs.process(fail))],
+    "a schedule": [jobs.repeat("nightly", "1 day", 1)],
+    "a hold": [jobs.hold("1 day")]
+  },
+  data: {
+    "a list after an append": [list.append(1)],
+    "a list after a prepend": [list.prepend(1)],
+    "a counter": [counter.add(1)],
+    "a set": [DSet.make("it", { value }).add(1)],
+    "a map whose entries expire": [DMap.make("it", { key, value, timeToLive: "1 day" }).set(1, 1)]
+  },
+  nothing: { "an emptied list": [list.append(1), list.removeFirst] }
+}
+
+for (const [has, ofKind] of Object.entries(states))
+  for (const [what, steps] of Object.entries(ofKind))
+    simulate(`a probe finds ${has} in ${what}`, function* (server) {
+      const [found] = yield* on(server, Effect.andThen(Effect.all(steps), survey(["it"])))
+      expect(found!.calm?.isEmpty).toBe({ work: undefined, data: false, nothing: true }[has])
+    })
 
 const text = new Value(encodeString("no counter", 0))
 const building = [{ id: 1, name: "same", version: 0, isUnique: false, state: "building" }]

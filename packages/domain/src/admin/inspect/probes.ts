@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import { isStoreFailure } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Cell, ReadReply } from "../../core/commits/Commit.ts"
 import { generationsKey, generationsOf } from "../../core/commits/Generations.ts"
 import { type Reads, sizeOf } from "../../core/commits/Reads.ts"
@@ -74,7 +75,7 @@ export const readTogether = Effect.fnUntraced(function* (all: ReadonlyArray<Read
 
 /** What is known of a calm collection. */
 export interface Calm {
-  /** Whether its size, or its value as a counter, is 0. */
+  /** If true, its size, or its value as a counter, is 0. */
   readonly isEmpty: boolean
   /** Only of a job queue. */
   readonly jobCounts?: Readonly<Record<State, number>>
@@ -82,18 +83,17 @@ export interface Calm {
 
 export interface Probe extends Reads {
   /** Returns `undefined` unless the collection is calm. Throws if a cell is corrupted. */
-  readonly judge: (reply: Reply) => Calm | undefined
+  readonly judge: (reply: Reply, nowMillis: number) => Calm | undefined
 }
 
 /** Returns the result of each probe. */
-export const runProbes = (
-  probes: ReadonlyArray<Probe>
-): Effect.Effect<ReadonlyArray<Calm | undefined>, StoreError, Store> =>
-  Effect.map(readTogether(probes), (replies) =>
-    replies.map((reply, i) =>
-      Result.getOrUndefined(Result.flatMap(reply, (cells) => Result.try(() => probes[i]!.judge(cells))))
-    )
+export const runProbes = Effect.fnUntraced(function* (probes: ReadonlyArray<Probe>) {
+  const replies = yield* readTogether(probes)
+  const nowMillis = yield* storeNow((yield* Store).engine.backend)
+  return replies.map((reply, i) =>
+    Result.getOrUndefined(Result.flatMap(reply, (cells) => Result.try(() => probes[i]!.judge(cells, nowMillis))))
   )
+})
 
 const countIn = (cell: Cell | undefined): number => {
   const count = cell === undefined ? 0 : toCounter(cell.value)
@@ -105,10 +105,10 @@ const countIn = (cell: Cell | undefined): number => {
 const without = (name: string, work: ReadonlyArray<KeySpan>, { judge, keys, ranges }: Probe): Probe => ({
   keys: [revisionKey(name), ...keys],
   ranges: [...work.map(({ end, start }) => ({ start, end, limit: 1 })), ...ranges],
-  judge: ({ cells: [revision, ...cells], ranges: found }) => {
+  judge: ({ cells: [revision, ...cells], ranges: found }, nowMillis) => {
     countIn(revision)
     const hasWork = found.slice(0, work.length).some(({ length }) => length > 0)
-    return hasWork ? undefined : judge({ cells, ranges: found.slice(work.length) })
+    return hasWork ? undefined : judge({ cells, ranges: found.slice(work.length) }, nowMillis)
   }
 })
 
@@ -131,9 +131,9 @@ const ofCounter = (name: string): Probe =>
     judge: ({ cells: [value] }) => ({ isEmpty: countIn(value) === 0 })
   })
 
-/** If entries expire, the size also depends on the expiry index. The probe leaves such a map to its own check. */
+/** The counter includes entries that have expired. So a map may be empty although `isEmpty` is false. */
 const ofMap = (name: string): Probe =>
-  without(name, [keysWithin(encode([name, false]))], {
+  without(name, [], {
     keys: [encode([name, null, "size"]), generationsKey(encode([name, null]))],
     ranges: [],
     judge: ({ cells: [size, list] }) =>
@@ -179,10 +179,11 @@ export const probeOfJobs = (name: string): Probe => {
   return without(name, work, {
     keys: [controlsKey(name), ...counted.map((state) => cells.counterKey(state)), cells.failingCounter],
     ranges: [],
-    judge: ({ cells: [stored, ...counters] }) => {
+    judge: ({ cells: [stored, ...counters] }, nowMillis) => {
       const controls = stored && storedControls(stored.value)
       const [completed = 0, cancelled = 0, ...open] = counters.map(countIn)
-      const isStopped = controls !== undefined && (controls.isPaused || controls.heldUntilMillis !== undefined)
+      // The cell keeps a hold that has ended.
+      const isStopped = controls !== undefined && (controls.isPaused || (controls.heldUntilMillis ?? 0) > nowMillis)
       if (isStopped || open.some((count) => count !== 0)) return undefined
       return { isEmpty: completed + cancelled === 0, jobCounts: { ...noOpenJobs, completed, cancelled } }
     }
