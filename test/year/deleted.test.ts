@@ -54,6 +54,22 @@ scenario("the empty counters of a total go within minutes, the others stay, and 
   yield* close
 })
 
+scenario("any use of the map removes the empty counters that an ended process has left", function* (world) {
+  const script = world.once(() => Effect.andThen(orders.set(1, "ada"), orders.remove(1)))
+  yield* Effect.andThen(script, world.skip(dayMillis))
+  yield* world.once(() => orders.totals.sales.get("bob"))
+  expect(world.tracesOf("ada")).toEqual([])
+  // This process starts before the note is due.
+  const { close, engine, run } = yield* Effect.andThen(script, world.start())
+  yield* run(Effect.andThen(orders.set(2, "bob"), Effect.sleep("3 minutes")))
+  expect(world.tracesOf("ada")).toEqual([])
+  // Now it has the map open already.
+  yield* script
+  yield* run(Effect.andThen(orders.totals.sales.entries(), Effect.sleep("3 minutes")))
+  expect([world.tracesOf("ada"), engine.dueWork.size]).toEqual([[], 0])
+  yield* close
+})
+
 scenario("a store in memory removes empty counters, too", function* (world) {
   const inMemory = Store.layer(Layer.succeed(Backend, world.server))
   yield* Effect.provide(Effect.all([orders.set(1, "ada"), orders.remove(1), Effect.sleep("3 minutes")]), inMemory)
@@ -101,6 +117,19 @@ scenario("an interrupted removal puts its entry back, although it has set a remi
   yield* Effect.sleep("1 second")
   expect(cellsWith(world, '"due"')).toHaveLength(1)
   expect(yield* run(orders.get(1))).toEqual(Option.some("ada"))
+  yield* close
+})
+
+scenario("a duplicate stays one if another is removed, or if its own removal is interrupted", function* (world) {
+  const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
+  const { close, run } = yield* world.start()
+  const duplicates = old.setMany([2, 3].map((id) => [id, "ada"] as const))
+  yield* run(Effect.all([unique.set(1, "ada"), duplicates, unique.by.customer.keys(), unique.removeMany([1, 2])]))
+  const removal = yield* Effect.forkChild(run(unique.remove(3)))
+  world.server.sync!.watch(() => removal.interruptUnsafe())
+  yield* Effect.sleep("1 second")
+  expect(cellsWith(world, '"flaw"')).toHaveLength(1)
+  expect((yield* run(Effect.flip(unique.set(4, "ada"))))?.reason._tag).toBe("NotUnique")
   yield* close
 })
 

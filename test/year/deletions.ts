@@ -50,6 +50,12 @@ const inMap = (change: (maps: ReturnType<typeof releases>, text: string) => Step
   return [maps.map.set(text, text), ...change(maps, text)]
 }
 
+/** Lets an old release give an entry the unique key of another one, and then changes the map. */
+const asDuplicate = (change: Parameters<typeof inMap>[0]) => (name: string, text: string) => {
+  const maps = releases(name)
+  return [maps.map.set("owner", "same"), maps.old.set(text, "same"), readAll(maps.map), ...change(maps, text)]
+}
+
 const jobsOf = (name: string) => DJobs.make(name, { value, result: value, error: value, keepCompleted: "1 hour" })
 
 const Signup = Workflow.make("Signup", { payload: { text: key }, success: value, idempotencyKey: ({ text }) => text })
@@ -76,6 +82,9 @@ const steps: Record<string, (name: string, text: string) => Steps> = {
     const { map, old } = releases(name)
     return [map.size, old.set(text, text), map.remove(text), readAll(map)]
   },
+  "map, a duplicate, removed": asDuplicate(({ map }, text) => [map.remove(text)]),
+  "map, a duplicate, changed and removed": asDuplicate(({ map }, text) => [map.set(text, text), map.remove(text)]),
+  "map, a duplicate, removed by an old release": asDuplicate(({ old }, text) => [old.remove(text)]),
   "map, removed after its index was rebuilt": inMap(({ old }, text) => {
     const next = DMap.indexed(old.name, { key, value, indexes: { plain: { ...same, version: 2 } } })
     return [next.by.plain.get(text), next.remove(text)]

@@ -11,6 +11,8 @@ import type { Chore, EvictionCause } from "../../stm/client/DueWork.ts"
 export interface ExpiringCollection extends Chore {
   /** Records in the store that a value expires at this time, in case this process does not live that long. */
   readonly remind?: (tx: TxView, millis: number) => void
+  /** Has this process sweep the collection, now and whenever more is due, because it has met what another one has left. */
+  readonly sweepSoon?: (tx: TxView) => void
 }
 
 /**

@@ -361,7 +361,10 @@ export class IndexCells<K, V> {
         if (other !== undefined) throw this.notUnique(entrySuffix, other)
       }
     }
+    const givenUp = this.isUnique && this.uniqueAmong(after).length === 0 ? this.uniqueAmong(before) : []
+    if (givenUp.length > 0) tx.prefetch(givenUp, [this.firstFlaw])
     for (const cell of before) if (!after.has(cell)) this.remove(tx, cell, entrySuffix, next === undefined)
+    if (isKnown ? givenUp.length > 0 : this.isUnique && next === undefined) this.removeFlaw(tx, entrySuffix)
     for (const cell of added) this.add(tx, cell, entrySuffix, !hasCells)
   }
 
@@ -381,6 +384,12 @@ export class IndexCells<K, V> {
     if (isEntryRemoved) this.onStaleFlags(tx)
     if (this.hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
+  }
+
+  /** Deletes the flaw cell of an entry that has no unique key any more, because that cell has the entry's key. */
+  private removeFlaw(tx: TxView, entrySuffix: Key): void {
+    const flaw = this.flawedEntries + entrySuffix
+    if (tx.peek(this.firstFlaw).length > 0 && tx.get(flaw) !== undefined) tx.delete(flaw, presenceMarker)
   }
 
   /**
@@ -410,9 +419,12 @@ export class IndexCells<K, V> {
     }
   }
 
-  /** Whether a flaw is recorded. Without one, the owner is the only entry that can have a unique key. */
+  /**
+   * Whether a flaw may be recorded. Without one, the owner is the only entry that can have a unique key. A wrong `true`
+   * only costs reads. So this peeks first, and needs no round trip after each flaw that the transaction deletes.
+   */
   private hasDuplicates(tx: TxView): boolean {
-    return tx.range(this.firstFlaw).length > 0
+    return tx.peek(this.firstFlaw).length > 0 || tx.range(this.firstFlaw).length > 0
   }
 
   /** Fetches what `otherHolder` reads for these cells. */
@@ -434,14 +446,18 @@ export class IndexCells<K, V> {
   prefetchOwn(tx: TxView, items: ReadonlyArray<Item>): void {
     const own = items.flatMap(({ key: cellKey, value }) => {
       const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, value), () => noCells)
-      return this.uniqueAmong(cells).map((cell) => ({ cell, asDuplicate: cell + this.suffixOf(cellKey) }))
+      return this.uniqueAmong(cells).map((cell) => ({ cell, entrySuffix: this.suffixOf(cellKey) }))
     })
     if (own.length === 0) return
     tx.prefetch(
       own.map(({ cell }) => cell),
       [this.firstFlaw]
     )
-    tx.prefetch(this.hasDuplicates(tx) ? own.map(({ asDuplicate }) => asDuplicate) : [], [])
+    if (!this.hasDuplicates(tx)) return
+    tx.prefetch(
+      own.flatMap(({ cell, entrySuffix }) => [cell + entrySuffix, this.flawedEntries + entrySuffix]),
+      []
+    )
   }
 
   /**

@@ -53,7 +53,7 @@ import { type Declared, IndexRegistry } from "./IndexRegistry.ts"
 import { type Chosen, codeOfIndex, verifyRest, verifySample } from "./indexVerification.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
-import { openCells, TotalCounters } from "./TotalCells.ts"
+import { openCells, sweepIfNoted, TotalCounters } from "./TotalCells.ts"
 
 /**
  * How many entries at each end of the map a process checks, to see whether its own `of` gives the stored index keys.
@@ -419,6 +419,7 @@ export class MapIndexes<K, V> {
     const todo = cellPrefix(meta, "todo", generation) + entrySuffix
     if (isRemoved && generation.isTotal === true) new TotalCounters(this.base, generation).setShare(tx, entrySuffix, "")
     if (isRemoved && generation.isTotal !== true) requestSearch(tx, this.base)
+    if (isRemoved && generation.isUnique) tx.delete(cellPrefix(meta, "flaw", generation) + entrySuffix, presenceMarker)
     if (before !== undefined && generation.isTotal !== true)
       flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
     // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the
@@ -451,12 +452,13 @@ export class MapIndexes<K, V> {
 
   /**
    * Returns the stored generation that fits a declared index, if there is one. Compares a sample of its cells with this
-   * process's `of`, and sets `mismatch` if they differ. Only reads.
+   * process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, a total's notes start the cleanup.
    */
-  find(declared: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
-    const { code, options } = declared
+  find(declared: Declared<K, V>, sweeps = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
+    const { code, definition, options } = declared
     const find = (limit: number) =>
       this.operation((tx) => {
+        if (sweeps && definition.isTotal === true) sweepIfNoted(tx, this.base, [this.registry.listKey])
         const generation = this.registry.find(tx, declared)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
@@ -480,7 +482,7 @@ export class MapIndexes<K, V> {
   ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
     const { code, definition } = declared
     const add = this.operation((tx) => this.registry.find(tx, declared) ?? this.registry.add(tx, definition, code))
-    return Effect.flatMap(this.find(declared), (index) => {
+    return Effect.flatMap(this.find(declared, true), (index) => {
       if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
       indexes.set(definition.name, index)
       const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)

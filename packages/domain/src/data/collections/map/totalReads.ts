@@ -16,7 +16,7 @@ import { TotalCounters } from "./TotalCells.ts"
 
 /** Returns the counts of a range that are not 0, up to its limit. Fetches their sums. */
 const countsIn = (tx: TxView, counters: TotalCounters, range: CellRange): ReadonlyArray<Item> => {
-  const found = filteredItems(tx, range, (counts) => counts.filter(({ value }) => toCounter(value) !== 0))
+  const found = filteredItems(tx, range, (counts) => counters.withoutEmpty(tx, counts))
   tx.prefetch(
     found.map(({ key }) => counters.sumKeyOf(key)),
     []
