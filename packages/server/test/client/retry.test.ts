@@ -24,7 +24,7 @@ const retries = (retry: Schedule.Schedule<unknown>, leave = Effect.void) => ({
   tag: "write",
   waits: false,
   endCopy: () => true,
-  setAside: () => true,
+  setAside: () => 0,
   explained: identity,
   unknown: (message: string) => StoreError.make(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
 })

@@ -70,6 +70,7 @@ const makeApi = (login: Login.Login<Login.Identity>) => {
     }),
     visit: ServerFunction.make("visit", { ...plain, run: () => Effect.as(visits.set(1, 1), 1) }),
     visits: ServerQuery.make("visits", { ...plain, run: () => visits.size }),
+    filed,
     file: ServerFunction.make("file", { ...plain, store: Archive, run: () => filed.addAndGet(1) })
   }
 }
@@ -78,7 +79,7 @@ const makeApi = (login: Login.Login<Login.Identity>) => {
 const stoppable = () => {
   const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()
   const isUp = Latch.makeUnsafe(true)
-  const state = { fault: "hangs" as Fault, calls: 0 }
+  const state = { fault: "hangs" as Fault, calls: 0, refusesCommits: false }
   const gate = Effect.suspend(() => {
     state.calls++
     return !isUp.isOpen() && state.fault === "fails" ? Effect.fail(unavailable("No connection")) : isUp.await
@@ -89,7 +90,7 @@ const stoppable = () => {
     changes,
     outcome: (id) => gated(() => outcome(id)),
     read: (request) => gated(() => read(request)),
-    commit: (requests) => gated(() => commit(requests))
+    commit: (requests) => gated(() => (state.refusesCommits ? Effect.fail(unavailable("Read only")) : commit(requests)))
   }
   const stop = (fault: Fault) => {
     state.fault = fault
@@ -105,7 +106,7 @@ const bankOf = Effect.fnUntraced(function* (sim: Sim, own: number, options: Stor
   const revoked = new Set<string>()
   const login = Login.make({
     authenticate: ({ token }) => Effect.sync(() => (revoked.has(token!) ? undefined : forEver(token!))),
-    rights: { default: { functions: ["deposit", "balance", "myDeposit", "visit", "visits", "file"] } }
+    rights: { default: { read: ["filed"], functions: ["deposit", "balance", "myDeposit", "visit", "visits", "file"] } }
   })
   const api = makeApi(login)
   const backends = stores.map(({ backend }) => backend)

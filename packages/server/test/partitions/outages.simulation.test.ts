@@ -1,5 +1,5 @@
 /** A store that is down stops only the calls and the queries that need it. All times are simulated. */
-import { Duration, Effect, Exit, Fiber } from "effect"
+import { Duration, Effect, Exit, Fiber, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Rights from "../../src/Rights.ts"
@@ -88,20 +88,26 @@ describe.each(faults)("a store that %s", (fault) => {
     })
   )
 
-  it("holds only a few calls of a client, which go on when it returns", () =>
-    inBank(0, function* ({ page, remote, stores }) {
-      const { use } = yield* page("service", { maxCalls: 50 })
-      yield* use(remote.deposit(at(1)))
+  it("carries as many calls through a failover as one store does, beside as many for the others", () =>
+    inBank(0, function* ({ page, remote, stored, stores }) {
+      const { use } = yield* page("service", { maxCalls: 20 })
+      const burst = (index: number, calls: number) =>
+        Effect.replicateEffect(codeOf(use(remote.deposit(at(index)))), calls, { concurrency: "unbounded" })
+      yield* burst(1, 1)
       stores[1]!.stop(fault)
-      yield* start(use(Effect.ignore(remote.balance(at(1)))))
+      const first = yield* start(burst(1, 1))
       yield* Effect.sleep(noticeMillis)
-      const call = codeOf(use(remote.deposit(at(1), { idempotencyKey: "once" })))
-      const calls = yield* start(Effect.replicateEffect(call, 20, { concurrency: "unbounded" }))
-      yield* Effect.sleep(3000)
+      const waiting = yield* start(burst(1, 19))
+      yield* Effect.sleep(1000)
+      // A call that hangs in the server keeps its place.
+      const places = fault === "hangs" ? 19 : 20
+      expect(yield* burst(2, places)).toEqual(Array(places).fill("ok"))
+      const last = yield* start(burst(1, 5))
+      yield* Effect.sleep(1000)
       stores[1]!.start()
-      const codes = Object.groupBy(yield* Fiber.join(calls), (code) => code)
-      // If the store fails at once, the read has taken one of the five places.
-      expect([codes["ok"]!.length, codes["PartitionDown"]!.length]).toEqual(fault === "hangs" ? [5, 15] : [4, 16])
+      const codes = Object.groupBy((yield* Fiber.joinAll([first, waiting, last])).flat(), (code) => code)
+      expect([codes["ok"]!.length, codes["PartitionDown"]!.length]).toEqual(fault === "hangs" ? [21, 4] : [20, 5])
+      expect(yield* stored(nameIn(1))).toBe(1 + codes["ok"]!.length)
     }))
 
   it("lets no call through on rights that the server can't know", () =>
@@ -146,7 +152,7 @@ describe.each(faults)("a store that %s", (fault) => {
     }))
 })
 
-it("serves the other partitions beside one that was down at the start, which is probed only while it is down", () =>
+it("serves the other partitions beside one that was down at the start, which is rarely probed once it is up", () =>
   inBank(0, function* ({ page, remote, serve, stores }) {
     stores[1]!.stop("fails")
     yield* serve("two")
@@ -160,8 +166,8 @@ it("serves the other partitions beside one that was down at the start, which is 
     expect(queries.map(valueOf)).toEqual([0, 1])
     const { calls } = stores[1]!.state
     yield* Effect.sleep(10_000)
-    // A query that waits for a change asks now and then. Probes would be 20.
-    expect(stores[1]!.state.calls - calls).toBeLessThan(4)
+    // A query that waits for a change asks now and then, and causes 2 probes. Those of an outage would be 20.
+    expect(stores[1]!.state.calls - calls).toBeLessThan(6)
   }))
 
 it("keeps places for other calls beside those for a named store that hangs, up to twice the limit in all", () =>
@@ -187,3 +193,67 @@ it("keeps places for other calls beside those for a named store that hangs, up t
     },
     { maxCalls: 20 }
   ))
+
+describe.each(faults)("a followed store that %s", (fault) => {
+  it("has no current results for long, though nobody calls", () =>
+    inBank(0, function* ({ page, remote, stores }) {
+      const { live, valueOf } = yield* page("ada")
+      const queries = indexes.map((index) => remote.balance.with(at(index)))
+      const ends = queries.map((query) => live.subscribe(query))
+      yield* Effect.sleep(1000)
+      for (const down of [0, 1]) stores[down]!.stop(fault)
+      yield* Effect.sleep(5000 + noticeMillis)
+      expect(queries.map(valueOf)).toEqual([undefined, undefined, 0])
+      for (const down of [0, 1]) stores[down]!.start()
+      yield* Effect.sleep(2000)
+      expect(queries.map(valueOf)).toEqual([0, 0, 0])
+      for (const end of ends) end()
+      yield* Effect.sleep(10_000)
+      const { calls } = stores[1]!.state
+      yield* Effect.sleep(20_000)
+      expect(stores[1]!.state.calls).toBe(calls)
+    }))
+})
+
+it("delays no other call for a partition that answers reads and refuses commits", () =>
+  inBank(0, function* ({ page, remote, serve, stored, stores }) {
+    yield* serve("two")
+    const { use } = yield* page("service", { servers: ["one", "two"], isService: true })
+    yield* Effect.forEach([1, 2], (index) => use(remote.deposit(at(index))))
+    stores[1]!.state.refusesCommits = true
+    const waiting = yield* start(use(remote.deposit(at(1))))
+    yield* Effect.sleep(3000)
+    expect(yield* millisOf(use(remote.deposit(at(2))))).toBeLessThan(usualMillis)
+    expect(yield* use(remote.balance(at(1)))).toBe(1)
+    stores[1]!.state.refusesCommits = false
+    expect([yield* Fiber.join(waiting), yield* stored(nameIn(1))]).toEqual([2, 2])
+  }))
+
+it("does not say that nothing was changed after a copy whose reply was lost", () =>
+  inBank(0, function* ({ page, remote, stored, stores }) {
+    const { sockets, use } = yield* page("service", { timeout: 5000 })
+    yield* use(remote.deposit(at(1)))
+    stores[1]!.stop("hangs")
+    const call = yield* start(codeOf(use(remote.deposit(at(1)))))
+    yield* Effect.sleep(2000)
+    for (const socket of sockets) socket.destroy()
+    expect(yield* Fiber.join(call)).toBe("CommitUnknown")
+    stores[1]!.start()
+    expect(yield* stored(nameIn(1))).toBeLessThanOrEqual(2)
+  }))
+
+it("streams nothing of a named store to a user whose login has ended while the server's store is down", () =>
+  inBank(apart, function* ({ page, remote, revoked, stores }) {
+    const [ada, bob] = [yield* page("ada"), yield* page("bob")]
+    const seen = { ada: 0, bob: 0 }
+    for (const [name, { use }] of [["ada", ada] as const, ["bob", bob] as const])
+      yield* start(use(Stream.runForEach(remote.filed.changes(), () => Effect.sync(() => seen[name]++))))
+    yield* Effect.sleep(1000)
+    stores[apart]!.stop("hangs")
+    revoked.add("bob")
+    yield* Effect.sleep(2000)
+    const before = { ...seen }
+    yield* ada.use(remote.file({}))
+    yield* Effect.sleep(1000)
+    expect(seen).toEqual({ ada: before.ada + 1, bob: before.bob })
+  }))

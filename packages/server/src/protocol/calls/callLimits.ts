@@ -16,15 +16,18 @@ export class Open {
   private readonly max: number
   private readonly side: string
   private readonly refuse: Refuse
+  private readonly exempt: () => number
   private count = 0
 
-  /** `limit`: the name of the option. `side`: who has this option. */
+  /** `limit`: the name of the option. `side`: who has this option. `exempt`: how many of the open calls don't count. */
   constructor(
     limit: "maxCalls" | "maxSubscriptions",
     max: number,
     side: "client" | "server",
-    refuse: Refuse = Effect.fail
+    refuse: Refuse = Effect.fail,
+    exempt: () => number = () => 0
   ) {
+    this.exempt = exempt
     this.limit = limit
     this.max = max
     this.side = side
@@ -64,7 +67,7 @@ export class Open {
 
   /** Counts one more, or returns why it may not start. */
   private enter(name: string): StoreError | undefined {
-    if (this.count >= this.max) return tooManyCalls(name, this.limit, this.max, this.side)
+    if (this.count - this.exempt() >= this.max) return tooManyCalls(name, this.limit, this.max, this.side)
     this.count++
     return undefined
   }

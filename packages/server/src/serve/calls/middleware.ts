@@ -108,6 +108,16 @@ const permitOf = (caller: Caller, target: GuardedTarget | undefined) => (run: Ef
   return target.isApart === true ? Effect.andThen(requireKnownRights(needsOf(target)), checked) : checked
 }
 
+const streamPermitOf =
+  (caller: Caller, target: GuardedTarget | undefined) => (run: Stream.Stream<any, StoreError, any>) => {
+    if (target === undefined) return run
+    const checked = permittedStream(caller, target, run)
+    // A stream reads a stored right for each chunk anyway, but nothing in it would notice that a login has ended.
+    if (target.isApart !== true || caller._tag !== "EndUser") return checked
+    const known = requireKnownRights(needsOf(target))
+    return Stream.mapArrayEffect(checked, (elements) => Effect.as(known, elements))
+  }
+
 /**
  * Admits a call under the limits of its store. The function that finds a partition is the application's, so a call counts
  * during that, too, as if for a store of its own.
@@ -187,9 +197,7 @@ export const guards = (limits: WorkLimits): Guards => {
     },
     stream: (name, target, handler) => (payload, call) => {
       const opened = Effect.map(currentCaller, (caller) => {
-        const elements = Stream.suspend(() =>
-          handler(payload, call, (run) => (target === undefined ? run : permittedStream(caller, target, run)))
-        )
+        const elements = Stream.suspend(() => handler(payload, call, streamPermitOf(caller, target)))
         const work = workload.stream(
           workOf(name, "wait", target?.storeKey, caller, payload, call),
           caller._tag === "Administrator" ? elements : Stream.tapError(elements, reportError)

@@ -249,6 +249,7 @@ export class LiveQueries {
             context: partition === undefined ? context : Context.add(context, store, partition),
             personal: isAlone ? own : undefined
           })
+        if (!this.queries.has(key)) query.setting.watch?.countQuery(1)
         this.queries.set(key, query)
         query.followers.add(follower)
         query.forgetIfInDoubt()
@@ -257,7 +258,7 @@ export class LiveQueries {
       leave: (follower, query) => {
         query.followers.delete(follower)
         if (query.followers.size > 0) return
-        this.queries.delete(query.key)
+        if (this.queries.delete(query.key)) query.setting.watch?.countQuery(-1)
         query.close()
       }
     }
@@ -273,8 +274,9 @@ export class LiveQueries {
     const caller = callerOf({ context: own })
     if (caller._tag === "Administrator" || this.ofProgress.has(served)) return undefined
     const needs = [{ kind: "function", name: served.name }] as const
-    if (isApart && Context.get(own, LostStore)() !== undefined) return requireKnownRights(needs)
-    if (isGranted(caller, needs)) return undefined
+    const lost = isApart ? Context.get(own, LostStore)() : undefined
+    if (isGranted(caller, needs)) return lost && requireKnownRights(needs)
+    if (lost !== undefined) return Effect.fail(lost)
     return Effect.catch(watch?.read(requireRights(needs)) ?? requireRights(needs), this.failForCaller)
   }
 

@@ -3,8 +3,8 @@
  * calls would fill the limits of their clients, and each frame would wait for it anew.
  *
  * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this watch has no timer at rest. It probes only
- * when a call or a frame is slow or has failed. A partition is *down* from when that probe has failed, or has had no
- * answer for `silenceMillis`, until one is answered.
+ * when a call or a frame is slow or has failed, and now and then while live queries follow it. A partition is *down* from
+ * when that probe has failed, or has had no answer for `silenceMillis`, until one is answered.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -31,6 +31,12 @@ const refusal = unavailable(
   { code: "PartitionDown" }
 )
 
+/**
+ * A stream of changes is silent both at rest and in an outage. So a followed partition is probed after each so many
+ * milliseconds, or its results would count as current for as long as nobody calls.
+ */
+const followedProbeMillis = 5000
+
 export class PartitionWatch {
   /** Names the store in the limits of the server (`Workload.ts`). */
   readonly key: string
@@ -42,6 +48,9 @@ export class PartitionWatch {
   private readonly decided = Latch.makeUnsafe(true)
   /** Starts a check if one call is slow. Only one call at a time has a timer. */
   private timer: Fiber.Fiber<void> | undefined
+  private queries = 0
+  /** Runs while there are `queries`. */
+  private probes: Fiber.Fiber<void> | undefined
 
   constructor(key: string, store: Effect.Effect<StoreShape, StoreError>, owner: PartitionWatches) {
     this.key = key
@@ -57,6 +66,16 @@ export class PartitionWatch {
     return this.up.await
   }
 
+  /** Counts a live query that begins or ends to follow the partition. */
+  countQuery(change: 1 | -1): void {
+    this.queries += change
+    if (this.queries > 0) this.probes ??= this.owner.fork(Effect.forever(Effect.delay(this.check, followedProbeMillis)))
+    else {
+      this.probes?.interruptUnsafe()
+      this.probes = undefined
+    }
+  }
+
   /** Refuses a call while the partition is down. A call that has begun is never interrupted, because it may commit. */
   call<A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
     const timed = Effect.suspend(() => {
@@ -67,10 +86,22 @@ export class PartitionWatch {
     })
     const explained = Effect.catch(timed, (error) =>
       Effect.flatMap(isSuspect(error) ? Effect.andThen(this.check, this.decided.await) : Effect.void, () =>
-        Effect.fail(this.isDown && StoreError.is(error) && isRefusal(error) ? refusal : error)
+        Effect.fail(StoreError.is(error) ? this.shownFor(error) : error)
       )
     )
     return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : explained))
+  }
+
+  /**
+   * A partition may answer probes and still fail calls, as when it is full or comes and goes. After a plain `Unavailable`,
+   * a client would leave its server, and hold back its later calls of that function in all partitions.
+   */
+  private shownFor(error: StoreError): StoreError {
+    const { reason } = error
+    if (this.isDown) return isRefusal(error) ? refusal : error
+    return reason._tag === "Unavailable" && reason.code === undefined
+      ? unavailable(reason.message, { code: "PartitionDown" })
+      : error
   }
 
   /** Runs reads that end soon while the partition is up. Interrupts them, and fails, if it is down. */
