@@ -6,10 +6,10 @@
  */
 
 // Operations: read and write cells, wait for a change, and name the store that they run on.
-export * as Operation from "./stm/run/Operation.ts"
+export * as Operation from "./stm/operations/Operation.ts"
 export { type Item, retry, type TxView } from "./stm/kernel/TxView.ts"
 export type { StoreKey, StoreShape } from "./stm/engine/StoreKey.ts"
-export { versionedOf } from "./stm/run/withVersion.ts"
+export { versionedOf } from "./stm/operations/withVersion.ts"
 
 // Values with a Schema, which the store records, and with an expiry time.
 export { codecOf, Collection, isExpiredNow } from "./data/collections/base/Collection.ts"

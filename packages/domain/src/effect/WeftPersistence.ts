@@ -16,7 +16,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import * as JsonCodec from "../data/schema/json/JsonCodec.ts"
 import { Store } from "../stm/store/Store.ts"
-import { withoutCommit, withOwnCommits } from "../stm/run/ownCommits.ts"
+import { withoutCommit, withOwnCommits } from "../stm/operations/ownCommits.ts"
 import * as Tx from "../stm/Tx.ts"
 import { shortKey } from "./internal/shortKey.ts"
 

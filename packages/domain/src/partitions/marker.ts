@@ -21,7 +21,7 @@ import { Store } from "../stm/store/Store.ts"
 import type * as Client from "../stm/client/StoreClient.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { TxView } from "../stm/kernel/TxView.ts"
-import * as Operation from "../stm/run/Operation.ts"
+import * as Operation from "../stm/operations/Operation.ts"
 
 export interface Marker {
   /** A random name that all partitions of one set have. */

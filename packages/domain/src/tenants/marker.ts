@@ -14,7 +14,7 @@ import { partitionMarker, perCollection, restoreMarker, tenantMarker } from "../
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { TxView } from "../stm/kernel/TxView.ts"
-import * as Operation from "../stm/run/Operation.ts"
+import * as Operation from "../stm/operations/Operation.ts"
 import { partitionChecks, refuseDuringRestore, saysRemoved } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
 import type { Identity } from "./Directory.ts"

@@ -11,7 +11,7 @@ import * as DMap from "../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../src/data/collections/queue/DQueue.ts"
 import { restoreMarker } from "../../src/core/SystemKeys.ts"
 import { Store } from "../../src/stm/store/Store.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import { checkGeneratedExports } from "../support/collections/exactExportLaws.ts"
 import { isFullScale } from "../../testing/scale.ts"
 

@@ -5,7 +5,7 @@ import * as InboxCells from "../../src/core/InboxCells.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
 import { Partitions, Store, Tx } from "../../src/index.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema

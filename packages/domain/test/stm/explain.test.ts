@@ -6,7 +6,7 @@ import { Backend, Backup, DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft
 import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { outsideTransactions } from "../../src/stm/run/outsideTransactions.ts"
+import { outsideTransactions } from "../../src/stm/context/outsideTransactions.ts"
 
 const accounts = DMap.make("accounts", { key: Schema.String, value: Schema.Int })
 const visits = DCounter.make("visits")

@@ -32,7 +32,7 @@ import { shared } from "../../src/core/SystemKeys.ts"
 import { DJobs, DMap, Store, Tx } from "../../src/index.ts"
 import * as Lock from "../../src/data/locks/Lock.ts"
 import { rollUp } from "../../src/stm/reports/rollUp.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import { openProcess, remote } from "../support/FarStore.ts"
 
 type Service = Backend["Service"]

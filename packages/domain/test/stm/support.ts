@@ -8,7 +8,7 @@ import { Value } from "../../src/core/values/Value.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import type { StoreKey } from "../../src/stm/engine/StoreKey.ts"
 import type { TxView } from "../../src/stm/kernel/TxView.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()

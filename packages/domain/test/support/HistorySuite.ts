@@ -30,7 +30,7 @@ import * as View from "../../src/data/collections/View.ts"
 import { StampSchema } from "../../src/data/schema/Key.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import type { Item } from "../../src/stm/kernel/TxView.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import * as Tx from "../../src/stm/Tx.ts"
 
 export interface Options {

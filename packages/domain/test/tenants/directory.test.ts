@@ -6,7 +6,7 @@ import { unavailable } from "../../src/backend/errors.ts"
 import { fence } from "../../src/core/MoveCells.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
 import { Backend, Backup, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
 import {
   classOn,

@@ -6,7 +6,7 @@ import { describe, expect, it } from "vitest"
 import * as InboxCells from "../../src/core/InboxCells.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { DJobs, DSet, Sessions, Store, Tx } from "../../src/index.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { directory, type Fleet, seconds, simulate, wakeUps } from "./Fleet.ts"
 

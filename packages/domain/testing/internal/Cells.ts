@@ -9,7 +9,7 @@ import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import type { TxView } from "../../src/stm/kernel/TxView.ts"
-import * as Operation from "../../src/stm/run/Operation.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 
 const codec = Object.freeze({ codec: "test json" })
 const codecByte = 0x7e

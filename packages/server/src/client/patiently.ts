@@ -1,6 +1,6 @@
 /**
  * Lets the waits of remote handles, such as a `take`, outlive an outage: their calls are repeated until a server
- * answers. `stm/run/patiently.ts` of `@weft/domain` does the same in a process that has opened the store
+ * answers. `stm/context/patiently.ts` of `@weft/domain` does the same in a process that has opened the store
  * itself.
  */
 import * as Effect from "effect/Effect"

@@ -13,7 +13,7 @@ import * as Flows from "../../work/jobs/stored/states/flows.ts"
 import type { JobRef } from "../../work/jobs/types/JobTypes.ts"
 import { type Description, readSchemas, schemasPrefix } from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 /** The stored kind of each collection, by its name. Empty if it is corrupted. Reads one cell for each Schema. */
 export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store> = Operation.make(

@@ -11,7 +11,7 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { deleteRow, type Row, rowOf } from "../../work/jobs/inbox/rows.ts"
 import { Store } from "../../stm/store/Store.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 type Read<A> = Effect.Effect<A, StoreError, Store>
 

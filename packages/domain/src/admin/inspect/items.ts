@@ -13,7 +13,7 @@ import { failureOf } from "../../core/values/ValueMetadata.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import { Store } from "../../stm/store/Store.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 export interface Found {
   /** The version of the commit that has added it. */

@@ -21,7 +21,7 @@ import { rangeOf } from "../../data/schema/KeyRange.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 /** An index of a map, as it is stored. Only the application can tell whether a cell still fits its entry. */
 export interface Index {

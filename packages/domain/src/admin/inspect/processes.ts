@@ -12,7 +12,7 @@ import * as Cells from "../../core/sessions/SessionCells.ts"
 import * as lockOps from "../../data/locks/internal/lockOps.ts"
 import { checkAction } from "../../data/sessions/cleanup.ts"
 import { Store } from "../../stm/store/Store.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 export interface Process {
   readonly session: string

@@ -6,7 +6,7 @@ import type { Inbox, Row } from "../../work/jobs/inbox/Inbox.ts"
 import { rowOf } from "../../work/jobs/inbox/rows.ts"
 import { schemasInUse } from "../../work/jobs/inbox/schemas.ts"
 import type { KnownSchemas } from "../../data/schema/SchemaRegistry.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 /**
  * Returns the first error and the first warning. A row that `toSql` made under an older Schema was valid then. So if it

@@ -15,7 +15,7 @@ import { noteOwnDrop } from "../../data/schema/revision.ts"
 import { keysOf } from "../../data/schema/valueCells.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 /** With more cells that are no values, such as used ids of jobs, one transaction can't prove that there is no value. */
 const maxOtherCells = 10_000

@@ -25,8 +25,8 @@ import { thenPause } from "../../stm/store/thenPause.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Opening } from "../../stm/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import * as Operation from "../../stm/run/Operation.ts"
-import { despiteOutages } from "../../stm/run/patiently.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
+import { despiteOutages } from "../../stm/context/patiently.ts"
 import { examineAll, pagesOf, rewriteChosen, spansOf } from "./storedValues.ts"
 
 type Work<A> = Effect.Effect<A, StoreError, any>

@@ -12,7 +12,7 @@ import type { Collection, Examiner } from "../../data/collections/base/Collectio
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { readPage, type ValuePlaces } from "../../data/schema/valueCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
-import { evictAtEnd } from "../../stm/run/evictAtEnd.ts"
+import { evictAtEnd } from "../../stm/operations/evictAtEnd.ts"
 
 /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
 export const spansOf = ({ items, registration }: Collection<any>): ValuePlaces["spans"] =>

@@ -11,7 +11,7 @@ import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 import { runAction } from "./cleanup.ts"
 import * as sessionOps from "./sessionOps.ts"
 

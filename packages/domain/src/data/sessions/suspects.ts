@@ -13,7 +13,7 @@ import * as Cells from "../../core/sessions/SessionCells.ts"
 import { closeMillis } from "../../stm/client/DueWork.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 import { remove } from "./afterSession.ts"
 
 export interface Suspect {

@@ -13,7 +13,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import * as sessionOps from "../../data/sessions/sessionOps.ts"
 import * as Sessions from "../../data/sessions/Sessions.ts"
 import { Store } from "../../stm/store/Store.ts"
-import * as Operation from "../../stm/run/Operation.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
 
 /** Returns which of these sessions exist. The transaction conflicts if one of them ends before it commits. */
 export const existingSessions = (sessions: Iterable<string>): Effect.Effect<ReadonlySet<string>, StoreError, Store> => {

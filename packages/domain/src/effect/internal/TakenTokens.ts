@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { Attempt } from "../../stm/kernel/Attempt.ts"
 import type { RunningTransaction } from "../../stm/kernel/RunningTransaction.ts"
-import { attemptOf } from "../../stm/run/currentAttempt.ts"
+import { attemptOf } from "../../stm/context/currentAttempt.ts"
 
 interface Take {
   readonly request: string

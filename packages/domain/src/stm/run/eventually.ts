@@ -11,12 +11,12 @@ import * as Fiber from "effect/Fiber"
 import { unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { CommitId } from "../../core/commits/Commit.ts"
-import { IsReleasing } from "./writeFences.ts"
+import { IsReleasing } from "../fences/writeFences.ts"
 import type { PendingCommit } from "../commits/PendingCommit.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import { patiently } from "./patiently.ts"
-import { Fences } from "./LockFences.ts"
+import { patiently } from "../context/patiently.ts"
+import { Fences } from "../fences/LockFences.ts"
 
 /**
  * What the work gives back, which decides who waits for it:

@@ -13,8 +13,8 @@ import { supervise, withGuards } from "../interop/supervisor.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { Guard } from "../kernel/EngineParts.ts"
 import { Transaction } from "../kernel/Transaction.ts"
-import { InWorkflow } from "./inWorkflow.ts"
-import { withObservedClock } from "./lifetime.ts"
+import { InWorkflow } from "../context/inWorkflow.ts"
+import { withObservedClock } from "../context/lifetime.ts"
 
 export const guard: Guard = {
   enter: (attempt) => {

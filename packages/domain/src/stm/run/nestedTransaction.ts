@@ -10,8 +10,8 @@ import { engineIn } from "../engine/Engine.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { branch } from "../kernel/branch.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
-import { attemptOf } from "./currentAttempt.ts"
-import { onlyOutside } from "./onlyOutside.ts"
+import { attemptOf } from "../context/currentAttempt.ts"
+import { onlyOutside } from "../context/onlyOutside.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 

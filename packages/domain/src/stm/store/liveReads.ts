@@ -13,7 +13,7 @@ import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { ReadPoint } from "../kernel/Snapshot.ts"
 import type { TxView } from "../kernel/TxView.ts"
-import { hasEndedAsReader } from "../run/asReader.ts"
+import { hasEndedAsReader } from "../operations/asReader.ts"
 
 /**
  * Priority can't keep entries from expiring, so a slow writer among entries that keep expiring would never end. After

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Engine } from "../engine/Engine.ts"
-import { onlyOutside, waitInstead } from "../run/onlyOutside.ts"
+import { onlyOutside, waitInstead } from "../context/onlyOutside.ts"
 import { startOf } from "../waiting/ChangeFeed.ts"
 import { reportListening } from "../waiting/listen.ts"
 

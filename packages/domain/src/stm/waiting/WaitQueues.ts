@@ -82,7 +82,7 @@ export class WaitQueues {
   }
 }
 
-/** Makes a transaction wait in a wait queue instead of waiting for a change itself (`run/waits.ts`). */
+/** Makes a transaction wait in a wait queue instead of waiting for a change itself (`operations/waits.ts`). */
 export class QueuedWait implements QueuedTransaction, Participant {
   static readonly is = typeId(this, "QueuedWait")
   private readonly queues: WaitQueues

@@ -8,7 +8,7 @@ import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
 import * as StoreLock from "../../../src/data/locks/StoreLock.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 
 /** Runs on a store that answers later; the requests with writes that it was sent since `begin`. */

@@ -9,7 +9,7 @@ import * as sessionOps from "../../../src/data/sessions/sessionOps.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import type { Engine } from "../../../src/stm/engine/Engine.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 
 /** Lets `millis` pass in steps, so that each timer can do its work. */
 const pass = (millis: number) =>

@@ -15,7 +15,7 @@ import {
 } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, Lock, Store, Tx } from "../../../src/index.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 import { type Elsewhere, places, runOn } from "../twoStores.ts"
 import { type Ask, ask, endOf, forks, keepers, plainResolver, type Work } from "./mechanisms.ts"
 

@@ -6,7 +6,7 @@ import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import { versioned } from "../../../src/stm/run/withVersion.ts"
+import { versioned } from "../../../src/stm/operations/withVersion.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { later, raw, setups, type StoreSetup } from "../support.ts"
 

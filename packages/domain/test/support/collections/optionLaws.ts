@@ -12,7 +12,7 @@ import * as DTopic from "../../../src/data/collections/topic/DTopic.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 

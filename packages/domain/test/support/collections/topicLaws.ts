@@ -18,7 +18,7 @@ import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import * as Key from "../../../src/data/schema/Key.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
 

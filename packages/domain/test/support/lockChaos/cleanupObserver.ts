@@ -9,7 +9,7 @@ import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import * as Cells from "../../../src/core/sessions/SessionCells.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 
 /** Counts the cells of a session and its cleanup actions. 0: nothing is left. */
 export const countRemaining = (sid: string): Effect.Effect<number, StoreError, Store> =>

@@ -15,7 +15,7 @@ import { codecBytes, decodeString, encodeString } from "../../../src/core/values
 import type { HeldLock } from "../../../src/data/locks/internal/HeldLock.ts"
 import * as Lock from "../../../src/data/locks/LockTree.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 
 /** How a request got the lock that it holds at an entry. */

@@ -14,7 +14,7 @@ import { existsKey, type Unlock } from "../../../src/core/sessions/SessionCells.
 import { fromCounter } from "../../../src/core/values/Value.ts"
 import { cycleThrough } from "../../../src/data/locks/internal/lockCycles.ts"
 import * as lockOps from "../../../src/data/locks/internal/lockOps.ts"
-import { firstLost } from "../../../src/stm/run/LockFences.ts"
+import { firstLost } from "../../../src/stm/fences/LockFences.ts"
 import * as sessionOps from "../../../src/data/sessions/sessionOps.ts"
 import type { TxView } from "../../../src/stm/kernel/TxView.ts"
 import { keysRead, type ModelStore, type Pending, runOperation } from "../internal/ModelStore.ts"

@@ -13,7 +13,7 @@ import * as Cells from "../../../src/core/locks/WaiterQuotaCells.ts"
 import { toCounter } from "../../../src/core/values/Value.ts"
 import type * as Lock from "../../../src/data/locks/LockTree.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 import { type DeadSessionOptions, sessionId, removeSession } from "./deadSessions.ts"
 
 /** An exclusive lock, and the number of requests for it. */

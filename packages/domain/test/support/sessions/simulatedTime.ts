@@ -5,7 +5,7 @@ import * as Effect from "effect/Effect"
 import { TestClock } from "effect/testing"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 
 /** Reads nothing, so it never conflicts, and never waits in simulated time for its next attempt. */
 const count = Operation.make(Store, "suite", (tx) => tx.add(encode([null, "suite", "steps"]), 1))

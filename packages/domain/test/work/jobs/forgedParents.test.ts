@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { JobCells } from "../../../src/work/jobs/stored/JobCells.ts"
 import { DJobs, Store } from "../../../src/index.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 
 const mine = DJobs.make("mine", { value: Schema.Int })
 const others = DJobs.make("others", { value: Schema.Int })

@@ -13,7 +13,7 @@ import { expect, it } from "vitest"
 import { DJobs, Store, Tx } from "../../../src/index.ts"
 import type { JobMetadata } from "../../../src/work/jobs/stored/JobValue.ts"
 import { JobStates } from "../../../src/work/jobs/stored/states/JobStates.ts"
-import * as Operation from "../../../src/stm/run/Operation.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int, retry: Schedule.spaced(700) })
 const cells = new JobStates("jobs")

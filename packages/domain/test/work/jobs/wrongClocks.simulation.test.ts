@@ -14,7 +14,7 @@ import { describe, expect, it } from "vitest"
 import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
 import { Operation, retry } from "../../../src/extension.ts"
 import { DJobs, DMap, Store } from "../../../src/index.ts"
-import { isAfterWait } from "../../../src/stm/run/waits.ts"
+import { isAfterWait } from "../../../src/stm/operations/waits.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { makeProcesses, type Process, type Skew, trueMillis } from "./model/processes.ts"
 

@@ -19,7 +19,7 @@ import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { despiteOutages } from "../../../stm/run/patiently.ts"
+import { despiteOutages } from "../../../stm/context/patiently.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
 

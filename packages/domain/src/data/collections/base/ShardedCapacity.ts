@@ -15,7 +15,7 @@ import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { toCounter } from "../../../core/values/Value.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { oncePerAttempt } from "../../../stm/run/oncePerAttempt.ts"
+import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 
 /** Most counters that the free capacity is split over. */
 const maxShards = 16

@@ -14,7 +14,7 @@ import { type Key, successor } from "../../../core/keys/Key.ts"
 import { readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
 import { pageItems } from "../../../stm/store/scan.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { countWork } from "../../../stm/run/countWork.ts"
+import { countWork } from "../../../stm/operations/countWork.ts"
 import { attemptOf, transact } from "../../../stm/run/runTransaction.ts"
 import type { Collection } from "./Collection.ts"
 

@@ -13,7 +13,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import { inBackground } from "../../../backend/time/timers.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
-import { patiently } from "../../../stm/run/patiently.ts"
+import { patiently } from "../../../stm/context/patiently.ts"
 import type { Work } from "./indexPass.ts"
 
 /** A chore begins after this time, so that the request which has caused it comes first. */

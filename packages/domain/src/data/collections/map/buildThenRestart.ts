@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Attempt } from "../../../stm/kernel/Attempt.ts"
 import type { Restart } from "../../../stm/kernel/Ending.ts"
-import { inAttempt } from "../../../stm/run/currentAttempt.ts"
+import { inAttempt } from "../../../stm/context/currentAttempt.ts"
 
 type Build = Effect.Effect<void, StoreError, any>
 

@@ -28,7 +28,7 @@ import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { Appended } from "../../locks/internal/requestUnderSession.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { oncePerAttempt } from "../../../stm/run/oncePerAttempt.ts"
+import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 import type { NamedStatus } from "../CoordinationTypes.ts"
 
 /** Most *followers* of a grant: waiting requests behind it that the same commit grants, too. */

@@ -21,7 +21,7 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import * as Operation from "../../../stm/run/Operation.ts"
+import * as Operation from "../../../stm/operations/Operation.ts"
 import { tooManyWaitersInStore } from "./lockErrors.ts"
 
 /** Unused reservations are returned after this time, in milliseconds. */

@@ -18,7 +18,7 @@ import { asAttempt, type Attempt } from "../../../stm/kernel/Attempt.ts"
 import type { Participant, Work } from "../../../stm/kernel/Participant.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isAsync } from "../../../stm/reads/AsyncSnapshot.ts"
-import { outsideTransactions } from "../../../stm/run/outsideTransactions.ts"
+import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts"
 
 interface Probe {
   readonly attempt: Attempt

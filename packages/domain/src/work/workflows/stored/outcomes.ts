@@ -11,7 +11,7 @@ import { sharedByCopies } from "../../../backend/copies.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
-import { despiteErrors } from "../../../stm/run/patiently.ts"
+import { despiteErrors } from "../../../stm/context/patiently.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { Outcome } from "./entries.ts"
 

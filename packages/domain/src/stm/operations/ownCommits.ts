@@ -8,8 +8,8 @@ import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import { outsideTransactions } from "./outsideTransactions.ts"
-import { attemptOf, transact } from "./runTransaction.ts"
+import { outsideTransactions } from "../context/outsideTransactions.ts"
+import { attemptOf, transact } from "../run/runTransaction.ts"
 
 /** Whether a fiber runs in the body of `Tx.explain`. */
 export const isExplained = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {

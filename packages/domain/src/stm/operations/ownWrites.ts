@@ -14,7 +14,7 @@ import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
 import { readMerged } from "../kernel/readMerged.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
-import { adviceIn } from "./advice.ts"
+import { adviceIn } from "../context/advice.ts"
 
 /** Refuses a call that needs the commit of an own write. `lack` says what is missing, such as "The job cannot end". */
 export const needsCommit = (lack: string, cure: string, key?: Key): StoreError =>

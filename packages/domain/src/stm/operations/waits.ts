@@ -2,7 +2,7 @@
  * Helpers for the operations of collections that wait for a change, such as the `take` of a queue. The plain way to
  * wait is to throw `retry` (`kernel/TxView.ts`).
  */
-import { fencesOf } from "./LockFences.ts"
+import { fencesOf } from "../fences/LockFences.ts"
 import { engineIn } from "../engine/Engine.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
 import { retry, type TxView } from "../kernel/TxView.ts"

@@ -11,7 +11,7 @@ import { typeId } from "../../core/typeId.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { mayCommit, type Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
-import { attemptOf, inAttempt } from "./currentAttempt.ts"
+import { attemptOf, inAttempt } from "../context/currentAttempt.ts"
 
 /** A call that must see the writes of some others, although these may commit while it runs. */
 export interface OrderedCall {
