@@ -129,7 +129,7 @@ const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
   "stm/explain/",
   ["stm/Tx.ts", "stm/RetryPolicy.ts"],
   "data/schema/",
-  ["data/sessions/", "data/expiry/", "data/collections/"],
+  ["data/sessions/", "data/leases/", "data/expiry/", "data/collections/"],
   "data/locks/",
   "data/coordination/",
   "work/jobs/",

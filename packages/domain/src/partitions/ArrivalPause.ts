@@ -16,7 +16,7 @@ import { encodePart } from "../core/keys/KeyCodec.ts"
 import { fence, fenceOf } from "../core/MoveCells.ts"
 import { arrivalPauses } from "../core/SystemKeys.ts"
 import { fromCounter, toCounter } from "../core/values/Value.ts"
-import { DirectWriter } from "../stm/store/moves/DirectWriter.ts"
+import { DirectWriter } from "../backend/DirectWriter.ts"
 import { retry, type TxView } from "../stm/kernel/TxView.ts"
 
 export const pauses = { start: arrivalPauses, end: prefixEnd(arrivalPauses) }

@@ -1,7 +1,7 @@
 /** When the log says that an outage has ended. In simulated time. */
 import { Effect, FiberSet, Logger } from "effect"
 import { expect, it } from "vitest"
-import { otherStore } from "../../src/backend/identityMessages.ts"
+import { otherStore } from "../../src/backend/identity/identityMessages.ts"
 import { OutageLog } from "../../src/backend/OutageLog.ts"
 import { Sim } from "../../testing/Sim.ts"
 

@@ -5,7 +5,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
 import type { Reply } from "../../src/core/commits/Commit.ts"
 import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
-import { DirectWriter } from "../../src/stm/store/moves/DirectWriter.ts"
+import { DirectWriter } from "../../src/backend/DirectWriter.ts"
 import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 

@@ -18,7 +18,7 @@ import * as Cells from "../../core/MoveCells.ts"
 import { identityOf } from "../../core/StoreIdentity.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { firstPlaceOf } from "../../stm/store/moves/Forwarding.ts"
-import { findStore } from "../../stm/store/moves/identityCells.ts"
+import { findStore } from "../../backend/identity/identityCells.ts"
 import type { Frame } from "./backupFormat.ts"
 import { allKeys, copyStore, pageReader } from "./copyStore.ts"
 

@@ -15,7 +15,7 @@ import * as Cells from "../../core/MoveCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
-import type { DirectWriter } from "../../stm/store/moves/DirectWriter.ts"
+import type { DirectWriter } from "../../backend/DirectWriter.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
 
 export const overtaken = (): StoreError =>

@@ -4,7 +4,7 @@ import { runInNewContext } from "node:vm"
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Target } from "../../../src/admin/move/Target.ts"
-import { DirectWriter } from "../../../src/stm/store/moves/DirectWriter.ts"
+import { DirectWriter } from "../../../src/backend/DirectWriter.ts"
 import { makePlace } from "./World.ts"
 
 setFlagsFromString("--expose-gc")

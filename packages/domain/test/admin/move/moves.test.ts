@@ -25,7 +25,7 @@ import {
   Store
 } from "../../../src/index.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
-import { DirectWriter } from "../../../src/stm/store/moves/DirectWriter.ts"
+import { DirectWriter } from "../../../src/backend/DirectWriter.ts"
 import { forwarding } from "../../../src/stm/store/moves/Forwarding.ts"
 import { Places } from "../../../src/stm/store/moves/Places.ts"
 import { Link, makePlace, type Service, simulate, World } from "./World.ts"

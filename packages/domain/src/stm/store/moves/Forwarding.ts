@@ -33,7 +33,7 @@ import type {
 import type { Key } from "../../../core/keys/Key.ts"
 import { arrivalKey, arrivals, fence } from "../../../core/MoveCells.ts"
 import { toCounter } from "../../../core/values/Value.ts"
-import { placeOf } from "./identityCells.ts"
+import { placeOf } from "../../../backend/identity/identityCells.ts"
 import { type Place, Whereabouts } from "./Whereabouts.ts"
 
 type Service = Backend["Service"]

@@ -26,8 +26,8 @@ import { type LostCommits, type Origin, originKey, originOf } from "../../../cor
 import { restoreMarker } from "../../../core/SystemKeys.ts"
 import { jsonValue } from "../../../core/values/JsonValue.ts"
 import { Owner } from "../../reports/ProcessName.ts"
-import { DirectWriter } from "./DirectWriter.ts"
-import { placeOf, reportLostCommits } from "./identityCells.ts"
+import { DirectWriter } from "../../../backend/DirectWriter.ts"
+import { placeOf, reportLostCommits } from "../../../backend/identity/identityCells.ts"
 import { Places } from "./Places.ts"
 
 /** How long a call waits for a mover, in milliseconds. A mover that is alive lets writers go on sooner than that. */

@@ -4,7 +4,7 @@
  * compute these keys without a read.
  */
 import * as Schema from "effect/Schema"
-import { shorten } from "../../../../data/collections/queue/leases/describeCause.ts"
+import { shorten } from "../../../../data/leases/describeCause.ts"
 import { type Key, prefixEnd } from "../../../../core/keys/Key.ts"
 import { encode } from "../../../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"

@@ -6,12 +6,7 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import {
-  describeCause,
-  messageOf,
-  RemoteFailure,
-  shorten
-} from "../../../../data/collections/queue/leases/describeCause.ts"
+import { describeCause, messageOf, RemoteFailure, shorten } from "../../../../data/leases/describeCause.ts"
 import { tryRead } from "../../../../data/schema/CollectionValues.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Failure } from "../../types/JobTypes.ts"

@@ -4,14 +4,14 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import type { Backend } from "../../../backend/Backend.ts"
-import { isOutage } from "../../../backend/errors.ts"
-import { refusedError } from "../../../backend/refusedError.ts"
-import type { StoreError } from "../../../backend/StoreError.ts"
-import { storeNow } from "../../../backend/time/storeTime.ts"
-import type { CommitRequest } from "../../../core/commits/Commit.ts"
-import type { Version } from "../../../core/commits/Version.ts"
-import { SessionNames } from "../../client/SessionNames.ts"
+import type { Backend } from "./Backend.ts"
+import { isOutage } from "./errors.ts"
+import { refusedError } from "./refusedError.ts"
+import type { StoreError } from "./StoreError.ts"
+import { storeNow } from "./time/storeTime.ts"
+import type { CommitRequest } from "../core/commits/Commit.ts"
+import type { Version } from "../core/commits/Version.ts"
+import { SessionNames } from "../stm/client/SessionNames.ts"
 
 /** Retries an idempotent call for 5 seconds, besides the time for which the store itself retries it. */
 export const withRetries = <A>(call: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>

@@ -1,11 +1,11 @@
 /** Reads which store a backend has, and records that it has lost commits (`core/StoreIdentity.ts`). */
 import * as Effect from "effect/Effect"
-import type { Backend } from "../../../backend/Backend.ts"
-import { lossWarning } from "../../../backend/identityMessages.ts"
-import type { StoreError } from "../../../backend/StoreError.ts"
-import { storeNow } from "../../../backend/time/storeTime.ts"
-import type { Version } from "../../../core/commits/Version.ts"
-import type { Key } from "../../../core/keys/Key.ts"
+import type { Backend } from "../Backend.ts"
+import { lossWarning } from "./identityMessages.ts"
+import type { StoreError } from "../StoreError.ts"
+import { storeNow } from "../time/storeTime.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import {
   type Found,
   type LostCommits,
@@ -15,9 +15,9 @@ import {
   type Place,
   predecessorsKey,
   predecessorsOf
-} from "../../../core/StoreIdentity.ts"
-import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
-import { DirectWriter } from "./DirectWriter.ts"
+} from "../../core/StoreIdentity.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import { DirectWriter } from "../DirectWriter.ts"
 
 type Service = Backend["Service"]
 

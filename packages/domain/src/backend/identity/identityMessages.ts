@@ -2,9 +2,9 @@
  * The messages for a process whose address now leads to another store than the one it has opened, or whose store has
  * lost commits.
  */
-import type { LostCommits } from "../core/StoreIdentity.ts"
-import { denied } from "./errors.ts"
-import type { StoreError } from "./StoreError.ts"
+import type { LostCommits } from "../../core/StoreIdentity.ts"
+import { denied } from "../errors.ts"
+import type { StoreError } from "../StoreError.ts"
 
 /** `label` names the address, and `found` says what is there. */
 export const otherStore = (label: string, found = "is not the one that this process has opened"): StoreError =>
