@@ -27,7 +27,7 @@ import * as Predicate from "effect/Predicate"
 import * as Random from "effect/Random"
 import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
-import { NodeClockSources, systemClock } from "./Clock.ts"
+import { NodeClockSources, systemClock } from "./driver/Clock.ts"
 import { membersOf, normalConfiguration } from "./core/membership/Configurations.ts"
 import { maxIdentity } from "./core/membership/Identity.ts"
 import {
@@ -39,7 +39,7 @@ import {
   type RaftOptions,
   type StateMachine
 } from "./core/Types.ts"
-import { type Driver, type DriverOptions, type Probe, startDriver } from "./Driver.ts"
+import { type Driver, type DriverOptions, type Probe, startDriver } from "./driver/Driver.ts"
 import { type LogStorage, LogStorageError, LogStorageFactory } from "./LogStorage.ts"
 import { type ClockObserver, LeaderClock } from "./node/LeaderClock.ts"
 import { answerRequest, join } from "./node/Membership.ts"

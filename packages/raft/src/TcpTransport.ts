@@ -18,7 +18,7 @@ import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { CannotListen, RaftError, Stopped } from "./RaftError.ts"
 import { type Acceptor, accept } from "./tcp/accept.ts"
-import { formatAddress, type HostPort, isLoopback, isUnspecified, parseAddress } from "./tcp/address.ts"
+import { formatAddress, type HostPort, isLoopback, isUnspecified, parseAddress } from "./net/address.ts"
 import { discoverer } from "./tcp/discover.ts"
 import { type Multicast, multicastProblem } from "./tcp/multicast.ts"
 import {
@@ -31,7 +31,7 @@ import {
 } from "./tcp/security.ts"
 import type { FrameSocket } from "./tcp/FrameSocket.ts"
 import { TcpConnections } from "./tcp/TcpConnections.ts"
-import { Unauthenticated } from "./tcp/Unauthenticated.ts"
+import { Unauthenticated } from "./net/Unauthenticated.ts"
 import type { Connections, Endpoint, Transport } from "./Transport.ts"
 
 export type { Multicast } from "./tcp/multicast.ts"

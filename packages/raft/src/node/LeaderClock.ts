@@ -3,7 +3,7 @@
  * reads learns it without a further message. Other nodes ask when the leader changes, and every few seconds.
  */
 import type { Message, NodeId } from "../core/Types.ts"
-import type { Driver } from "../Driver.ts"
+import type { Driver } from "../driver/Driver.ts"
 import type { NetPort } from "../driver/Ports.ts"
 
 /** Learns the time of day of the leader. */

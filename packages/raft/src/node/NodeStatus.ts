@@ -1,7 +1,7 @@
 /** What a Raft node reports about itself and its cluster when an application reads `RaftNode.status`. */
 import { formatIdentity } from "../core/membership/Identity.ts"
 import type { NodeId, RaftView } from "../core/Types.ts"
-import type { Driver } from "../Driver.ts"
+import type { Driver } from "../driver/Driver.ts"
 import type { Connections } from "../Transport.ts"
 
 export interface NodeStatus extends RaftView {

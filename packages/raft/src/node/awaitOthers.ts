@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { NodeId } from "../core/Types.ts"
-import type { Driver } from "../Driver.ts"
+import type { Driver } from "../driver/Driver.ts"
 import { NotApplied } from "../RaftError.ts"
 import type { Connections } from "../Transport.ts"
 import type { AdminReply } from "./AdminRequest.ts"

@@ -3,7 +3,7 @@
  * reads. If something is corrupted, the node still has it in memory, and writes it again.
  */
 import * as Effect from "effect/Effect"
-import type { Driver } from "../Driver.ts"
+import type { Driver } from "../driver/Driver.ts"
 import type { Done, EntriesRead, LogStorage, LogStorageError } from "../LogStorage.ts"
 import { withoutSession } from "./NodeRequests.ts"
 

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { errorText } from "../core/clients/Replica.ts"
 import { majority } from "../core/election/Quorum.ts"
 import type { NodeId, StateMachine } from "../core/Types.ts"
-import type { Cancel, Driver } from "../Driver.ts"
+import type { Cancel, Driver } from "../driver/Driver.ts"
 import type { Connections } from "../Transport.ts"
 import { inRealTime } from "./NodeRequests.ts"
 

@@ -2,7 +2,7 @@
 import { Socket } from "node:net"
 import type { NodeId } from "../core/Types.ts"
 import type { Endpoint } from "../Transport.ts"
-import { parseAddress } from "./address.ts"
+import { parseAddress } from "../net/address.ts"
 import { type FrameListener, FrameSocket } from "./FrameSocket.ts"
 import { withHead } from "./frames.ts"
 import { decodeWelcome, encodeHello, type Purpose } from "./handshake.ts"

@@ -3,7 +3,7 @@ import { lookup } from "node:dns/promises"
 import { isIP } from "node:net"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import { formatAddress, parseAddress } from "./address.ts"
+import { formatAddress, parseAddress } from "../net/address.ts"
 import { type Multicast, type MulticastNode, openMulticast } from "./multicast.ts"
 
 /** How long a lookup may take, in milliseconds. The name itself is tried in any case. */

@@ -14,7 +14,7 @@ import { createSocket, type Socket } from "node:dgram"
 import { isIPv4 } from "node:net"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import { parseAddress } from "./address.ts"
+import { parseAddress } from "../net/address.ts"
 
 export interface Multicast {
   /** IPv4 address and UDP port of the group, the same on all nodes. Default `239.11.11.11:55300`. */

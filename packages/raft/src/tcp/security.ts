@@ -12,8 +12,8 @@ import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import { formatAddress, type HostPort } from "./address.ts"
-import { certificatesIn, dropsAuthority } from "./pem.ts"
+import { formatAddress, type HostPort } from "../net/address.ts"
+import { certificatesIn, dropsAuthority } from "../net/pem.ts"
 
 /** Certificates in PEM format. */
 export interface Certificates {

@@ -1,10 +1,10 @@
 /** Limits of a driver in bytes and time, and what keeps two clusters apart. */
 import { assert, describe, it } from "@effect/vitest"
-import { systemClock } from "../../src/Clock.ts"
+import { systemClock } from "../../src/driver/Clock.ts"
 import { makeEntry } from "../../src/core/replication/Log.ts"
 import { Replica } from "../../src/core/clients/Replica.ts"
 import type { Entry } from "../../src/core/Types.ts"
-import { BadOptions } from "../../src/Driver.ts"
+import { BadOptions } from "../../src/driver/Driver.ts"
 import { Cluster, command, Words } from "../support/cluster.ts"
 
 describe("forwarded commands", () => {

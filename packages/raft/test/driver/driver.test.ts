@@ -1,7 +1,7 @@
 /** The driver's own guarantees, each on one node: when it reports disk writes and the time to its core. */
 import { assert, describe, it } from "@effect/vitest"
 import type { Configuration, Limits, Message } from "../../src/core/Types.ts"
-import { Driver } from "../../src/Driver.ts"
+import { Driver } from "../../src/driver/Driver.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 
 const bootstrap: Configuration = {

@@ -3,7 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { encodeNumber } from "../../src/core/membership/Configurations.ts"
 import { Replica } from "../../src/core/clients/Replica.ts"
 import type { Proposal, StateMachine } from "../../src/core/Types.ts"
-import { BadOptions, type Driver } from "../../src/Driver.ts"
+import { BadOptions, type Driver } from "../../src/driver/Driver.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import { Cluster, command, Words } from "../support/cluster.ts"
 

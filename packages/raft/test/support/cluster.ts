@@ -4,7 +4,7 @@
  */
 import { decodeMessage, encodeMessage } from "../../src/core/encoding/Codec.ts"
 import type { Limits, Message, Proposal, RaftOptions, StateMachine } from "../../src/core/Types.ts"
-import { type Driver, type DriverOptions, type ProposeOutcome, startDriver } from "../../src/Driver.ts"
+import { type Driver, type DriverOptions, type ProposeOutcome, startDriver } from "../../src/driver/Driver.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 
 const ids = ["a", "b", "c"]

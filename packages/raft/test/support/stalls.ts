@@ -1,6 +1,6 @@
 /** A busy machine may stall a test for seconds, at any moment. Nodes that notice it elect another leader. */
 import { Effect } from "effect"
-import { NodeClockSources } from "../../src/Clock.ts"
+import { NodeClockSources } from "../../src/driver/Clock.ts"
 
 /** Far less than an election timeout. A node that runs reads its clock in each tick, so it loses no time otherwise. */
 const maxStallMillis = 40

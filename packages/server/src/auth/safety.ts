@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import { denied } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { isLoopback } from "@weft/raft/internal"
+import { isLoopback } from "@weft/raft/internal/net"
 import { type Identities, nameOf, tokensOf } from "./Authenticator.ts"
 import * as Tokens from "./Tokens.ts"
 

@@ -3,7 +3,7 @@
  * an address `raft://` that leaves them out.
  */
 import { networkInterfaces } from "node:os"
-import { formatAddress, isUnspecified, parseAddress } from "@weft/raft/internal"
+import { formatAddress, isUnspecified, parseAddress } from "@weft/raft/internal/net"
 
 /** The port of nodes that are not given one. */
 const defaultPort = 7000

@@ -7,7 +7,7 @@ import type { Configuration, Entry, Message, NodeId, Output, RaftEvent, Snapshot
 import { defaultLimits } from "../../../src/core/Config.ts"
 import { decodeMessage, encodeMessage } from "../../../src/core/encoding/Codec.ts"
 import { renderMessage, renderOutput, renderView } from "../Render.ts"
-import { type Driver, startDriver } from "../../../src/Driver.ts"
+import { type Driver, startDriver } from "../../../src/driver/Driver.ts"
 import type { ObservedNode } from "../Invariants.ts"
 import { unexpectedDecodeError } from "./roundTrip.ts"
 import { hashBytes, Machine } from "./Machine.ts"

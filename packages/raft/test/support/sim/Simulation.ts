@@ -7,7 +7,7 @@
  * two runs of one seed must have the same `digest`. The script runs each seed twice.
  */
 import type { Configuration } from "../../../src/core/Types.ts"
-import type { Driver } from "../../../src/Driver.ts"
+import type { Driver } from "../../../src/driver/Driver.ts"
 import { Workload } from "./Clients.ts"
 import { invariant } from "./invariant.ts"
 import { Nemesis } from "./Nemesis.ts"

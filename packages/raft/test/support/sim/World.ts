@@ -3,7 +3,7 @@
  */
 import type { NodeId } from "../../../src/core/Types.ts"
 import type { Message } from "../../../src/core/Types.ts"
-import type { Driver } from "../../../src/Driver.ts"
+import type { Driver } from "../../../src/driver/Driver.ts"
 import { RaftInvariants } from "../Invariants.ts"
 import { EventQueue } from "./EventQueue.ts"
 import type { Network } from "./Network.ts"

@@ -1,6 +1,6 @@
 /** The limits that every port of a server has for its connections. */
 import * as Effect from "effect/Effect"
-import { Unauthenticated } from "@weft/raft/internal"
+import { Unauthenticated } from "@weft/raft/internal/net"
 import type { Refused } from "../../auth/refusals.ts"
 
 export interface ConnectionLimits {

@@ -4,7 +4,7 @@ import * as NodeHttpServerRequest from "@effect/platform-node/NodeHttpServerRequ
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { HttpServerRequest } from "effect/http/HttpServerRequest"
-import type { Unauthenticated } from "@weft/raft/internal"
+import type { Unauthenticated } from "@weft/raft/internal/net"
 import { type ConnectionLimits, defaultMaxConnections, unauthenticatedOf } from "./connectionLimits.ts"
 import { refusals } from "../../auth/refusals.ts"
 

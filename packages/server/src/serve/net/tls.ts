@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Denied } from "@weft/domain/StoreError"
-import { certificatesIn, dropsAuthority } from "@weft/raft/internal"
+import { certificatesIn, dropsAuthority } from "@weft/raft/internal/net"
 import type { Refused } from "../../auth/refusals.ts"
 
 /** PEM strings. */

@@ -12,20 +12,20 @@
  * (`Probe.fatal`), and its open requests are answered `Unknown`. A callback that throws harms only its own request
  * (`Probe.thrown`).
  */
-import { Outbox } from "./core/Fifo.ts"
-import { Raft } from "./core/Raft.ts"
-import { Replica } from "./core/clients/Replica.ts"
-import type { StateMachine } from "./core/clients/StateMachine.ts"
-import * as Types from "./core/Types.ts"
-import { Disk, restoreSnapshot } from "./driver/Disk.ts"
-import { checkCluster, checkOptions } from "./driver/checkOptions.ts"
-import { type OpenRequest, OpenRequests } from "./driver/OpenRequests.ts"
-import type { AdminOutcome, Cancel, ClockPort, DeferPort, NetPort, Probe, ProposeOutcome } from "./driver/Ports.ts"
-import { Results } from "./driver/Results.ts"
-import type { LogStorage } from "./LogStorage.ts"
+import { Outbox } from "../core/Fifo.ts"
+import { Raft } from "../core/Raft.ts"
+import { Replica } from "../core/clients/Replica.ts"
+import type { StateMachine } from "../core/clients/StateMachine.ts"
+import * as Types from "../core/Types.ts"
+import { Disk, restoreSnapshot } from "./Disk.ts"
+import { checkCluster, checkOptions } from "./checkOptions.ts"
+import { type OpenRequest, OpenRequests } from "./OpenRequests.ts"
+import type { AdminOutcome, Cancel, ClockPort, DeferPort, NetPort, Probe, ProposeOutcome } from "./Ports.ts"
+import { Results } from "./Results.ts"
+import type { LogStorage } from "../LogStorage.ts"
 
-export { BadOptions } from "./driver/checkOptions.ts"
-export type * from "./driver/Ports.ts"
+export { BadOptions } from "./checkOptions.ts"
+export type * from "./Ports.ts"
 
 export interface DriverOptions {
   readonly raft: Types.RaftOptions

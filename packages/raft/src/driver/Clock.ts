@@ -3,7 +3,7 @@
  * would wake up and still believe that no other node can lead.
  */
 import * as Context from "effect/Context"
-import type { ClockPort } from "./driver/Ports.ts"
+import type { ClockPort } from "./Ports.ts"
 
 /** Two clocks in milliseconds: one that never goes back, and the time of day. */
 export interface ClockSources {
