@@ -1,4 +1,4 @@
-/** Lint rules, with the rules of which module may import which. `test/lint.test.ts` shows that each one bites. */
+/** Lint rules, with the rules of which module may import which. `test/scripts/lint.test.ts` shows that each one bites. */
 import { defineConfig, type OxlintOverride } from "oxlint"
 
 interface Ban {

@@ -1,0 +1,26 @@
+/** Each promise of the security guide names tests that exist. */
+import { readFileSync } from "node:fs"
+import { expect, it } from "vitest"
+
+const guide = new URL("../../docs/operations/security.md", import.meta.url)
+const [, section = ""] = readFileSync(guide, "utf8").split(/^## Promises\n/m)
+const rows = section.split("\n").filter((line) => line.startsWith("|") && !/^\| (promise|---) \|/.test(line))
+
+it("the security guide has promises", () => expect(rows.length).toBeGreaterThan(10))
+
+it.each(rows.map((row) => row.split(" | ")))("a test exists for %s", (_, tests = "") => {
+  const links = Array.from(tests.matchAll(/\[([^\]]+)\]\(([^)]+\.test\.ts)\)/g))
+  expect(links).not.toEqual([])
+  for (const [, title = "", file = ""] of links) {
+    const source = readFileSync(new URL(file, guide), "utf8")
+    // A link has the title of a test, or its beginning.
+    const titles = Array.from(
+      source.matchAll(/(?:\b(?:it|describe)[\w.]*|\))\(\s*(["`'])(.*?)\1/g),
+      (found) => found[2]!
+    )
+    expect(
+      titles.filter((each) => each.startsWith(title)),
+      `"${title}" in ${file}`
+    ).not.toEqual([])
+  }
+})

@@ -1,0 +1,158 @@
+/** No long call holds the event loop for more than a few pages. A Schema notes which entries each iteration has converted. */
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { Effect, Exit, Fiber, Layer, ManagedRuntime, Schema, SchemaGetter, Stream } from "effect"
+import { TestClock } from "effect/testing"
+import { afterAll, beforeAll, describe, expect, it } from "vitest"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { Archive, Backend, DCounter, DJobs, DList, DMap, DQueue, DSet, DTopic, Store, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
+import * as Sim from "../../packages/domain/testing/Sim.ts"
+
+type Call = Effect.Effect<unknown, unknown, Store>
+
+/** Two pages between two yields, and one more if a response arrives in the same iteration. */
+const maxEntriesPerIteration = 3 * 1_024
+
+const ids = Array.from({ length: 4_200 }, (_, id) => id)
+const pairs = ids.map((id) => [id, id] as const)
+
+const inIteration = new Set<number>()
+const note = (id: number) => {
+  inIteration.add(id)
+  return id
+}
+const noting = SchemaGetter.transform(note)
+const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode: noting }))
+/** The transformation of a key does not run when the key is read, but a check does. */
+const Key = Schema.Int.check(Schema.makeFilter((id) => note(id) === id))
+
+/** Returns how many entries a call has converted, and the most of them between two iterations of the event loop. */
+const watched = Effect.fnUntraced(function* (call: Call) {
+  const all = new Set<number>()
+  let most = 0
+  const endIteration = () => {
+    most = Math.max(most, inIteration.size)
+    for (const id of inIteration) all.add(id)
+    inIteration.clear()
+    next = setImmediate(endIteration)
+  }
+  inIteration.clear()
+  let next = setImmediate(endIteration)
+  yield* Effect.ensuring(
+    Effect.andThen(call, Effect.yieldNow),
+    Effect.sync(() => clearImmediate(next))
+  )
+  return { all: all.size, most }
+})
+
+const map = DMap.make("map", { key: Key, value: Schema.Int })
+const indexed = DMap.indexed("indexed", {
+  key: Key,
+  value: Schema.Int,
+  indexes: { all: { key: Schema.Int, of: () => [0] } },
+  totals: { each: { key: Key, of: (value) => [value] } }
+})
+const set = DSet.make("set", { value: Key })
+const counters = DCounter.byKey("counters", { key: Key })
+const [list, otherList] = [DList.make("list", { value: Id }), DList.make("other list", { value: Id })]
+const topic = DTopic.make("topic", { value: Id })
+
+const allPages = Effect.gen(function* () {
+  let page = yield* map.page({ limit: 1_000 })
+  while (page.next !== undefined) page = yield* map.page({ limit: 1_000, cursor: page.next })
+})
+const hundreds = ids.filter((id) => id % 100 === 0).map((id) => pairs.slice(id, id + 100))
+
+/** In this order, the writes also fill the collections for the reads. */
+const calls: Record<string, Call> = {
+  setMany: map.setMany(pairs),
+  "setMany in a transaction": Tx.transact(indexed.setMany(pairs)),
+  "a loop of setMany": Effect.forEach(hundreds, (some) => map.setMany(some)),
+  "addMany of a set": set.addMany(ids),
+  appendAll: list.appendAll(ids),
+  prependAll: otherList.prependAll(ids),
+  offerAll: DQueue.make("queue", { value: Id }).offerAll(ids),
+  publishAll: topic.publishAll(ids),
+  "addMany of jobs": DJobs.make("jobs", { value: Id }).addMany(ids.map((value) => ({ value }))),
+  entries: map.entries(),
+  keys: map.keys({ reverse: true }),
+  results: map.results({ limit: 10_000 }),
+  getMany: map.getMany(ids),
+  "a loop of pages": allPages,
+  "a loop of pages in a transaction": Tx.transact(allPages),
+  stream: Stream.runDrain(map.stream()),
+  "stream in a transaction": Tx.transact(Stream.runDrain(map.stream())),
+  snapshot: Store.snapshot({ map, set }),
+  follow: Stream.runHead(map.follow()),
+  "a live query": Stream.runHead(Tx.live(map.entries())),
+  "get of an index": indexed.by.all.get(0),
+  "stream of an index": Stream.runDrain(indexed.by.all.stream()),
+  "follow of an index": Stream.runHead(indexed.by.all.follow()),
+  "entries of a total": indexed.totals.each.entries(),
+  "entries of counters": counters.entries(),
+  "values of a list": list.values(),
+  "indexOf of a list": otherList.indexOf(-1),
+  "values of a topic": topic.values({ limit: 10_000 }),
+  export: Stream.runDrain(Stream.map(Stream.take(Archive.export([map]), ids.length), (_, line) => note(line))),
+  removeMany: map.removeMany(ids)
+}
+
+const folder = mkdtempSync(join(tmpdir(), "weft-breathing-"))
+afterAll(() => rmSync(folder, { recursive: true }))
+
+describe.each([
+  ["in memory", () => MemoryBackend.layer()],
+  ["on a file", () => FileBackend.layer({ path: join(folder, "store.weft") })],
+  [
+    "on a remote store",
+    () => Layer.succeed(Backend, FarStore.remote(MemoryBackend.make(), { there: Effect.yieldNow, back: Effect.void }))
+  ]
+])("%s, the process breathes during", (_, backend) => {
+  const runtime = ManagedRuntime.make(Store.layer(backend()))
+  const seen = new Map<string, { all: number; most: number }>()
+  beforeAll(async () => {
+    await runtime.runPromise(Effect.forEach(ids, (id) => counters.add(id, 1), { concurrency: 500 }))
+    for (const [name, call] of Object.entries(calls)) seen.set(name, await runtime.runPromise(watched(call)))
+    await runtime.dispose()
+  })
+  it.each(Object.keys(calls))("%s", (name) => {
+    expect(seen.get(name)!.all).toBeGreaterThanOrEqual(ids.length)
+    expect(seen.get(name)!.most).toBeLessThanOrEqual(maxEntriesPerIteration)
+  })
+})
+
+describe("the pauses", () => {
+  const copy = Effect.andThen(map.setMany(pairs), map.entries()).pipe(Effect.provide(Store.layerMemory))
+
+  it("need no clock", async () => {
+    expect(await Effect.runPromise(Effect.provide(copy, TestClock.layer()))).toEqual(pairs)
+    expect(await Sim.make({ seed: 1 }).run(copy)).toEqual(pairs)
+  })
+
+  it("spare short reads, however many iterations have had one", () =>
+    Effect.gen(function* () {
+      yield* map.setMany(pairs.slice(0, 100))
+      for (let iteration = 0; iteration < 50; iteration++) {
+        yield* Effect.promise(() => new Promise((go) => setImmediate(go)))
+        const read = yield* Effect.forkChild(Tx.transact(Effect.all([map.keys(), map.keys()])), {
+          startImmediately: true
+        })
+        expect(read.pollUnsafe()).toBeDefined()
+      }
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
+  it("lose no item of a take that is interrupted there", () =>
+    Effect.gen(function* () {
+      const queue = DQueue.make("queue", { value: Schema.Int })
+      yield* Effect.all([queue.offer(1), map.setMany(pairs.slice(0, 1_000))])
+      yield* Effect.promise(() => new Promise((go) => setImmediate(go)))
+      yield* Effect.all([map.size, Effect.yieldNow, map.keys(), map.keys()])
+      const take = yield* Effect.forkChild(queue.take, { startImmediately: true })
+      yield* Fiber.interrupt(take)
+      expect(Exit.hasInterrupts(take.pollUnsafe()!)).toBe(true)
+      expect(yield* queue.values()).toEqual([1])
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+})

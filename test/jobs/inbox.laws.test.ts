@@ -1,0 +1,75 @@
+/** Jobs that SQL has added, as the person on call and the clients of a server meet them. */
+import { assert, it } from "@effect/vitest"
+import { Deferred, Effect, Layer, Schema } from "effect"
+import * as PostgresBackend from "@weft/backends/PostgresBackend"
+import { DJobs, Store } from "@weft/domain"
+import { until } from "@weft/domain/test/until"
+import { patientStore } from "@weft/domain/test/patience"
+import * as Client from "@weft/server/Client"
+import * as Collections from "@weft/server/Collections"
+import * as RemoteStore from "@weft/server/RemoteStore"
+import * as StoreServer from "@weft/server/StoreServer"
+import { SocketServer } from "effect/socket/SocketServer"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { query } from "../../packages/backends/test/services/postgres.ts"
+import { client, served } from "../../packages/server/test/admin/servedPage.ts"
+import { runWeft } from "../../packages/server/test/support/runWeft.ts"
+
+const mails = DJobs.make("mails", { value: Schema.String })
+
+onPostgres("the inbox", ({ url }) => {
+  const storeAt = (namespace: string) => Layer.orDie(PostgresBackend.layer({ url: url(), namespace }))
+  const add = (namespace: string, queue: string, json: string) =>
+    Effect.promise(() => query(url(), "select weft.add_job($1, $2, '{}', $3)", [queue, json, namespace]))
+
+  it.live("refused jobs and unknown queues are problems, until they are removed", () =>
+    Effect.gen(function* () {
+      const weft = (...args: Array<string>) => Effect.promise(() => runWeft({ WEFT_STORE: url() })(...args))
+      yield* Effect.all([add("default", "mails", "1"), add("default", "mials", '"a"'), add("default", "mails", '"b"')])
+      assert.strictEqual(yield* mails.process(Effect.succeed), "b")
+      yield* add("default", "mails", '"waits"')
+      const { problems } = yield* (yield* client)["Admin.status"]()
+      assert.deepStrictEqual(
+        problems.map(({ collection = "store", message }) => `${collection}: ${message}`),
+        [
+          "mails: has refused 1 job from SQL",
+          "mials: SQL has added jobs for an unknown queue",
+          "store: The store's server has unsafe settings"
+        ]
+      )
+      const { exitCode, printed } = yield* weft("problems")
+      assert.strictEqual(exitCode, 3)
+      assert.match(printed, /Expected string.*mails: has refused 1 job.*\n.*mials: .*unknown queue/s)
+      assert.match((yield* weft("inbox", "list")).printed, /mails .*Expected string.*\nmails .* waits\nmials .* a$/)
+
+      assert.strictEqual((yield* weft("inbox", "remove", "mails")).exitCode, 1)
+      assert.strictEqual((yield* weft("inbox", "remove", "mails", "--id", "none")).exitCode, 2)
+      yield* Effect.all([weft("inbox", "remove", "mails", "--refused"), weft("inbox", "remove", "mials", "--all")])
+      // The server of the tests does not sync.
+      assert.match((yield* weft("problems")).printed, /^warning .* has fsync off.*$/)
+      assert.strictEqual(yield* mails.process(Effect.succeed), "waits")
+    }).pipe(Effect.scoped, Effect.provide(served({}, storeAt("default"))))
+  )
+
+  it.live("the workers of a server's clients relay, too", () =>
+    Effect.gen(function* () {
+      const { address } = yield* SocketServer
+      const server = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
+      const gets = Effect.fnUntraced(function* <R>(jobs: DJobs.DJobs<string, unknown, R>, value: string) {
+        const id = Object((yield* add("served", "mails", '"early"'))[0]).add_job
+        assert.deepStrictEqual([(yield* jobs.counts).waiting, yield* jobs.remove(id)], [1, true])
+        const got = yield* Deferred.make<string>()
+        yield* Effect.forkScoped(jobs.worker((job) => Deferred.succeed(got, job)))
+        yield* add("served", "mails", `"${value}"`)
+        assert.strictEqual(yield* Deferred.await(got), value)
+        yield* until(jobs.counts, ({ active }) => active === 0)
+      }, Effect.scoped)
+      yield* Effect.provide(gets(Collections.remote({ mails }).mails, "typed"), Client.layer({ mails }, server))
+      yield* Effect.provide(gets(mails, "raw"), patientStore(RemoteStore.layer({ url: server })))
+    }).pipe(
+      Effect.provide(
+        Layer.provide(StoreServer.layerWith({ mails }, { port: 0, rawStore: true }), Store.layer(storeAt("served")))
+      )
+    )
+  )
+})

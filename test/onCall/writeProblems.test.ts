@@ -1,0 +1,37 @@
+/** How often a server tries a write, and how long it lets a request wait for that. */
+import { Effect } from "effect"
+import { expect, it } from "vitest"
+import { Backend } from "@weft/domain"
+import { denied } from "@weft/domain/internal/errors"
+import { simulate, World } from "../../packages/domain/test/admin/move/World.ts"
+import { watchWrites, writeProblemsOf } from "../../packages/server/src/admin/writeProblems.ts"
+
+it("a server shares one probe, notices commits that hang, and sees their end", () =>
+  simulate(
+    Effect.gen(function* () {
+      const world = new World()
+      const store = world.places["a"]!
+      let [commits, hangs] = [0, false]
+      const commit: typeof store.commit = (requests) => {
+        commits++
+        return hangs ? Effect.never : store.commit(requests)
+      }
+      const problems = yield* Effect.provideService(watchWrites, Backend, { ...store, commit })
+      expect(yield* Effect.all([problems, problems, Effect.delay(problems, "20 seconds")], { concurrency: 3 })).toEqual(
+        [[], [], []]
+      )
+      yield* Effect.sleep("1 hour")
+      expect([commits, yield* world.cellsOf("a")]).toEqual([2, []])
+
+      hangs = true
+      expect(yield* problems).toEqual([])
+      expect(yield* Effect.delay(problems, "10 seconds")).toEqual([expect.stringContaining("no response")])
+      hangs = false
+      expect(yield* Effect.delay(problems, "5 seconds")).toEqual([])
+    })
+  ))
+
+it("a process that may only read finds no problem", async () => {
+  const store = { ...new World().places["a"]!, commit: () => Effect.fail(denied("This role may only read")) }
+  expect(await Effect.runPromise(Effect.flatten(writeProblemsOf(store)))).toEqual([])
+})

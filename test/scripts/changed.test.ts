@@ -1,0 +1,30 @@
+/** Which slow tests run for a change, and which run again with a seed that has failed. */
+import { existsSync } from "node:fs"
+import { join } from "node:path"
+import { describe, expect, it } from "vitest"
+import { root } from "../../scripts/files.ts"
+import { failedSeeds } from "../../scripts/tests/failedSeeds.ts"
+import { longFiles } from "../../scripts/tests/longFiles.ts"
+import { testsOfChange } from "../../scripts/tests/slowFiles.ts"
+
+it("the lists of long files and of failed seeds name only files that exist", () => {
+  const listed = [...longFiles, ...failedSeeds.map(({ file }) => file)]
+  expect(listed.filter((file) => !existsSync(join(root, file)))).toEqual([])
+})
+
+describe("the slow files of a change", () => {
+  const fastPath = "packages/backends/test/postgres/fastPath.laws.test.ts"
+  const redis = "packages/backends/test/redis/suite.integration.test.ts"
+  const engine = "test/engine/postgres.laws.test.ts"
+  const docs = "test/docs/docs.integration.test.ts"
+
+  it.each([
+    ["packages/backends/src/internal/postgres/sql/any.ts", [fastPath, engine]],
+    ["packages/backends/test/redis/helper.ts", [redis]],
+    ["packages/backends/src/Any.ts", [fastPath, redis]],
+    ["packages/domain/src/stm/any.ts", [engine]],
+    [redis, [redis]],
+    ["README.md", [docs]],
+    ["LICENSE", []]
+  ])("%s", (path, expected) => expect(testsOfChange([path], [fastPath, redis, engine, docs])).toEqual(expected))
+})

@@ -1,0 +1,95 @@
+/** The last lines of a CI run and of a test run. */
+import { readFileSync } from "node:fs"
+import { join } from "node:path"
+import { assert, describe, it } from "@effect/vitest"
+import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "../../scripts/ciCount.ts"
+import { root } from "../../scripts/files.ts"
+import { notRun } from "../../scripts/tests/notRun.ts"
+import { projects, projectsOfCi } from "../../scripts/tests/projects.ts"
+import { slowProjects } from "../../scripts/tests/slowFiles.ts"
+
+const report = (more: Partial<Report> = {}): Report => ({
+  numPassedTests: 5,
+  numFailedTests: 0,
+  testResults: [],
+  ...more
+})
+const unloadable = { name: "a.test.ts", status: "failed", message: "no such module", assertionResults: [] }
+const notReached = { name: "c.test.ts", status: "failed", message: "", assertionResults: [] }
+const withFailure = {
+  name: "b.test.ts",
+  status: "failed",
+  assertionResults: [
+    { status: "passed", fullName: "subtracts" },
+    { status: "failed", fullName: "adds", failureMessages: ["expected 3"] }
+  ]
+}
+
+const good = { exit: 0, report: report() }
+
+describe("the count of a CI run", () => {
+  const rows: ReadonlyArray<readonly [string, number, TestRun, string]> = [
+    ["all is well", 0, good, "11 passed, 0 failed"],
+    ["a check failed", 1, good, "10 passed, 1 failed"],
+    [
+      "tests failed",
+      0,
+      { exit: 1, report: report({ numFailedTests: 2, testResults: [withFailure, notReached] }) },
+      "11 passed, 2 failed"
+    ],
+    [
+      "a file could not be loaded",
+      0,
+      { exit: 1, report: report({ testResults: [unloadable] }) },
+      "11 passed, 1 failed"
+    ],
+    ["something failed beside the tests", 0, { exit: 1, report: report() }, "11 passed, 1 failed"],
+    ["vitest died", 1, { exit: 1, report: undefined }, "5 passed, 2 failed"],
+    ["vitest said nothing and was content", 0, { exit: 0, report: undefined }, "6 passed, 1 failed"]
+  ]
+  for (const [name, checkExit, run, want] of rows) {
+    it(name, () => {
+      const { failed, passed } = count([checkRun(checkExit), good, run])
+      assert.strictEqual(`${passed} passed, ${failed} failed`, want)
+    })
+  }
+})
+
+it("the end of a CI run names what has failed, and why", () => {
+  const run = { exit: 1, report: report({ testResults: [unloadable, withFailure, notReached] }) }
+  const named = ["FAILED a.test.ts\n    no such module", "FAILED b.test.ts > adds\n    expected 3"]
+  assert.deepStrictEqual([describeFailures("test", run), describeFailures("test", good)], [named, []])
+  assert.include(describeFailures("test", { exit: 1, report: report() })[0], "FAILED test, outside its tests")
+})
+
+it("the end of a CI run names the 20 slowest files of all steps", () => {
+  const runs = Array.from({ length: 30 }, (_, i) => ({
+    exit: 0,
+    report: report({ testResults: [{ ...withFailure, name: `${i}.test.ts`, startTime: 500, endTime: 1000 * i }] })
+  }))
+  const [, ...lines] = slowestFiles(runs)
+  assert.deepStrictEqual([lines[0], lines.at(-1)], ["   28.5 s  29.test.ts", "    9.5 s  10.test.ts"])
+})
+
+it("GitHub has a job for each project of a change, and of a night", () => {
+  const workflow = readFileSync(join(root, ".github/workflows/ci.yaml"), "utf8")
+  for (const names of [projectsOfCi, projects.map(({ name }) => name)])
+    assert.include(workflow, JSON.stringify(["check", ...names]))
+})
+
+describe("the end of a test run", () => {
+  const all = projects.map(({ name }) => name)
+
+  it("says nothing if everything ran", () => assert.deepStrictEqual(notRun(all, []), []))
+
+  it("names each project that `npm test` leaves out, and their command", () => {
+    const text = notRun(["quick"], []).join("\n")
+    for (const name of [...slowProjects, "npm run test:slow"]) assert.include(text, name)
+  })
+
+  it("names a skipped suite, what it lacks, and its command", () =>
+    assert.deepStrictEqual(notRun(all, [{ file: "a.test.ts", suite: "on Redis", lacking: "there is no Redis" }]), [
+      "Skipped, because there is no Redis:",
+      "  npx vitest run a.test.ts   # on Redis"
+    ]))
+})

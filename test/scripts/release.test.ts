@@ -1,0 +1,49 @@
+/** The script that sets the version, and what the workflow that publishes assumes. */
+import { expect, it } from "vitest"
+import { weftVersion } from "@weft/domain/internal/copies"
+import { type Source, sources } from "../../scripts/files.ts"
+import { withVersion } from "../../scripts/release/version.ts"
+
+const all = sources()
+const fileAt = (path: string): Source => all.find((source) => source.path === path)!
+const pathsOf = (files: ReadonlyArray<Source>) => files.map(({ path }) => path)
+
+it("every file has the version that the code knows, and the changelog describes it", () => {
+  expect(pathsOf(all.filter((source) => withVersion(source, weftVersion).text !== source.text))).toEqual([])
+  expect(fileAt("CHANGELOG.md").text.split("\n")).toContain(`## ${weftVersion}`)
+})
+
+it("a new version leaves the old one only in the history", () => {
+  const old = new RegExp(`(?<![\\d.])${weftVersion.replaceAll(".", "\\.")}(?!\\.?\\d)`)
+  const files = all.filter(({ path }) => !/^(CHANGELOG|findings\/|test\/recorded\/)|package-lock/.test(path))
+  expect(pathsOf(files.filter((source) => old.test(withVersion(source, "98.76.54").text)))).toEqual([])
+  expect(pathsOf(files)).toContain("deploy/Dockerfile")
+})
+
+it("in the lock file, only Weft's packages get the new version", () => {
+  const lock = JSON.parse(fileAt("package-lock.json").text)
+  lock.packages["node_modules/other"] = { name: "other", version: weftVersion, dependencies: { more: weftVersion } }
+  const text = JSON.stringify(lock, null, 2)
+  const expected = JSON.parse(text, (key, value) =>
+    key.startsWith("@weft/") && value === weftVersion ? "98.76.54" : value
+  )
+  const workspaces = Object.keys(lock.packages).filter((path) => !path.includes("node_modules/"))
+  for (const entry of [expected, ...workspaces.map((path) => expected.packages[path])]) entry.version = "98.76.54"
+  expect(JSON.parse(withVersion({ path: "package-lock.json", text }, "98.76.54").text)).toEqual(expected)
+})
+
+it.each(["", "v1.2.3", "1.2", "1.02.3", "1.2.3-rc.1"])("refuses the version %j", (version) => {
+  expect(() => withVersion(all[0]!, version)).toThrow("not three numbers")
+})
+
+it("the workflow publishes every package, each after its dependencies", () => {
+  const [, names] = /for name in (.+); do/.exec(fileAt(".github/workflows/release.yaml").text)!
+  const order = names!.split(" ").map((name) => `@weft/${name}`)
+  const manifests = all
+    .filter(({ path }) => /^packages\/\w+\/package\.json$/.test(path))
+    .map(({ text }) => JSON.parse(text))
+  expect(order.toSorted()).toEqual(manifests.map(({ name }) => name))
+  for (const { dependencies = {}, name } of manifests) {
+    expect(order.slice(order.indexOf(name)).filter((later) => later in dependencies)).toEqual([])
+  }
+})

@@ -1,0 +1,135 @@
+/** Runs `scripts/setup.mjs` in new clones, with an `npm` that only records its calls. */
+import { spawnSync } from "node:child_process"
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  utimesSync,
+  writeFileSync
+} from "node:fs"
+import { tmpdir } from "node:os"
+import { delimiter, dirname, join } from "node:path"
+import { afterAll, assert, describe, it } from "@effect/vitest"
+import { root } from "../../scripts/files.ts"
+
+const folders: Array<string> = []
+afterAll(() => folders.forEach((folder) => rmSync(folder, { recursive: true, force: true })))
+
+/** A clone with a lock of one minute ago; `npm` is the body of the program that stands for npm. */
+const clone = (npm: string): string => {
+  const folder = realpathSync(mkdtempSync(join(tmpdir(), "weft-setup-")))
+  folders.push(folder)
+  mkdirSync(join(folder, "scripts"))
+  copyFileSync(join(root, "scripts", "setup.mjs"), join(folder, "scripts", "setup.mjs"))
+  writeFileSync(join(folder, "package-lock.json"), "{}")
+  writeFileSync(join(folder, "npm.cjs"), npm)
+  setAge(folder, "package-lock.json", 60)
+  return folder
+}
+
+const setAge = (folder: string, file: string, secondsAgo: number): void => {
+  const time = 1_700_000_000 - secondsAgo
+  utimesSync(join(folder, file), time, time)
+}
+
+const installedAt = (folder: string, secondsAgo: number): void => {
+  mkdirSync(join(folder, "node_modules"), { recursive: true })
+  writeFileSync(join(folder, "node_modules", ".package-lock.json"), "{}")
+  setAge(folder, join("node_modules", ".package-lock.json"), secondsAgo)
+}
+
+/** The clone is also the home folder, so the script sees no Node of this machine except those on `path`. */
+const run = (folder: string, path = [dirname(process.execPath)]) => {
+  const env = {
+    HOME: folder,
+    PATH: path.join(delimiter),
+    npm_execpath: join(folder, "npm.cjs"),
+    npm_node_execpath: process.execPath
+  }
+  const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, "scripts", "setup.mjs")], {
+    encoding: "utf8",
+    env
+  })
+  return { status, output: stdout + stderr }
+}
+
+const installs = `
+const fs = require("node:fs")
+fs.mkdirSync("node_modules", { recursive: true })
+fs.writeFileSync("node_modules/.package-lock.json", "{}")
+fs.writeFileSync("asked.txt", process.argv.slice(2).join(" "))
+`
+
+describe("setup", () => {
+  it("says nothing and installs nothing when what is installed is newer than the lock", () => {
+    const folder = clone("process.exit(9)")
+    installedAt(folder, 30)
+    assert.deepStrictEqual(run(folder), { status: 0, output: "" })
+  })
+
+  it("runs npm ci in a clone without node_modules, and not again", () => {
+    const folder = clone(installs)
+    const first = run(folder)
+    assert.strictEqual(first.status, 0)
+    assert.match(readFileSync(join(folder, "asked.txt"), "utf8"), /^ci /)
+    rmSync(join(folder, "asked.txt"))
+    assert.deepStrictEqual(run(folder), { status: 0, output: "" })
+    assert.isFalse(existsSync(join(folder, "asked.txt")))
+  })
+
+  it("runs it again when the lock has changed since, not when it was only touched", () => {
+    const folder = clone(installs)
+    run(folder)
+    rmSync(join(folder, "asked.txt"))
+    installedAt(folder, 120)
+    assert.strictEqual(run(folder).output, "")
+    writeFileSync(join(folder, "package-lock.json"), `{ "changed": true }`)
+    assert.strictEqual(run(folder).status, 0)
+    assert.isTrue(existsSync(join(folder, "asked.txt")))
+  })
+
+  it("tells what to do when the installation fails, and starts nothing", () => {
+    const { output, status } = run(clone("process.exit(7)"))
+    assert.strictEqual(status, 1)
+    assert.match(output, /npm ci ended with exit code 7; nothing was started/)
+  })
+})
+
+/** Writes a shell script, and returns its folder. */
+const program = (file: string, script: string): string => {
+  mkdirSync(dirname(file), { recursive: true })
+  writeFileSync(file, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  return dirname(file)
+}
+
+describe("setup with a Node that is too old", () => {
+  it.each(["20.20.2", "22.18.0", "23.11.0"])("%s: installs nothing, and gives one piece of advice", (version) => {
+    const folder = clone(installs)
+    const { output, status } = run(folder, [program(join(folder, "old/node"), `echo v${version}`)])
+    assert.strictEqual(status, 1)
+    assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 24 .*\\n$`))
+    assert.isFalse(existsSync(join(folder, "node_modules")))
+  })
+
+  it.each(["later/node", ".nvm/versions/node/v22.19.0/bin/node"])("uses the newer one in %s", (newer) => {
+    const folder = clone(installs)
+    program(join(folder, newer), "echo v22.19.0")
+    const path = [program(join(folder, "old/node"), "echo v20.20.2"), join(folder, "later")]
+    assert.strictEqual(run(folder, path).status, 0)
+    assert.strictEqual(realpathSync(join(folder, "node_modules/.bin/node")), join(folder, newer))
+  })
+
+  it("does not blame npm if the download of Node fails", () => {
+    // npm runs the script `prepare` with the old Node.
+    const prepares = `Object.defineProperty(process.versions, "node", { value: "20.20.2" }); import("./scripts/setup.mjs")`
+    const folder = clone(installs + prepares)
+    program(join(folder, "old/micromamba"), `test "$1" = --version`)
+    const { output, status } = run(folder, [program(join(folder, "old/node"), "echo v20.20.2")])
+    assert.strictEqual(status, 1)
+    assert.match(output, /micromamba could not install .*\nInstall Node 24 .*\n$/)
+  })
+})
