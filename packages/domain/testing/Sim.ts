@@ -15,7 +15,7 @@ import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
 import { withDigest } from "../src/stm/interop/idempotencyKeys.ts"
 import { SimulatedTimeSlices, TimeSlices } from "../src/data/sessions/TimeSlices.ts"
-import { fromRandom, SessionNames } from "../src/stm/client/SessionNames.ts"
+import { fromRandom, SessionNames } from "../src/backend/SessionNames.ts"
 import { Prng } from "./Prng.ts"
 
 export interface Options {

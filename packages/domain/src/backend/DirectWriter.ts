@@ -11,7 +11,7 @@ import type { StoreError } from "./StoreError.ts"
 import { storeNow } from "./time/storeTime.ts"
 import type { CommitRequest } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
-import { SessionNames } from "../stm/client/SessionNames.ts"
+import { SessionNames } from "./SessionNames.ts"
 
 /** Retries an idempotent call for 5 seconds, besides the time for which the store itself retries it. */
 export const withRetries = <A>(call: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>

@@ -9,7 +9,7 @@ import * as Stream from "effect/Stream"
 import { denied, isTooLarge, limitExceeded } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
-import { SessionNames } from "../stm/client/SessionNames.ts"
+import { SessionNames } from "../backend/SessionNames.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import { WakeUps } from "./WakeUps.ts"
 
