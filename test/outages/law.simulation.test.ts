@@ -128,8 +128,14 @@ const faults: Record<string, Fault> = {
   "CommitUnknown of commits that take effect": { response: unknown, outcome: away }
 }
 
-/** A run over RPC costs three times as much. These still have each reason and each kind of call. */
-const someFaults = Object.entries(faults).filter((_, i) => [0, 2, 4, 7].includes(i))
+/**
+ * A run over RPC costs three times as much, and one on a remote store six times. Their short forms still have each reason,
+ * and over RPC each kind of call.
+ */
+const faultsOf = (way: Way) =>
+  Object.entries(faults).filter(
+    (_, i) => isFullScale || way === "locally" || (way === "over RPC" ? [0, 2, 4, 7] : [0, 4, 7]).includes(i)
+  )
 
 /** How the rows end whose job, position or subscription is removed. */
 const removed = (isRemote: boolean) => ({
@@ -156,7 +162,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
       }, options)
     )
 
-  for (const [name, fault] of way !== "locally" && !isFullScale ? someFaults : Object.entries(faults))
+  for (const [name, fault] of faultsOf(way))
     law(
       `outlives ${name}: at its start, at an acknowledgement, and at a wake-up`,
       function* (stage, { handlers, produce, start, unlike }) {
@@ -186,9 +192,13 @@ describe.each(ways)("each wait and stream, %s", (way) => {
       }
     )
 
-  for (const [name, fault] of Object.entries({
-    "is away": everywhere(away),
-    "answers no commit": { response: unknown, outcome: away }
+  /** On a remote store, the short form has only the first of two faults. */
+  const some = (two: Record<string, Fault>) =>
+    Object.entries(two).slice(0, isFullScale || way !== "on a remote store" ? 2 : 1)
+
+  for (const [name, fault] of some({
+    "answers no commit": { response: unknown, outcome: away },
+    "is away": everywhere(away)
   }))
     law(
       `outlives a store that ${name} for longer than a lease and a call's timeout`,
@@ -248,7 +258,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...removed(isRemote), ...(!isRemote && layers) })
   })
 
-  for (const [when, fault] of Object.entries({ "at rest": {}, "in an outage": everywhere(away) }))
+  for (const [when, fault] of some({ "at rest": {}, "in an outage": everywhere(away) }))
     law(
       `fails with Closed if its store or client closes ${when}`,
       function* (stage, { process, produce, start, unlike }) {

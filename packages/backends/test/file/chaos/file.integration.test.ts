@@ -6,19 +6,20 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { directory } from "../support.ts"
 import { chaos } from "./chaos.ts"
 
-const kills = isFullScale ? 250 : 6
+// The writers use all cores while each new process starts, so the short form has few of both.
+const [kills, processes] = isFullScale ? [250, 4] : [4, 2]
 // `crash.chaos.test.ts` cuts the writes of both journals at every step.
 const journals = isFullScale ? (["wal", "rollback"] as const) : (["wal"] as const)
 
 describe("kill -9 of processes that write", () => {
   for (const journal of journals) {
     it.live(
-      `${kills} kills of 4 processes: ${journal}`,
+      `${kills} kills of ${processes} processes: ${journal}`,
       () =>
         Effect.scoped(
           Effect.gen(function* () {
             const file = path.join(yield* directory, "desk.weft")
-            const report = yield* Effect.promise(() => chaos({ file, journal, kills, seed: 11 }))
+            const report = yield* Effect.promise(() => chaos({ file, journal, kills, processes, seed: 11 }))
             console.log(journal, JSON.stringify(report))
             assert.deepStrictEqual(report.wrong, [])
             assert.strictEqual(report.kills, kills)
