@@ -76,6 +76,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/jobs.ts"))
   },
+  "idle-tenants": {
+    title: "the CPU time of 100 idle tenants, each with a worker, beside pg-boss and BullMQ",
+    needs: [postgres, redis],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/idleTenants.ts"))
+  },
   move: {
     title: "a move from a file to PostgreSQL beside 500 commits a second, against a backup and a restore",
     needs: [postgres],

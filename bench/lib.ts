@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 
-/** `perSecond`: higher is better. `micros`, a latency: lower is better. */
+/** `perSecond`: higher is better. `micros`, a latency or a CPU time: lower is better. */
 export type Unit = "perSecond" | "micros"
 
 export interface Measure {

@@ -35,6 +35,13 @@ const quiet = (work: string, peer: string, workload: string, counts = [16, 64]):
 const mutex = (store: string, system: string): Row =>
   row(["locks: 4 processes share a mutex", store, "a list in Redis, with `BLMOVE`"], "hand-overs", `${system}, a mutex`)
 
+const idle = (store: string, peer: string): Row =>
+  row(
+    ["100 idle tenants, each with a worker: their CPU time", store, peer],
+    "idle-tenants",
+    `${store}, 100 tenants: CPU time in a second`
+  )
+
 const rowLocks = "SQL by hand, with row locks"
 
 const far = "1 ms each way, 4 processes"
@@ -74,6 +81,8 @@ export const rows: ReadonlyArray<Row> = [
       ...[1, 64].map((count) => `100 bytes, ${count} in flight`)
     )
   ),
+  inReadme(idle("PostgreSQL", "pg-boss, with `LISTEN`")),
+  inReadme(idle("Redis", "BullMQ")),
   quiet("add jobs", "pg-boss", "add a job"),
   quiet("update entries", "SQL by hand", "an update"),
   quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job", [16]),

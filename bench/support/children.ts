@@ -34,8 +34,16 @@ export const withCompileCache = {
   NODE_COMPILE_CACHE: join(import.meta.dirname, "../../node_modules/.cache/bench")
 }
 
-const start = <Api extends Functions>(program: string, settings: unknown) => {
-  const child = fork(program, [JSON.stringify(settings)], { env: withCompileCache, execArgv: ["--no-warnings"] })
+interface Options {
+  readonly program: string
+  readonly settings: unknown
+  readonly count: number
+  readonly nodeOptions?: ReadonlyArray<string>
+}
+
+const start = <Api extends Functions>({ nodeOptions = [], program, settings }: Options) => {
+  const execArgv = ["--no-warnings", ...nodeOptions]
+  const child = fork(program, [JSON.stringify(settings)], { env: withCompileCache, execArgv })
   const ended = once(child, "exit")
   const waiting = new Map<
     number,
@@ -64,10 +72,10 @@ const start = <Api extends Functions>(program: string, settings: unknown) => {
 
 /** Starts a program `count` times, waits until all are ready, and kills them after `use`. */
 export const withChildren = async <Api extends Functions, A>(
-  { count, program, settings }: { readonly program: string; readonly settings: unknown; readonly count: number },
+  options: Options,
   use: (children: ReadonlyArray<Child<Api>>) => Promise<A>
 ): Promise<A> => {
-  const children = Array.from({ length: count }, () => start<Api>(program, settings))
+  const children = Array.from({ length: options.count }, () => start<Api>(options))
   try {
     await Promise.all(children.map(({ ready }) => ready))
     return await use(children)
