@@ -1,7 +1,8 @@
 /**
  * `npm run redis:versions -- [FILTER ...]` runs the tests of the Redis store on the newest Redis and Valkey of
  * conda-forge. It installs them with `micromamba` in a temporary directory, and does nothing without that program. The
- * arguments go to vitest. By default it runs the quick tests and the laws, with the filter `redis`.
+ * arguments go to vitest. By default it runs each test file with `redis` in its path. That includes the failovers by
+ * Sentinels and in a cluster.
  */
 import { execFileSync, spawnSync } from "node:child_process"
 import { mkdtempSync, rmSync } from "node:fs"
@@ -9,7 +10,7 @@ import { tmpdir } from "node:os"
 import { delimiter, join } from "node:path"
 
 const given = process.argv.slice(2)
-const selection = given.length > 0 ? given : ["--project", "quick", "--project", "laws", "redis"]
+const selection = given.length > 0 ? given : ["redis"]
 
 /** Returns whether the tests pass. Both packages have a program `redis-server`, which the tests find on the PATH. */
 const passesOn = (name: string): boolean => {

@@ -153,7 +153,7 @@ const mostCalled = {
 }
 
 const documents = sources().filter(({ path }) =>
-  /^((packages\/[^/]+\/)?README|CONTRIBUTING|SECURITY|docs\/.+)\.md$/.test(path)
+  /^((packages\/[^/]+\/)?README|CONTRIBUTING|SECURITY|docs\/.+|.+\/SURPRISES)\.md$/.test(path)
 )
 const examples = sources()
   .filter(({ path }) => /^packages\/[^/]+\/src\/.+\.ts$/.test(path))

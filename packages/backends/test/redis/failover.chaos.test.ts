@@ -1,6 +1,6 @@
 /** A Redis Cluster whose slots move and whose primaries are replaced, under load. */
 import { setTimeout as sleep } from "node:timers/promises"
-import { createCluster } from "redis"
+import { createClient, createCluster } from "redis"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -125,7 +125,7 @@ describeUnless(without, "a Redis Cluster", () => {
   )
 
   it.live.skipIf(!isFullScale)(
-    "a script that runs for longer than cluster-node-timeout is answered, and lost: the largest commit takes far less",
+    "a call that runs for longer than cluster-node-timeout is answered, and lost: the largest commit takes far less",
     () =>
       Effect.gen(function* () {
         const client = yield* open({ url: cluster.url, namespace: "large" })
@@ -143,12 +143,12 @@ describeUnless(without, "a Redis Cluster", () => {
         assert.strictEqual(yield* client.version, version + 1, "the same epoch: nobody took over")
         const { node } = yield* Effect.promise(() => cluster.ownerOf("raw"))
         assert.strictEqual(yield* Effect.promise(primaries), 3)
-        const slow = `local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end
-          local till = now() + 6000000 repeat until now() > till
-          return redis.call('SET', KEYS[1], 'done')`
-        // From this time on, a server with a slow script reads other messages. It could learn of its replacement before the SET.
-        yield* Effect.promise(() => node.ask("CONFIG", "SET", "busy-reply-threshold", 60_000))
-        assert.strictEqual(yield* Effect.promise(() => node.ask("EVAL", slow, 1, "raw")), "OK")
+        // A script can't sleep, and its `TIME` does not advance in Redis 8.8 or Valkey. A `MULTI` blocks the server alike.
+        const raw = createClient({ url: node.url }).on("error", () => {})
+        yield* Effect.promise(() => raw.connect())
+        const slow = raw.multi().addCommand(["DEBUG", "SLEEP", "6"]).set("raw", "done")
+        assert.strictEqual(String((yield* Effect.promise(() => slow.exec()))[1]), "OK")
+        raw.destroy()
         yield* Effect.sleep(5000)
         const owner = yield* Effect.promise(() => cluster.ownerOf("raw"))
         assert.strictEqual(yield* Effect.promise(() => owner.node.ask("GET", "raw")), "")
