@@ -1,7 +1,7 @@
 /** What is deleted leaves the store, whoever has deleted it, and that costs the writers no round trip and no conflict. */
 import { Array, Effect, Layer, Logger, Option, Schema } from "effect"
 import { expect, it } from "vitest"
-import { DMap, Lock, Store } from "@weft/domain"
+import { DMap, Lock, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { deletions } from "./deletions.ts"
 import { dayMillis, World } from "./World.ts"
@@ -69,6 +69,16 @@ scenario("any use of the map removes the empty counters that an ended process ha
   expect([world.tracesOf("ada"), engine.dueWork.size]).toEqual([[], 0])
   yield* close
 })
+
+scenario(
+  "migrate removes all empty counters before it returns, also those of a total that it lacks",
+  function* (world) {
+    yield* world.once(() => Effect.andThen(orders.setMany(customers(600)), orders.removeRange({ from: 1 })))
+    yield* world.skip(180_000)
+    yield* world.once(({ die }) => Effect.andThen(Migrations.migrate(old), die))
+    expect(cellsWith(world, "@example.org")).toHaveLength(2)
+  }
+)
 
 scenario("a store in memory removes empty counters, too", function* (world) {
   const inMemory = Store.layer(Layer.succeed(Backend, world.server))

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Clock, Deferred, Effect, Fiber, Option, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
-import { DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import { DJobs, DMap, DQueue, Migrations, Store, Tx } from "@weft/domain"
 import { rollUpReports, InspectHistory } from "@weft/domain/internal"
 import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/lua/luaFull.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -35,6 +35,28 @@ withRedis("a full Redis server", () => {
         }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url }))))
       })
     )
+
+  it.live("lets a new process remove entries of a map with a total, and drop collections of any size", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const inProcess = <A, E>(work: Effect.Effect<A, E, Store>) =>
+        Effect.provide(work, Store.layer(RedisBackend.layer({ url: server.url })))
+      const byValue = { key: Schema.String, of: (text: string) => [text] }
+      const orders = DMap.indexed("orders", { key: Schema.Int, value: Schema.String, totals: { byValue } })
+      const ids = Array.from({ length: 1000 }, (_, id) => id)
+      yield* inProcess(Effect.all([orders.setMany(ids.map((id) => [id, `${id}`])), queue.offer("a"), queue.take]))
+      yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+      yield* inProcess(
+        Effect.gen(function* () {
+          yield* orders.remove(0)
+          yield* orders.removeMany(ids.slice(0, 800))
+          assert.strictEqual(yield* orders.size, 200)
+          for (const name of ["orders", "queue"]) assert.isTrue((yield* Migrations.drop(name)).existed)
+          assert.match((yield* Effect.flip(orders.set(1, "a"))).message, outOfMemory)
+        })
+      )
+    })
+  )
 
   it.live("refuses reports, which would use up the reserve for sessions", () =>
     Effect.gen(function* () {

@@ -172,7 +172,11 @@ export const prepareFill = Effect.fnUntraced(function* (all: ReadonlyArray<Parti
     // An earlier run was killed while it opened the partitions.
     if (first?.filledBy !== undefined && tx.range({ ...checkpoints, limit: 1 }).length > 0) return
     if (readSchemas(tx, schemasPrefix).some(({ name }) => name !== auditLog))
-      throw refusal(partition, "has collections, of an application or of a complete copy", "Copy into empty stores")
+      throw refusal(
+        partition,
+        "has collections, of an application or of a complete copy",
+        "To copy anew, give the option `backend` empty stores for all partitions, such as new namespaces or files"
+      )
   }
   const close = (partition: Partition) =>
     run(partition, (tx) => {

@@ -127,6 +127,7 @@ it("lists what it can't place, writes nothing, and leaves that behind only if to
       const message = yield* messageOf(Bank.copyFrom(old, { collections, at }))
       assert.deepStrictEqual(message.match(/(?<=^- ")[^"]+/gm), leave)
       assert.match(message, /workflows[^]*jobs[^]*a DRef/)
+      assert.include(yield* messageOf(Bank.copyFrom(old, { collections: [motto] })), '"motto": a DRef that is "local"')
       const wrong = Bank.copyFrom(old, { leave, byEntry: [[DMap.make("balances", { key: Int, value: Int }), () => 1]] })
       assert.include(yield* messageOf(wrong), "`partitionBy`")
       assert.include(yield* messageOf(Bank.copyFrom(old, { leave, at: { balances: 2 } })), "no partition for")

@@ -1,6 +1,6 @@
 /** Which partition has a key, which stores are refused, and what a transaction and a read may span. */
 import { assert, it } from "vitest"
-import { Cause, Effect, Exit, Layer, Option, Schema, Stream } from "effect"
+import { Cause, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backup, DMap, Partitions, Store, Tx } from "../../src/index.ts"
 import { murmur3 } from "../../src/core/keys/murmur3.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
@@ -107,6 +107,42 @@ it("a process starts while a partition is down, and uses it when it is back", ()
         yield* Effect.all([set(zero!), set(zero!)], { concurrency: 2 })
         assert.deepStrictEqual(yield* Shards.all(balances.size), [1, 1, 0])
       }).pipe(Effect.provide(Shards.layer))
+    })
+  ))
+
+it("a start does not wait for a silent partition, which it opens once, and checks at its first use", () =>
+  simulate(
+    Effect.gen(function* () {
+      const servers = new Servers()
+      yield* Effect.scoped(Layer.build(servers.partitions(4).layer))
+      const openings: Array<number> = []
+      const backend = (index: number) => {
+        openings.push(index)
+        return index < 3
+          ? servers.layer(`${index}`)
+          : Layer.unwrap(Effect.as(Effect.sleep(5000), servers.layer("wrong")))
+      }
+      class Shards extends Partitions.Service<Shards>()("Shards", { count: 4, backend }) {}
+      const shards = yield* Effect.timeout(Layer.build(Shards.layer), 2100)
+      const sizeAt = (index: number) => Effect.provideContext(Effect.provide(balances.size, Shards.at(index)), shards)
+      assert.strictEqual(yield* sizeAt(0), 0)
+      assert.include((yield* Effect.flip(sizeAt(3))).message, "is no partition, but others are in use")
+      assert.sameMembers(openings, [0, 1, 2, 3])
+    })
+  ))
+
+it("a start waits for silent partitions if it is the first, or if only half have answered", () =>
+  simulate(
+    Effect.gen(function* () {
+      const servers = new Servers()
+      for (const silent of [["3"], ["2", "3"]]) {
+        for (const name of silent) servers.silent.add(name)
+        const start = yield* Effect.forkChild(Effect.scoped(Layer.build(servers.partitions(4).layer)))
+        yield* Effect.sleep(10_000)
+        assert.isUndefined(start.pollUnsafe())
+        servers.silent.clear()
+        yield* Fiber.join(start)
+      }
     })
   ))
 

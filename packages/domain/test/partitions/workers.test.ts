@@ -1,6 +1,6 @@
 /** Workers that serve all partitions, and jobs that go from one partition to another. In simulated time. */
 import { assert, describe, it } from "vitest"
-import { Clock, Effect, Fiber, Layer, Schema } from "effect"
+import { Clock, Effect, Exit, Fiber, Layer, Logger, References, Schema, Stream } from "effect"
 import { DJobs, Store, Tx } from "../../src/index.ts"
 import { until } from "../support/until.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
@@ -116,4 +116,50 @@ it("jobs that are sent in one millisecond through different handles of a queue a
     assert.strictEqual((yield* Effect.provide(jobs.counts, Shards.at(1))).waiting, 3)
   })
   return simulate(Effect.provide(test, Shards.layer))
+})
+
+it("batch workers that `merge` starts outlive a partition that is down at the start", () =>
+  simulate(
+    Effect.gen(function* () {
+      const servers = new Servers()
+      const Shards = servers.partitions(2)
+      yield* Effect.provide(Shards.all(jobs.add(1)), Shards.layer)
+      servers.down.add("1")
+      let ran = 0
+      const count = Effect.sync(() => void ran++)
+      const worker = jobs.batchWorker(() => Effect.as(count, [Exit.void]), { size: 1 })
+      yield* Effect.forkScoped(Effect.provide(Stream.runDrain(Shards.merge(Stream.fromEffect(worker))), Shards.layer))
+      yield* Effect.sleep("10 seconds")
+      assert.strictEqual(ran, 1)
+      servers.down.clear()
+      yield* Effect.sleep("10 seconds")
+      assert.strictEqual(ran, 2)
+    })
+  ))
+
+it("a sender logs the end of an outage once, and only when the partition answers", () => {
+  const servers = new Servers()
+  const Shards = servers.partitions(2)
+  const logs: Array<string> = []
+  const ends = () => logs.filter((line) => line.includes("succeed again")).length
+  const test = Effect.gen(function* () {
+    servers.down.add("1")
+    yield* Effect.provide(Shards.send(jobs, { index: 1 }, 1), Shards.at(0))
+    yield* Effect.sleep("1 second")
+    // A call that hangs reports no failure.
+    servers.silent.add("1")
+    yield* Effect.sleep("20 seconds")
+    assert.deepStrictEqual([logs.filter((line) => line.includes('1 of "Shards" fail')).length, ends()], [1, 0])
+    for (const faults of [servers.down, servers.silent]) faults.clear()
+    yield* Effect.sleep("20 seconds")
+    assert.strictEqual(ends(), 1)
+  })
+  const logger = Logger.layer([Logger.make(({ message }) => void logs.push(String(message)))])
+  return simulate(
+    Effect.provideService(
+      Effect.provide(test, Layer.provideMerge(Shards.layer, logger)),
+      References.MinimumLogLevel,
+      "Info"
+    )
+  )
 })

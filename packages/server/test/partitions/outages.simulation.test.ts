@@ -110,6 +110,14 @@ describe.each(faults)("a store that %s", (fault) => {
       expect(yield* stored(nameIn(1))).toBe(1 + codes["ok"]!.length)
     }))
 
+  it("is named by a query that has begun before the server noticed the outage", () =>
+    inBank(0, function* ({ page, remote, stores }) {
+      const { use } = yield* page("service", { timeout: 5000 })
+      yield* use(remote.balance(at(1)))
+      stores[1]!.stop(fault)
+      expect(yield* codeOf(use(remote.balance(at(1))))).toBe("PartitionDown")
+    }))
+
   it("lets no call through on rights that the server can't know", () =>
     inBank(apart, function* ({ local, page, remote, revoked, stores }) {
       yield* local(Rights.rights.set("login:ada", { functions: ["audit"] }))

@@ -36,12 +36,16 @@ export interface Placed extends Stored {
 /** The kinds whose content from several stores can be joined. Counters add up. */
 const joinableKinds = [...divisibleKinds, "DCounter"]
 
-/** Returns the route that the `partitionBy` of a collection gives it. `"local"` gives none. */
-const routeByOption = (collection: Collections[number], count: number): Route | undefined => {
+/** The route of a collection. If it has none, `"local"` says that its `partitionBy` is the reason. */
+type Choice = Route | "local" | undefined
+
+/** Returns the route that the `partitionBy` of a collection gives it. */
+const routeByOption = (collection: Collections[number], count: number): Choice => {
   const description = Description.of(collection)
   const { partitionBy, refusal } = description?.placement ?? {}
   if (refusal !== undefined) return () => refusal
-  if (description === undefined || typeof partitionBy !== "function") return undefined
+  if (partitionBy === "local") return "local"
+  if (description === undefined || partitionBy === undefined) return undefined
   return description.key === undefined
     ? asWhole(collection.name, () => indexOf(partitionBy(undefined), count))
     : byEntry(description, "key", partitionBy, count)
@@ -70,9 +74,10 @@ export const routesOf = Effect.fnUntraced(function* (options: Options, count: nu
         name,
         asWhole(name, () => wholeNumber("The index of a partition", index, 0, count - 1))
       )
-  return ({ name }: Stored) => {
+  return ({ name }: Stored): Choice => {
     const collection = given.get(name) ?? byName?.(name)
-    return (collection?.name === name ? routeByOption(collection, count) : undefined) ?? local.get(name)
+    const byOption = collection?.name === name ? routeByOption(collection, count) : undefined
+    return typeof byOption === "function" ? byOption : (local.get(name) ?? byOption)
   }
 })
 
@@ -118,7 +123,7 @@ const measure = Effect.fnUntraced(function* (
 /** Reads all of the stores. Fails with `InvalidInput` if they have something that is neither placed nor to be left. */
 export const survey = Effect.fnUntraced(function* (
   stores: ReadonlyArray<StoreShape>,
-  routeOf: (stored: Stored) => Route | undefined,
+  routeOf: (stored: Stored) => Choice,
   leave: ReadonlyArray<string>,
   onPage: (collection: string, entries: number) => Effect.Effect<void>
 ) {
@@ -141,13 +146,15 @@ export const survey = Effect.fnUntraced(function* (
       continue
     }
     const work = workIn(stored, queues)
-    const route = work === undefined ? routeOf(stored) : undefined
+    const choice = work === undefined ? routeOf(stored) : undefined
+    const route = choice === "local" ? undefined : choice
     const difference = route === everywhere ? yield* differenceIn(stores, stored) : undefined
     if (difference !== undefined) unplaced.set(name, `${difference}. For \`everywhere\`, make them equal`)
     const sources = route === everywhere ? stores.slice(0, 1) : stores
     const { canJoin, entries } = yield* measure(sources, stored, route, (count) => onPage(name, count))
     if (entries === 0) continue
-    if (route === undefined) unplaced.set(name, `${work ?? `a ${kind} that no option places`} (entries: ${entries})`)
+    const why = choice === "local" ? 'is "local", so `collections` and `byName` can\'t place it' : "no option places"
+    if (route === undefined) unplaced.set(name, `${work ?? `a ${kind} that ${why}`} (entries: ${entries})`)
     else if (!canJoin) unplaced.set(name, `a ${kind} of which several partitions have their own`)
     else placed.push({ ...stored, route, sources, entries })
   }

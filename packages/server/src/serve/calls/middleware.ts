@@ -126,12 +126,15 @@ const inStoreOf = <A>(
   workload: Workload,
   work: Work,
   findWatch: Effect.Effect<PartitionWatch | undefined, never, any> | undefined,
+  isRead: boolean,
   start: (releasePermit: () => void) => Effect.Effect<A, StoreError, any>
 ): Effect.Effect<A, StoreError, any> => {
   if (findWatch === undefined) return workload.call(work, start)
   const found = workload.call({ ...work, lane: "wait", store: "unknown" }, () => findWatch)
   return Effect.flatMap(found, (watch) =>
-    watch === undefined ? workload.call(work, start) : watch.call(workload.call({ ...work, store: watch.key }, start))
+    watch === undefined
+      ? workload.call(work, start)
+      : watch.call(workload.call({ ...work, store: watch.key }, start), isRead)
   )
 }
 
@@ -168,7 +171,7 @@ export const guards = (limits: WorkLimits): Guards => {
         const counted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
           const work = workOf(name, lane, target?.storeKey, caller, payload, call)
-          const called = inStoreOf(workload, work, target?.watchOf?.(payload), (releasePermit) => {
+          const called = inStoreOf(workload, work, target?.watchOf?.(payload), isRead, (releasePermit) => {
             const begun = handler(payload, call, permitOf(caller, target))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // The server can't know beforehand whether a function waits for data. If it does, it frees its place in the

@@ -76,8 +76,11 @@ export class PartitionWatch {
     }
   }
 
-  /** Refuses a call while the partition is down. A call that has begun is never interrupted, because it may commit. */
-  call<A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
+  /**
+   * Refuses a call while the partition is down. A call that has begun is interrupted only if it `isRead`, because any
+   * other may commit.
+   */
+  call<A, E, R>(call: Effect.Effect<A, E, R>, isRead = false): Effect.Effect<A, E | StoreError, R> {
     const timed = Effect.suspend(() => {
       if (this.timer !== undefined) return call
       const timer = (this.timer = this.owner.fork(Effect.delay(this.check, this.owner.timeouts.checkMillis)))
@@ -89,7 +92,10 @@ export class PartitionWatch {
         Effect.fail(StoreError.is(error) ? this.shownFor(error) : error)
       )
     )
-    return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : explained))
+    const ended = isRead
+      ? Effect.raceFirst(explained, Effect.andThen(this.down.await, Effect.fail(refusal)))
+      : explained
+    return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : ended))
   }
 
   /**

@@ -22,9 +22,13 @@ import { findDifferences, markVerified, type Verification, replace } from "./ind
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
+import { TotalCounters } from "./TotalCells.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
+
+/** Most notes of a total that one transaction removes, each with its two counters. */
+const maxRemovedNotes = 256
 
 /**
  * Most catch-ups before a process begins to serve. It can't wait until no entry is pending, because flawed entries stay
@@ -82,6 +86,23 @@ export class IndexUpkeep {
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
     const { registry } = this.indexes
     return this.drop((tx, id) => registry.stateOf(tx, id) === "dropping" || registry.isBeforeMigration(tx, id))
+  }
+
+  /**
+   * For `migrate`: removes all empty counters whose notes are due, also of totals that this process does not declare. The
+   * cleanup of a short process ends after a few steps, and the keys that it leaves may be personal data.
+   */
+  get removeEmptyCounters(): Work<void> {
+    const { base, registry } = this.indexes
+    const step = inSmallSteps(maxRemovedNotes, (limit) =>
+      this.indexes.operation((tx) => {
+        const totals = registry.list(tx).filter(({ isTotal }) => isTotal === true)
+        return totals.some((total) => new TotalCounters(base, total).removeEmpty(tx, limit) <= tx.nowMillis())
+      })
+    )
+    return Effect.gen(function* () {
+      while (yield* step) yield* Effect.yieldNow
+    })
   }
 
   private drop(
