@@ -9,7 +9,7 @@ import type { Entry, Range } from "../../core/commits/Commit.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import { deleteRow, type Row, rowOf } from "../../work/jobs/inbox/rows.ts"
+import { deleteRow, type Row, rowOf } from "../../work/jobs/operations/inboxRows.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 

@@ -19,7 +19,7 @@ import * as Operation from "../../../stm/operations/Operation.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
 import { afterBody, allowsOtherCommits, InboxProbe, restartAfter, transactionOf } from "./InboxProbe.ts"
-import { hasInbox } from "./rows.ts"
+import { hasInbox } from "../operations/inboxRows.ts"
 
 /**
  * SQL may add rows faster than a transaction can catch up. So `observe` starts at most this many further relays in a

@@ -31,7 +31,7 @@ import type { JobIds } from "../operations/JobQueue.ts"
 import { tagOf } from "../stored/newJob.ts"
 import { JobStates } from "../stored/states/JobStates.ts"
 import { parseRow, type RelayedJob, type RowCodec } from "./RowCodec.ts"
-import { deleteRow, rowOf } from "./rows.ts"
+import { deleteRow, rowOf } from "../operations/inboxRows.ts"
 import { schemasInUse } from "./schemas.ts"
 
 /** Most rows of one commit. */

@@ -17,9 +17,9 @@ import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import type { Migration } from "../../../data/schema/Migration.ts"
 import { dateMillis, finiteMillis, groupOf, type Relayed } from "../stored/newJob.ts"
+import { tracePattern } from "../stored/traces.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
-import { tracePattern } from "../worker/observeRun.ts"
 import { fingerprintOf } from "./schemas.ts"
 
 /**

@@ -8,7 +8,7 @@ import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import { fromCounter } from "../../../core/values/Value.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
-import { type Cancellations, runName } from "../worker/CancelWatch.ts"
+import { type Cancellations, runName } from "./Cancellations.ts"
 import type { IdleWorkers } from "./IdleWorkers.ts"
 import type { JobMetadata } from "./JobValue.ts"
 

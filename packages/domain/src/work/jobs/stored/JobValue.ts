@@ -66,7 +66,7 @@ export interface JobMetadata {
   readonly logged?: number | undefined
   /** When the job was last retried. By this, `retryAll` knows the jobs that it has retried already. */
   readonly retried?: number | undefined
-  /** The ids of the span that added the job (`worker/observeRun.ts`). */
+  /** The ids of the span that added the job (`traces.ts`). */
   readonly trace?: string | undefined
   readonly progress?: Schema.Json | undefined
   readonly result?: Output | undefined

@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import { inBackground } from "../../../backend/time/timers.ts"
 import type { Session } from "../../../data/sessions/sessionContext.ts"
+import { type Cancellations, runName } from "../stored/Cancellations.ts"
 import { JobLost } from "../types/JobTypes.ts"
 
 /**
@@ -24,15 +25,6 @@ const lingerMillis = 2_000
 
 /** Backoff after the store did not answer, in milliseconds. */
 const backoffMillis = 250
-
-/** The runs of a session that are cancelled and have not ended, at a version of the store. */
-export interface Cancellations {
-  readonly version: number
-  readonly runs: ReadonlyArray<string>
-}
-
-/** Names a run among those of its session. */
-export const runName = (id: string, started: number): string => `${started} ${id}`
 
 interface WatchedRun {
   readonly id: string

@@ -7,7 +7,7 @@ import type { Key } from "../../../core/keys/Key.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import type { StoreClient } from "../../../stm/client/StoreClient.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import type { JobQueue } from "../operations/JobQueue.ts"
+import type { JobQueue } from "./JobQueue.ts"
 
 /** Whether SQL can add rows to the store of a transaction. */
 export const hasInbox = ({ store }: TxView): boolean => (store as StoreClient).backend.capabilities.hasInbox === true
