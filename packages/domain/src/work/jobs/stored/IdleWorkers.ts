@@ -20,7 +20,7 @@ export class IdleWorkers {
    *
    * The worker with the fewest running jobs comes first, and among those the oldest worker. So a trickle of jobs goes
    * to one process, whose code and caches stay warm, while the others sleep. The *scheduler*, the one worker that does
-   * the queue's timed work, is the newest worker (`Maintenance.ts`). It is therefore rarely the process that gets the
+   * the queue's timed work, is the newest worker (`Scheduler.ts`). It is therefore rarely the process that gets the
    * jobs, and can wake another worker if that process dies.
    */
   readonly list: Key

@@ -1,7 +1,7 @@
 /**
  * Runs the option `onDead` of a queue for each *death*: the stored note that a job has become dead
  * (`stored/states/OnDeadQueue.ts`). The *scheduler* normally does this: the one worker that does the queue's timed work
- * (`Maintenance.ts`).
+ * (`Scheduler.ts`).
  *
  * One transaction runs `onDead` and removes the death. So `onDead` takes effect once, and needs no lease.
  */

@@ -1,6 +1,6 @@
 /**
  * Removes the finished jobs that were kept long enough. A queue's *scheduler* does that: the one worker that does its
- * timed work (`Maintenance.ts`). The scheduler also stores how long it keeps them, so that any process can go on in a
+ * timed work (`Scheduler.ts`). The scheduler also stores how long it keeps them, so that any process can go on in a
  * sweep when the queue has no worker any more.
  */
 import { type Key, prefixEnd } from "../../../../core/keys/Key.ts"
