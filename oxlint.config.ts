@@ -132,7 +132,13 @@ const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
   ["data/sessions/", "data/leases/", "data/expiry/", "data/collections/"],
   "data/locks/",
   "data/coordination/",
-  "work/jobs/",
+  "work/jobs/types/",
+  "work/jobs/stored/",
+  "work/jobs/operations/",
+  "work/jobs/inbox/",
+  "work/jobs/worker/",
+  "work/jobs/threads/",
+  ["work/jobs/JobsImpl.ts", "work/jobs/DJobs.ts"],
   "work/workflows/",
   "admin/",
   "partitions/",
@@ -145,8 +151,10 @@ const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
 const laterThan = (path: string, allowed?: string): Ban => {
   const level = domainOrder.findIndex((paths) => paths.some((each) => path.startsWith(each)))
   const later = domainOrder.slice(level + 1).flat()
-  const parent = path.slice(0, path.indexOf("/") + 1)
-  const relative = later.filter((other) => other !== allowed).map((other) => other.replace(parent, `(${parent})?`))
+  // An import may leave out the folders that both paths begin with.
+  const shorten = (other: string) =>
+    other.replaceAll(/\w+\//g, (folder, at) => (path.startsWith(other.slice(0, at) + folder) ? `(${folder})?` : folder))
+  const relative = later.filter((other) => other !== allowed).map(shorten)
   return {
     regex: `^(\\.\\./)+(${[...relative, "(index|extension|internal\\w*)\\.ts"].join("|")})`,
     message: "A folder imports only those before it in `domainOrder` of oxlint.config.ts."
@@ -231,7 +239,7 @@ const layers = [
   ...domainOrder.flat().map(domainLayer),
   layer("domain", ["stm/kernel/*"], onlyContract),
   ...participants.map((files) => layer("domain", [files], laterThan(files))),
-  ...cleanups.map((file) => layer("domain", [file], laterThan(file, "work/jobs/"), attempt)),
+  ...cleanups.map((file) => layer("domain", [file], laterThan(file, "work/jobs/stored/"), attempt)),
   ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),
   ...Object.keys(serveArrows).map((folder) =>
     layer("server", [`serve/${folder}/*`], serverBan("serve"), serveBan(folder))
