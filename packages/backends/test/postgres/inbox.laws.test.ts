@@ -1,13 +1,12 @@
 /** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
-import { setTimeout } from "node:timers/promises"
 import { assert } from "@effect/vitest"
-import { Duration, Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
+import { Duration, Effect, Fiber, Latch, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
-import { InspectInbox } from "@weft/domain/internal"
+import { InspectInbox, OnWait } from "@weft/domain/internal"
 import { until } from "@weft/domain/test/until"
 import { onPgBouncer, onPostgres } from "../services/onPostgres.ts"
 import { query, runProgram } from "../services/postgres.ts"
-import { session, testOn, withoutTimers, workerOf } from "./inboxTools.ts"
+import { observeRelay, session, testOn, withoutTimers, workerOf } from "./inboxTools.ts"
 import { storeLayer } from "./withSql/support.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
@@ -55,14 +54,16 @@ onPgBouncer("the inbox behind PgBouncer", (on) => {
 
   testOn(on)("a resting worker finds a row although its `listenUrl` drops notifications", function* (t) {
     const place = { ...t.place, listenUrl: t.place.url }
+    const relay = observeRelay("mails")
     const program = Effect.gen(function* () {
-      const worker = yield* workerOf(mails)
-      // The relay's last read comes soon after it has begun to listen.
-      yield* Effect.promise(() => setTimeout(1500))
+      // A read of the worker or of its relay would find the row without the poll, so both must wait first.
+      const rests = Latch.makeUnsafe()
+      const worker = yield* Effect.provideService(workerOf(mails), OnWait, () => void rests.openUnsafe())
+      yield* Effect.andThen(rests.await, relay.untilAsleep)
       yield* t.add("mails", '"a"')
       assert.deepStrictEqual(yield* worker.take(1), ["a"])
     })
-    yield* program.pipe(Effect.scoped, withoutTimers(place))
+    yield* program.pipe(Effect.scoped, withoutTimers(place, relay.wrap))
   })
 })
 

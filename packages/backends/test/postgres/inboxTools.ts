@@ -3,7 +3,11 @@ import { it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Queue, type Scope } from "effect"
 import { TestClock } from "effect/testing"
 import { type DJobs, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
+import { patientStore } from "@weft/domain/test/patience"
+import { until } from "@weft/domain/test/until"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import type { OnPostgres } from "../services/onPostgres.ts"
 import { connect } from "../services/postgres.ts"
 import { type Place, placeAt, storeLayer } from "./withSql/support.ts"
@@ -68,5 +72,35 @@ export const workerOf = Effect.fnUntraced(function* <A>(jobs: DJobs.DJobs<A, unk
 })
 
 /** No timer of this store ever fires, so only a notification or the poll of the connection can wake its relay. */
-export const withoutTimers = (place: Place) =>
-  Effect.provide(Layer.fresh(storeLayer(place)).pipe(Layer.provideMerge(TestClock.layer())))
+export const withoutTimers = (place: Place, wrap = (same: Backend["Service"]) => same) => {
+  const backend = Layer.provide(Layer.effect(Backend, Effect.map(Backend, wrap)), PostgresBackend.layer(place))
+  return Effect.provide(Layer.fresh(patientStore(backend)).pipe(Layer.provideMerge(TestClock.layer())))
+}
+
+/**
+ * Tells when the relay of a queue sleeps. The store wakes a new relay twice: at once, and when it listens. The relay
+ * sleeps when it has read the inbox after both.
+ */
+export const observeRelay = (queue: string) => {
+  const { start } = InboxCells.rangeOf(queue, "waiting")
+  let [wakes, answered] = [0, 0]
+  const wrap = (backend: Backend["Service"]): Backend["Service"] => ({
+    ...backend,
+    inbox: {
+      ...backend.inbox!,
+      watch: (name, relay) => {
+        const wake = () => {
+          wakes++
+          relay.wake()
+        }
+        return backend.inbox!.watch(name, { ...relay, wake })
+      }
+    },
+    read: (request) => {
+      if (request.ranges[0]?.start !== start) return backend.read(request)
+      const before = wakes
+      return Effect.tap(backend.read(request), () => Effect.sync(() => (answered = before)))
+    }
+  })
+  return { wrap, untilAsleep: TestClock.withLive(until(() => answered >= 2)) }
+}
