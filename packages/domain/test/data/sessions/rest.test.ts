@@ -2,12 +2,13 @@
 import { Effect, Fiber, Latch, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
+import type { CommitRequest, Range } from "../../../src/core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../src/core/keys/Key.ts"
 import * as Cells from "../../../src/core/sessions/SessionCells.ts"
 import { shared } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
 import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
+import type { StoreError } from "../../../src/backend/StoreError.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { onCall } from "../../../src/data/sessions/SessionWatch.ts"
 import { DJobs, DMap, DQueue, DRef, Lock, Store } from "../../../src/index.ts"
@@ -24,11 +25,16 @@ const current = Sessions.current(Store)
 const endsSession = ({ writes }: CommitRequest) =>
   writes.some((write) => write._tag === "Delete" && write.key.startsWith(Cells.prefixes.exists))
 
+const isOfOneSession = ({ end, start }: Range) =>
+  start !== Cells.prefixes.cleanup && start.startsWith(Cells.prefixes.cleanup) && end === prefixEnd(start)
+
 const makeWorld = () => {
   const server = MemoryBackend.make()
   const count = (start: Key) => server.sync!.range({ start, end: prefixEnd(start) }).length
   const open = Effect.fnUntraced(function* () {
-    const state = { calls: 0, isDead: false, losesClose: false }
+    const state = { calls: 0, commits: 0, isDead: false, losesClose: false, refusesClose: false }
+    /** Runs before each read of the cleanup actions of one session, with which a close begins. */
+    const hooks: { onCheck: Effect.Effect<unknown, StoreError> } = { onCheck: Effect.void }
     /** `isClosing` opens when a commit that ends a session is on its way. It arrives once `mayClose` is open. */
     const [isClosing, mayClose] = [Latch.makeUnsafe(), Latch.makeUnsafe(true)]
     const there = Effect.suspend(() => {
@@ -36,18 +42,22 @@ const makeWorld = () => {
       return state.isDead ? unavailable("Dead.") : Effect.sleep(1)
     })
     const commit: typeof server.commit = Effect.fnUntraced(function* (requests) {
+      state.commits++
       if (requests.some(endsSession)) yield* Effect.andThen(isClosing.open, mayClose.await)
+      if (state.refusesClose && requests.some(endsSession)) return yield* unavailable("Busy.")
       const replies = yield* server.commit(requests)
       if (!state.losesClose || !requests.some(endsSession)) return replies
       state.isDead = true
       return yield* commitUnknown("The reply was lost.", { client: "", sequence: 0 })
     })
-    const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, commit }, { there }), {
+    const read: typeof server.read = (request) =>
+      Effect.andThen(request.ranges.some(isOfOneSession) ? hooks.onCheck : Effect.void, server.read(request))
+    const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, commit, read }, { there }), {
       reportMillis: 0,
       commitGraceMillis: 100
     })
     const fork = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.forkScoped(run(self))
-    return { state, isClosing, mayClose, run, fork }
+    return { state, hooks, isClosing, mayClose, run, fork }
   })
   return { open, count, sessions: () => count(Cells.prefixes.exists) }
 }
@@ -111,19 +121,78 @@ describe("the shared session", () => {
     })
   )
 
+  it.for(["answers", "fails"])(
+    "stays open if a job is taken under it while its close is on the way, and the store then %s",
+    (how) =>
+      inWorld(function* ({ open }) {
+        const { hooks, isClosing, mayClose, run } = yield* open()
+        const other = yield* open()
+        const cells = new JobStates("jobs")
+        const session = yield* run(current)
+        yield* run(Operation.make(Store, "test", (tx) => addCleanup(tx, session, cells)))
+        yield* Effect.andThen(mayClose.close, isClosing.await)
+        yield* other.run(jobs.add(1))
+        yield* other.run(
+          Operation.make(Store, "test", (tx) => cells.take(tx, 1, session.id, tx.nowMillis(), undefined))
+        )
+        if (how === "fails") hooks.onCheck = unavailable("Busy.")
+        yield* Effect.andThen(mayClose.open, Effect.sleep("1 minute"))
+        expect([session.isLost(), (yield* run(jobs.counts)).active]).toEqual([false, 1])
+        hooks.onCheck = Effect.void
+      })()
+  )
+
   it(
-    "stays open if a job is taken under it while its close is on the way",
+    "stays open if it is used while its close reads the store",
     inWorld(function* ({ open }) {
-      const { isClosing, mayClose, run } = yield* open()
-      const other = yield* open()
-      const cells = new JobStates("jobs")
+      const { hooks, run } = yield* open()
       const session = yield* run(current)
-      yield* run(Operation.make(Store, "test", (tx) => addCleanup(tx, session, cells)))
-      yield* Effect.andThen(mayClose.close, isClosing.await)
-      yield* other.run(jobs.add(1))
-      yield* other.run(Operation.make(Store, "test", (tx) => cells.take(tx, 1, session.id, tx.nowMillis(), undefined)))
-      yield* Effect.andThen(mayClose.open, Effect.sleep("1 minute"))
-      expect([session.isLost(), (yield* run(jobs.counts)).active]).toEqual([false, 1])
+      hooks.onCheck = Effect.sync(session.pin)
+      yield* Effect.sleep("20 seconds")
+      expect(session.isLost()).toBe(false)
+    })
+  )
+
+  it(
+    "closes in one commit, which also removes its empty actions",
+    inWorld(function* ({ count, open }) {
+      const { isClosing, run, state } = yield* open()
+      yield* run(Effect.andThen(jobs.add(1), jobs.process(Effect.succeed)))
+      yield* isClosing.await
+      const { commits } = state
+      yield* Effect.sleep(1)
+      expect(count(Cells.prefixes.cleanup)).toBe(0)
+      yield* Effect.sleep(100)
+      expect(state.commits).toBe(commits)
+    })
+  )
+
+  it.for(["holds something", "could not be closed"])("closes with its store if it %s", (why) =>
+    inWorld(function* ({ open, sessions }) {
+      const process = Effect.gen(function* () {
+        const { run, state } = yield* open()
+        const session = yield* run(current)
+        if (why === "could not be closed") state.refusesClose = true
+        else
+          yield* run(
+            Operation.make(Store, "test", (tx) => Sessions.addCleanup(tx, session, "a", { kind: "remove", keys: [] }))
+          )
+        yield* Effect.sleep("17 seconds")
+        state.refusesClose = false
+        expect(sessions()).toBe(1)
+      })
+      yield* Effect.scoped(process)
+      expect(sessions()).toBe(0)
+    })()
+  )
+
+  it(
+    "is not closed at once when it is lost, because its work may still be ending",
+    inWorld(function* ({ open, sessions }) {
+      const { run } = yield* open()
+      yield* run(Effect.flatMap(current, (session) => Sessions.renew(Store, session)))
+      yield* Effect.sleep(1_000)
+      expect(sessions()).toBe(1)
     })
   )
 
@@ -180,7 +249,52 @@ describe("the shared session", () => {
       expect(sessions()).toBe(0)
     })
   )
+
+  it(
+    "leaves a watch that outlasts a failed read",
+    inWorld(function* ({ open, sessions }) {
+      const [brief, dying] = [yield* open(), yield* open()]
+      yield* brief.run(current)
+      yield* dying.fork(Lock.write("/a").withLock(Effect.never))
+      yield* Effect.sleep(16_000)
+      brief.state.isDead = dying.state.isDead = true
+      yield* Effect.sleep(3_000)
+      brief.state.isDead = false
+      yield* Effect.sleep(20_000)
+      expect(sessions()).toBe(0)
+    })
+  )
+
+  it(
+    "leaves a watch whose last tick looks for leftovers",
+    inWorld(function* ({ count, open }) {
+      const { run } = yield* open()
+      yield* Effect.andThen(run(current), Effect.sleep(5_000))
+      const action = Cells.cleanupValue({ kind: "remove", keys: [] })
+      yield* run(Operation.make(Store, "test", (tx) => tx.set(`${Cells.cleanupPrefix("gone")}a`, action)))
+      yield* Effect.sleep(20_000)
+      expect(count(Cells.prefixes.cleanup)).toBe(0)
+    })
+  )
 })
+
+it(
+  "a process with a session of its own watches the others, but only until it closes that session",
+  inWorld(function* ({ open, sessions }) {
+    const [{ run, state }, dying, other] = [yield* open(), yield* open(), yield* open()]
+    yield* dying.run(current)
+    dying.state.isDead = true
+    const work = Effect.gen(function* () {
+      yield* Effect.andThen(Sessions.make(), Effect.sleep(15_000))
+      expect(sessions()).toBe(1)
+      yield* other.run(Effect.map(current, (session) => session.pin()))
+    })
+    yield* Effect.andThen(run(Effect.scoped(work)), Effect.sleep(100))
+    const { calls } = state
+    yield* Effect.sleep(10_000)
+    expect(state.calls).toBe(calls)
+  })
+)
 
 describe("a process on call", () => {
   it(
@@ -205,14 +319,15 @@ describe("a process on call", () => {
   )
 
   it(
-    "removes a dead session that holds nothing",
+    "removes a dead session that holds nothing, and later another",
     inWorld(function* ({ open, sessions }) {
-      const [{ fork }, dying] = [yield* open(), yield* open()]
-      yield* Effect.andThen(fork(onCall(Store)), Effect.sleep("1 minute"))
-      yield* dying.run(current)
-      dying.state.isDead = true
-      yield* Effect.sleep(15_000)
-      expect(sessions()).toBe(0)
+      yield* (yield* open()).fork(onCall(Store))
+      for (const dying of [yield* open(), yield* open()]) {
+        yield* Effect.delay(dying.run(current), "1 minute")
+        dying.state.isDead = true
+        yield* Effect.sleep(15_000)
+        expect(sessions()).toBe(0)
+      }
     })
   )
 
@@ -220,7 +335,7 @@ describe("a process on call", () => {
     "stops waiting with its last caller",
     inWorld(function* ({ open }) {
       const [left, other] = [yield* open(), yield* open()]
-      yield* Effect.timeoutOption(left.run(onCall(Store)), "1 minute")
+      yield* Effect.timeoutOption(left.run(Effect.raceFirst(onCall(Store), onCall(Store))), "1 minute")
       const { calls } = left.state
       yield* Effect.andThen(other.run(current), Effect.sleep("1 minute"))
       expect(left.state.calls).toBe(calls)

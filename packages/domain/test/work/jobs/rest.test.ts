@@ -4,11 +4,13 @@ import { describe, expect, it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as InboxCells from "../../../src/core/InboxCells.ts"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Operation } from "../../../src/extension.ts"
-import { DJobs, Store } from "../../../src/index.ts"
+import { DJobs, Lock, Store } from "../../../src/index.ts"
 import { JobStates } from "../../../src/work/jobs/stored/states/JobStates.ts"
 import { LendPlace } from "../../../src/work/jobs/worker/LentPlaces.ts"
+import { type Running, runWorker } from "../../../src/work/jobs/worker/runWorker.ts"
 import { SharedPermits } from "../../../src/work/jobs/worker/SharedPermits.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -27,7 +29,8 @@ const makeWorld = Effect.fnUntraced(function* () {
   const starts = new Map<string, number>()
   const isOver = Latch.makeUnsafe()
   const open = Effect.suspend(() => {
-    const state = { isKilled: false }
+    /** A deaf process hears of no change. */
+    const state = { isKilled: false, isDeaf: false, inboxWatches: 0, followed: new Set<string>() }
     const unlessKilled = Effect.suspend(() => (state.isKilled ? isOver.await : Effect.void))
     const oneWay = Effect.andThen(Effect.sleep(roundTripMillis / 2), unlessKilled)
     const count = (kind: keyof typeof counts) => Effect.sync(() => (counts[kind] += Number(!state.isKilled)))
@@ -38,10 +41,21 @@ const makeWorld = Effect.fnUntraced(function* () {
       commit: (requests) => Effect.andThen(count("commits"), far.commit(requests)),
       changes: (request) =>
         far.changes(request).pipe(
+          Stream.onStart(Effect.sync(() => request.ranges?.forEach(({ start }) => state.followed.add(start)))),
           Stream.chunks,
-          Stream.tap(() => oneWay),
+          Stream.tap(() => (state.isDeaf ? isOver.await : oneWay)),
           Stream.flattenIterable
-        )
+        ),
+      inbox: {
+        call: () => ({ strings: [], values: [] }),
+        watch: () =>
+          Effect.asVoid(
+            Effect.acquireRelease(
+              Effect.sync(() => state.inboxWatches++),
+              () => Effect.sync(() => state.inboxWatches--)
+            )
+          )
+      }
     }
     return Effect.map(FarStore.openProcess(backend, { reportMillis: 0 }), ({ run }) => ({ run, state }))
   })
@@ -53,12 +67,18 @@ const makeWorld = Effect.fnUntraced(function* () {
     isOver,
     starts,
     hasScheduler: has(cells.scheduler),
+    /** Changes whenever a worker takes the role. */
+    roleVersion: Effect.map(server.read({ keys: [cells.scheduler], ranges: [] }), ({ cells }) => cells[0]?.version),
+    idleKeys: Effect.sync(() => {
+      const { list } = cells.idleWorkers
+      return server.sync!.range({ start: list, end: prefixEnd(list) }).map(({ key }) => key)
+    }),
     note: (name: string) => Effect.map(Clock.currentTimeMillis, (now) => void starts.set(name, now)),
     /** Runs a worker in a process of its own. */
     start: <E>(worker: Effect.Effect<never, E, Store>) =>
       Effect.flatMap(open, ({ run }) => Effect.tap(Effect.forkScoped(run(worker)), Effect.sleep(second))),
     /** Returns the calls of all processes during an effect. */
-    callsIn: Effect.fnUntraced(function* <E>(self: Effect.Effect<unknown, E>) {
+    callsIn: Effect.fnUntraced(function* <E, R>(self: Effect.Effect<unknown, E, R>) {
       const { commits, reads } = counts
       yield* self
       return { reads: counts.reads - reads, commits: counts.commits - commits }
@@ -118,7 +138,7 @@ describe("a resting worker makes no call", () => {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause]))
     yield* untilRest
-    yield* run(mails.add("held"))
+    yield* run(Effect.all([mails.add("held"), Effect.sleep(second), mails.add("later", { delay: day })]))
     yield* Effect.sleep(second)
     expect([yield* hasScheduler, yield* callsIn(anHour)]).toEqual([false, none])
     // The resume itself has a read.
@@ -175,6 +195,13 @@ describe("the cost of a rest", () => {
     expect(millis.map(inRoundTrips)).toEqual([4, 2])
   })
 
+  test("a job starts in 5 round trips after a hold has ended", function* ({ millisUntil, note, run, start }) {
+    yield* start(mails.worker(note))
+    yield* run(warmUp)
+    yield* Effect.all([run(mails.hold("3 minutes")), run(mails.add("held"))])
+    expect(inRoundTrips((yield* millisUntil("held", Effect.void, 4 * minute)) - 3 * minute)).toBe(5)
+  })
+
   for (const seconds of [25, 76]) {
     test(`three workers with a job each ${seconds} s commit at most 1.2 times as often as without rests`, function* (world) {
       const { callsIn, note, run, start, starts } = world
@@ -229,6 +256,38 @@ describe("a worker does not rest", () => {
     expect([...starts.keys()]).toEqual(["a"])
   })
 
+  test("if a handler starts while the worker asks the store for work", function* ({ run }) {
+    const noLoops = { loops: [Effect.never], stop: Effect.void }
+    const handler = yield* Effect.forkScoped(Effect.never)
+    let running: Running
+    let rests = 0
+    const worker = runWorker({
+      label: "mails",
+      outages: Effect.map(Store, ({ engine }) => engine.outages),
+      isClosing: Effect.succeed(false),
+      options: undefined,
+      leaseMillis: Effect.succeed(second),
+      rest: {
+        untilWork: () =>
+          Effect.as(
+            Effect.sync(() => rests++),
+            "job" as const
+          ),
+        hasWork: Effect.as(
+          Effect.sync(() => running.add(handler)),
+          false
+        )
+      },
+      start: (_, handlers) => {
+        running = handlers
+        return { ...noLoops, stopIfIdle: () => true }
+      },
+      scheduler: () => ({ ...noLoops, begin: Effect.void })
+    })
+    yield* Effect.timeoutOption(run(worker), minute)
+    expect([running!.size, rests]).toEqual([1, 1])
+  })
+
   const addRow = (value: unknown) =>
     Operation.make(Store, "addRow", (tx) => {
       const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value }))
@@ -276,6 +335,34 @@ describe("a resting worker", () => {
     expect([...starts.keys()]).toEqual(["abandoned"])
   })
 
+  test("leaves nothing in the store, although its process keeps its session", function* (world) {
+    yield* world.start(Effect.raceFirst(mails.worker(world.note), Lock.write("/a").withLock(Effect.never)))
+    yield* Effect.andThen(world.run(mails.add("a")), untilRest)
+    expect([yield* world.hasScheduler, yield* world.idleKeys]).toEqual([false, []])
+  })
+
+  test("listens to the inbox, and to one channel of its queue", function* ({ note, open }) {
+    const { run, state } = yield* open
+    yield* Effect.andThen(Effect.forkScoped(run(mails.worker(note))), untilRest)
+    const queue = encodePart("mails")
+    expect([state.inboxWatches, [...state.followed].filter((start) => start.startsWith(queue))]).toEqual([1, [queue]])
+  })
+
+  test("wakes no other worker when it begins to rest, and leaves it the role when it wakes", function* (world) {
+    const { idleKeys, note, roleVersion, run, start } = world
+    yield* start(
+      mails.worker((name) => (name === "long" ? Effect.sleep(hour) : note(name)), { concurrency: 2, grace: 0 })
+    )
+    yield* Effect.andThen(run(mails.add("long")), Effect.sleep(second))
+    const awake = yield* idleKeys
+    // The shift ends after a minute. The end of its session would wake a worker, but comes later.
+    yield* Effect.andThen(start(mails.worker(note)), Effect.sleep(65 * second))
+    expect(yield* idleKeys).toEqual(awake)
+    const before = yield* roleVersion
+    yield* Effect.andThen(run(mails.add("short")), Effect.sleep(second))
+    expect([(yield* idleKeys).length, yield* roleVersion]).toEqual([2, before])
+  })
+
   test("removes a job when it was kept long enough", function* ({ note, run, start }) {
     const jobs = DJobs.make("mails", { value, keepCancelled: "1 hour" })
     yield* start(jobs.worker(note))
@@ -299,6 +386,22 @@ describe("a resting worker", () => {
       yield* Effect.flatMap(start(DJobs.make("mails", { value, keepCancelled }).worker(note)), Fiber.interrupt)
     yield* Effect.sleep(3 * day)
     expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
+  })
+
+  test("brings the next sweep forward if it keeps jobs for a shorter time", function* ({ note, run, start }) {
+    yield* run(cancelled(mails, "a"))
+    for (const keepCancelled of [1_000 * day, 4 * day]) {
+      yield* Effect.flatMap(start(DJobs.make("mails", { value, keepCancelled }).worker(note)), Fiber.interrupt)
+      yield* Effect.sleep(3 * day)
+    }
+    expect(yield* run(mails.counts)).toMatchObject({ cancelled: 0 })
+  })
+
+  test("leaves a newer worker its longer retention, though it has stored none itself", function* (world) {
+    const startWith = (keepCancelled: number) =>
+      world.start(DJobs.make("mails", { value, keepCancelled }).worker(world.note))
+    yield* Effect.replicateEffect(startWith(hour), 2)
+    expect((yield* world.callsIn(startWith(day))).commits).toBe(1)
   })
 
   for (const keepCancelled of [1_000 * day, Infinity])
@@ -359,6 +462,67 @@ test("a new worker takes the role of the scheduler, so that its options rule", f
   yield* start(keeping(hour).worker(note))
   yield* Effect.sleep(20 * second)
   expect(yield* run(mails.counts)).toMatchObject({ completed: 1 })
+})
+
+test("a new worker has the role before its first job", function* ({ hasScheduler, note, run, start, starts }) {
+  yield* run(mails.add("a"))
+  yield* start(mails.worker(() => Effect.flatMap(Effect.orDie(hasScheduler), (has) => note(`${has}`))))
+  expect([...starts.keys()]).toEqual(["true"])
+})
+
+describe("of two idle workers, the first", () => {
+  /** Starts both in a shift. A job wakes the first, and the second is the scheduler. */
+  const startBoth = Effect.fnUntraced(function* ({ note, open, run, start }: World, permits?: SharedPermits) {
+    const first = yield* open
+    const options = { concurrency: 1, permits }
+    const fiber = yield* Effect.forkScoped(first.run(mails.worker(note, options)))
+    yield* Effect.andThen(run(warmUp), start(mails.worker(note)))
+    return { state: first.state, stop: Fiber.interrupt(fiber) }
+  })
+  /** The scheduler would find the job only in its next tick. */
+  const promptly = 10 * roundTripMillis
+
+  test("passes on a wake-up that it has not heard when it stops", function* (world) {
+    const { state, stop } = yield* startBoth(world)
+    state.isDeaf = true
+    expect(yield* world.millisUntil("a", Effect.andThen(mails.add("a"), stop))).toBeLessThan(promptly)
+  })
+
+  test("passes on a wake-up from a pause when it stops", function* (world) {
+    const { stop } = yield* startBoth(world)
+    yield* world.run(Effect.all([mails.pause, mails.add("a"), Effect.sleep(promptly), stop]))
+    expect(yield* world.millisUntil("a", mails.resume)).toBeLessThan(promptly)
+  })
+
+  test("passes on a wake-up for which it has no permit", function* (world) {
+    const permits = new SharedPermits(1)
+    yield* startBoth(world, permits)
+    permits.occupy(1)
+    expect(yield* world.millisUntil("a", mails.add("a"))).toBeLessThan(promptly)
+  })
+
+  test("leaves the second its role when it stops", function* (world) {
+    const { stop } = yield* startBoth(world)
+    const before = yield* world.roleVersion
+    yield* Effect.andThen(stop, Effect.sleep(second))
+    expect(yield* world.roleVersion).toBe(before)
+  })
+})
+
+test("a worker that has got all its jobs leaves the idle workers", function* ({ idleKeys, note, open, run, start }) {
+  const older = yield* Effect.replicateEffect(open, 3)
+  for (const each of older) yield* Effect.forkScoped(each.run(mails.worker(note)))
+  yield* run(warmUp)
+  // They use up the wake-ups: that of the job, that of the new scheduler, and the one that the new worker passes on.
+  for (const { state } of older) state.isDeaf = true
+  yield* Effect.andThen(run(mails.add("long")), start(mails.worker(() => Effect.never, { grace: 0 })))
+  expect(yield* idleKeys).toEqual([])
+})
+
+test("a scheduler with a backlog and no idle worker commits only heartbeats", function* ({ callsIn, run, start }) {
+  yield* run(mails.addMany([{ value: "a" }, { value: "b" }]))
+  yield* start(mails.worker(() => Effect.never, { grace: 0 }))
+  expect((yield* callsIn(Effect.sleep(10 * second))).commits).toBe(4)
 })
 
 const firstSeed = chooseSeed()
