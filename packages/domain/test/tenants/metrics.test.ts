@@ -4,6 +4,7 @@ import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs, Namespaces } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { classOn, Shared } from "../support/tenantSuite.ts"
 
 const mails = DJobs.make("mails", { value: Schema.Int })
 const backend = (_tenant: unknown) => MemoryBackend.layer()
@@ -49,4 +50,14 @@ it("keeps the series of a tenant that has opened again before it had closed", ()
     yield* Scope.close(first, Exit.void)
     expect(yield* waiting).toEqual(["Shops a: 1"])
   }).pipe(Effect.provide(Shops.layer), run)
+})
+
+it("removes only the series of the tenant that closes, also in a script", () => {
+  const Tenants = classOn(MemoryBackend.byName())
+  return Effect.gen(function* () {
+    yield* Effect.forEach(["a", "b"], Tenants.create)
+    yield* Effect.provide(report(1), yield* Layer.build(Tenants.store("a")))
+    yield* Effect.provide(report(2), Tenants.store("b"))
+    expect(yield* waiting).toEqual(["Tenants a: 1"])
+  }).pipe(Effect.provide(Shared.layerMemory), run)
 })

@@ -1,0 +1,266 @@
+/** Each step of `create`, `adopt`, `remove` and `get`, with a failure or another call at that step. */
+import { Clock, Deferred, Effect, Exit, Layer, Option, Schema, Stream } from "effect"
+import { describe, expect, it } from "vitest"
+import { unavailable } from "../../src/backend/errors.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
+import { sqlFence } from "../../src/core/MoveCells.ts"
+import { auditLog, restoreMarker, tenantMarker } from "../../src/core/SystemKeys.ts"
+import { fromCounter } from "../../src/core/values/Value.ts"
+import { Backend, Backup, DRef, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
+import { Directory } from "../../src/tenants/Directory.ts"
+import { withStoreClock } from "../../testing/internal/withStoreClock.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { remote } from "../support/FarStore.ts"
+import {
+  classOn,
+  keysIn,
+  mails,
+  noSuchTenant,
+  openElsewhere,
+  Shared,
+  tickets,
+  withShared
+} from "../support/tenantSuite.ts"
+import { TappedStores } from "./TappedStores.ts"
+
+const test = (
+  name: string,
+  body: (stores: TappedStores, Tenants: ReturnType<typeof classOn>) => Parameters<typeof withShared>[0]
+) =>
+  it(name, () => {
+    const stores = new TappedStores()
+    return new Sim().run(withShared(body(stores, classOn(stores.backend))))
+  })
+
+const messageOf = <R>(self: Effect.Effect<unknown, StoreError, R>) =>
+  Effect.map(Effect.flip(self), ({ message }) => message)
+
+const directory = new Directory("Tenants", Shared)
+const stateOf = (name: string) => Effect.map(directory.entryOf(name), (entry) => entry?.state)
+const down = unavailable("down")
+
+/** Returns a call that another process can make on the same directory. */
+const prepared = (self: Effect.Effect<unknown, StoreError, Shared>) =>
+  Effect.map(Shared, (shared) => Effect.orDie(Effect.provideService(self, Shared, shared)))
+
+describe("a store may be created", () => {
+  test("by the first create, and by no later call", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Effect.all([Tenants.create("a"), Tenants.create("a")])
+      expect(stores.openings.splice(0)).toEqual(["may create a"])
+      yield* Effect.all([Tenants.adopt("a"), Layer.build(Tenants.store("a")), openElsewhere(stores.backend, "a")])
+      stores.before("commit", "a", down)
+      yield* Effect.all([Effect.flip(Tenants.remove("a")), Tenants.remove("a")])
+      expect(stores.openings.splice(0)).toEqual(["a", "a", "a", "a", "a"])
+      stores.servers.delete("a")
+      yield* Tenants.remove("a")
+      for (const call of [Tenants.create, Tenants.adopt]) expect(yield* messageOf(call("a"))).toContain("was removed")
+      expect(stores.openings).toEqual([])
+    }))
+
+  test("by the removal of a tenant whose backend has failed in create", (stores, Tenants) =>
+    Effect.gen(function* () {
+      const backend = () => Layer.effect(Backend, Effect.fail("no password"))
+      class Failing extends Namespaces.Service<Failing>()("Tenants", { directory: Shared, backend }) {}
+      yield* Effect.all([Effect.flip(Failing.create("a")), Tenants.remove("a")])
+      expect(stores.openings).toEqual(["may create a"])
+    }))
+})
+
+test("create, adopt and remove refuse to run inside a transaction", (stores, Tenants) =>
+  Effect.gen(function* () {
+    yield* Tenants.create("a")
+    for (const call of [Tenants.create("b"), Tenants.adopt("b"), Tenants.remove("a")]) {
+      const exit = yield* Effect.exit(Tx.transactWith({ store: Shared })(call))
+      expect(String(exit)).toMatch(/(Creating|Removing) a tenant can't run inside a transaction/)
+    }
+    expect(stores.openings).toEqual(["may create a"])
+  }))
+
+test("create, adopt and remove leave a store alone that is being restored", (stores, Tenants) =>
+  Effect.gen(function* () {
+    const beginRestore = Operation.make(Store, "restore", (tx) => tx.set(restoreMarker, fromCounter(1)))
+    yield* Tenants.create("a")
+    for (const name of ["a", "b", "c"]) yield* stores.directly(name)(beginRestore)
+    for (const call of [Tenants.remove("a"), Tenants.create("b"), Tenants.adopt("c")])
+      expect(yield* messageOf(call)).toContain("is being restored")
+    expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a"])
+  }))
+
+test("a create that ends after a removal does not revive its tenant", (stores, Tenants) =>
+  Effect.gen(function* () {
+    const removal = yield* prepared(Tenants.remove("a"))
+    const backend = (name: string) =>
+      Layer.provide(stores.backend(name), Layer.effectDiscard(Effect.addFinalizer(() => removal)))
+    yield* classOn(backend).create("a")
+    expect(yield* stateOf("a")).toBe("removed")
+  }))
+
+describe("adopt", () => {
+  test("takes a store that no tenant had without an epoch, whatever its collections are called", (stores, Tenants) =>
+    Effect.gen(function* () {
+      for (const name of ["a", "weft.tenants", "z"])
+        yield* stores.directly("a")(DRef.make(name, { value: Schema.Int, initial: 0 }).set(1))
+      stores.before("raiseEpoch", "a", down)
+      yield* Tenants.adopt("a")
+    }))
+
+  test("stops the namesake of another directory", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Tenants.create("a")
+      const inA = yield* openElsewhere(stores.backend, "a")
+      yield* inA(tickets.set("a", "a"))
+      yield* classOn(stores.backend, "Staging").adopt("a")
+      expect(yield* messageOf(inA(tickets.set("late", "a")))).toContain("in another directory")
+    }))
+
+  test("fails if another tenant adopts the store meanwhile", (stores) =>
+    Effect.gen(function* () {
+      const Tenants = classOn(() => stores.backend("one"))
+      yield* Tenants.create("a")
+      stores.before("raiseEpoch", "one", yield* prepared(Tenants.adopt("c")))
+      expect(yield* messageOf(Tenants.adopt("b"))).toContain('belongs to the tenant "c"')
+    }))
+})
+
+describe("remove", () => {
+  test("erases no store that another tenant adopts after the first check", (stores) =>
+    Effect.gen(function* () {
+      const Tenants = classOn(() => stores.backend("one"))
+      yield* Effect.all([Tenants.create("a"), stores.directly("one")(tickets.set("a", "a"))])
+      stores.before("commit", "one", yield* prepared(Tenants.adopt("b")))
+      expect(yield* messageOf(Tenants.remove("a"))).toContain('belongs to the tenant "b"')
+      expect(yield* Effect.provide(tickets.keys(), Tenants.store("b"))).toEqual(["a"])
+    }))
+
+  test("hides the tenant from its first step, and leaves no wake-up", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Effect.all([Tenants.create("a"), Tenants.wake("a")])
+      stores.before("commit", "a", down)
+      yield* Effect.flip(Tenants.remove("a"))
+      expect(yield* Stream.runCollect(Tenants.names)).toEqual([])
+      yield* Tenants.remove("a")
+      expect([yield* stateOf("a"), yield* directory.wakeUps.jobs.get("a")]).toEqual(["removed", Option.none()])
+    }))
+
+  test("leaves only the marker and the cells that close the store", (stores, Tenants) =>
+    Effect.gen(function* () {
+      const audit = Operation.make(Store, "audit", (tx) => tx.set(encodePart(auditLog) + encodePart(1), fromCounter(1)))
+      yield* Effect.all([Tenants.create("a"), stores.directly("a")(audit), Tenants.remove("a")])
+      expect(yield* keysIn(stores.backend("a"))).toEqual([])
+      const { cells } = yield* stores.server("a").read({ keys: [tenantMarker, restoreMarker, sqlFence], ranges: [] })
+      expect(cells).not.toContain(undefined)
+    }))
+
+  test("changes nothing in a store without epochs, or one that has moved", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Tenants.create("a")
+      const server = stores.server("a")
+      const removeWith = (changes: Partial<Backend["Service"]>) =>
+        messageOf(classOn(() => Layer.succeed(Backend, { ...server, ...changes })).remove("a"))
+      expect(yield* removeWith({ raiseEpoch: undefined })).toContain("can't begin a new epoch")
+      expect(yield* removeWith({ capabilities: { ...server.capabilities, movedTo: "new" } })).toContain("has moved")
+      expect(yield* stateOf("a")).toBe("ready")
+    }))
+
+  test("counts for the next get of its process, before the store has told it", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Tenants.create("a")
+      const backend = () => Layer.succeed(Backend, { ...stores.server("a"), changes: () => Stream.never })
+      const Deaf = classOn(backend)
+      yield* Effect.gen(function* () {
+        yield* Effect.all([Layer.build(Deaf.get("a")), Deaf.remove("a")])
+        expect(yield* Effect.flip(Layer.build(Layer.fresh(Deaf.get("a"))))).toMatchObject(noSuchTenant)
+      }).pipe(Effect.provide(Deaf.layer))
+    }))
+
+  test("closes the store in a process that has had an outage after a new epoch", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Tenants.create("a")
+      const inA = yield* openElsewhere(stores.backend, "a")
+      const { engine } = yield* inA(Store)
+      const closing = yield* Effect.forkChild(Effect.exit(Deferred.await(engine.closed)))
+      yield* Effect.sleep("1 second")
+      const stayDown = Effect.suspend((): Effect.Effect<void, StoreError> => {
+        stores.before("read", "a", stayDown)
+        return engine.epoch > 0 ? down : Effect.void
+      })
+      stores.before("read", "a", stayDown)
+      yield* Effect.all([stores.directly("a")(Backup.raiseEpoch()), Effect.sleep("10 seconds")])
+      stores.before("read", "a", Effect.void)
+      yield* Effect.sleep("10 seconds")
+      expect(closing.pollUnsafe()).toBeUndefined()
+      yield* Effect.all([Tenants.remove("a"), Effect.sleep("1 second")])
+      expect(closing.pollUnsafe()).toBeDefined()
+    }))
+})
+
+describe("get", () => {
+  const visit = (Tenants: ReturnType<typeof classOn>, name: string) => Effect.provide(Effect.void, Tenants.get(name))
+
+  test("gives a failure to no other tenant", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Effect.forEach(["a", "b"], Tenants.create)
+      stores.before("open", "a", down)
+      yield* Effect.all([Effect.flip(visit(Tenants, "a")), visit(Tenants, "b")])
+    }).pipe(Effect.provide(Tenants.layer)))
+
+  test("opens a tenant at once whose last opening was interrupted", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Tenants.create("a")
+      stores.before("open", "a", Effect.interrupt)
+      expect(Exit.hasInterrupts(yield* Effect.exit(visit(Tenants, "a")))).toBe(true)
+      expect(yield* Effect.exit(Effect.delay(visit(Tenants, "a"), 1))).toEqual(Exit.void)
+    }).pipe(Effect.provide(Tenants.layer)))
+
+  test("opens a tenant anew after invalidate", (stores, Tenants) =>
+    Effect.gen(function* () {
+      yield* Effect.all([Tenants.create("a"), Layer.build(Layer.fresh(Tenants.get("a"))), Tenants.invalidate("a")])
+      yield* visit(Tenants, "a")
+      expect(stores.openings).toEqual(["may create a", "a", "a"])
+    }).pipe(Effect.provide(Tenants.layer)))
+})
+
+for (const maxWoken of [0, 1])
+  test(`a wake-up follows the directory's clock, if the tenant's is an hour ahead: maxWoken ${maxWoken}`, (stores) =>
+    Effect.gen(function* () {
+      const clock = yield* Clock.Clock
+      const ahead = Object.create(clock, {
+        currentTimeMillisUnsafe: { value: () => clock.currentTimeMillisUnsafe() + 3_600_000 }
+      })
+      const connect = Effect.provideService(withStoreClock(remote(stores.server("a"))), Clock.Clock, ahead)
+      const backend = () => Layer.effect(Backend, connect)
+      const options = { directory: Shared, backend, maxWoken }
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      yield* classOn(stores.backend).create("a")
+      const add = Effect.andThen(mails.add("a", { delay: "10 minutes" }), Effect.sleep("2 seconds"))
+      // Without workers, the wake-up is set while the tenant is open.
+      const wakeUp = directory.wakeUps.jobs.get("a")
+      const early = yield* Effect.provide(Effect.andThen(add, wakeUp), Layer.provide(Tenants.get("a"), Tenants.layer))
+      const { readyMillis } = Option.getOrThrow(maxWoken === 0 ? early : yield* wakeUp)
+      expect(Math.round((readyMillis - clock.currentTimeMillisUnsafe()) / 60_000)).toBe(10)
+    }))
+
+describe("the options", () => {
+  const work = Effect.andThen(Tx.transactWith({ label: "work" })(tickets.set("a", "a")), Effect.sleep("5 seconds"))
+
+  test("of the store hold without a directory, and a script writes no reports", (stores) =>
+    Effect.gen(function* () {
+      const options = { backend: stores.backend, store: { reportMillis: 1000 } }
+      class Plain extends Namespaces.Service<Plain>()("Plain", options) {}
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { ...options, directory: Shared }) {}
+      const hasReport = (name: string) => Effect.map(keysIn(stores.backend(name)), (keys) => /report/.test(keys.join()))
+      const inPlain = Effect.provide(Layer.provide(Plain.get("a"), Plain.layer))
+      expect(yield* inPlain(Effect.andThen(work, hasReport("a")))).toBe(true)
+      yield* Tenants.create("b")
+      yield* Effect.provide(Effect.andThen(work, Effect.sleep("5 minutes")), Tenants.store("b"))
+      expect(yield* hasReport("b")).toBe(false)
+    }))
+
+  test("refuse a maxWoken below 0", ({ backend }) =>
+    Effect.gen(function* () {
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, maxWoken: -1 }) {}
+      expect(String(yield* Effect.exit(Layer.build(Tenants.layer)))).toContain("maxWoken")
+    }))
+})

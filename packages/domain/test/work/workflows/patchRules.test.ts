@@ -1,0 +1,159 @@
+/** `patched` with several patches, several successors, nested work and unusual names. */
+import { assert } from "@effect/vitest"
+import { Effect } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import type { Next } from "../../../src/work/workflows/operations/patches.ts"
+import { patched } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { logged, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { all, aWhile, type Code, fails, law } from "./laws.ts"
+
+const added = (log: Array<string>, name: string, before: Next): Code =>
+  Effect.asVoid(Effect.when(logged(log, name), patched(name, { before })))
+
+/** Runs each release until it waits. The signal "go N" comes with release N, from 0. Returns the failure, or the state. */
+const releases = Effect.fnUntraced(function* (...codes: ReadonlyArray<Code>) {
+  let current = 0
+  const it = yield* scenario(() => codes[current]!)
+  yield* it.work
+  for (; current < codes.length; current++)
+    yield* Effect.all([current === 0 ? it.start : it.send(`go ${current}`), aWhile, aWhile])
+  current--
+  return (yield* it.job)?.failure ?? (yield* it.state)
+})
+
+const [go1, go2] = [signal("go 1"), signal("go 2")]
+const beforePay = (name: string) => patched(name, { before: { step: "pay" } })
+
+for (const [what, earlier] of [
+  ["names other work", patched("other", { before: { step: "other" } })],
+  ["is in a step that has ended", step("outer", beforePay("inner"))],
+  ["has become a plain step", all(beforePay("plain"), step("plain", Effect.void))]
+] as const)
+  law(`a patch binds old code, although an earlier one ${what}`, function* ({ does, log }) {
+    const plain = what.includes("plain") ? step("plain", Effect.void) : Effect.void
+    const failure = yield* releases(all(earlier, beforePay("verdict"), go1), all(plain, go1, does("pay")))
+    assert.include(failure, 'without the patch "verdict"')
+    assert.deepStrictEqual(log, [])
+  })
+
+law("a patch in a step binds a step further inside", function* ({ does }) {
+  const old = all(go1, step("inner", does("pay")))
+  assert.include(yield* releases(step("outer", all(beforePay("check"), old)), step("outer", old)), "without the patch")
+})
+
+law("a patch in an inner step that has ended does not stall the outer one", function* ({ does }) {
+  const code = step("outer", all(step("inner", beforePay("check")), go1, does("pay")))
+  assert.strictEqual(yield* releases(code, code), "ended")
+})
+
+const undoing = (undo: Code) =>
+  all(
+    Workflow.withCompensation(step("book", Effect.void), () => Effect.orDie(undo)),
+    fails
+  )
+
+law("a patch in a compensation binds what follows it there", function* ({ does, log }) {
+  const old = all(go1, does("pay"))
+  assert.include(yield* releases(undoing(all(beforePay("check"), old)), undoing(old)), "without the patch")
+  assert.deepStrictEqual(log, [])
+})
+
+law("a step, a sleep and a race of a compensation have begun", function* ({ does, log }) {
+  const old = all(does("pay"), sleep("nap", 10), Activity.raceAll("offers", [step("offer", Effect.void)]), go1)
+  const next = all(
+    ...[{ step: "pay" }, { sleep: "nap" }, { race: "offers" }].map((it, i) => added(log, `${i}`, it)),
+    old
+  )
+  assert.strictEqual(yield* releases(undoing(old), undoing(next)), "ended")
+  assert.deepStrictEqual(log, ["pay"])
+})
+
+law("a signal that had arrived before its wait has begun", function* ({ log }) {
+  let code = all(signal("early"), go1)
+  const it = yield* scenario(() => code)
+  yield* Effect.all([it.start, it.send("early"), it.work, aWhile])
+  code = all(added(log, "a", { signal: "early" }), code)
+  yield* Effect.all([it.send("go 1"), it.result])
+  assert.deepStrictEqual(log, [])
+})
+
+law("any successor that has begun skips the new step", function* ({ does, log }) {
+  const old = all(does("pay"), go1)
+  yield* releases(old, all(added(log, "a", { step: ["other", "pay"] }), old))
+  assert.deepStrictEqual(log, ["pay"])
+})
+
+for (const [what, isTaken] of [
+  ["taken", true],
+  ["skipped", false]
+] as const)
+  law(`a successor whose patch was ${what} has begun`, function* ({ log }) {
+    const first = all(patched("a", { before: isTaken ? { step: "pay" } : { signal: "go 1" } }), go1, go2)
+    yield* releases(go1, first, all(added(log, "b", { step: ["other", "a"] }), first))
+    assert.deepStrictEqual(log, [])
+  })
+
+law("a replay does not change what a patch binds", function* ({ does }) {
+  const [old, other] = [all(go1, go2, does("pay")), patched("check", { before: { step: "other" } })]
+  assert.include(yield* releases(all(beforePay("check"), old), all(other, old), old), "without the patch")
+})
+
+law("a new step that is asked twice still shows a wrong yes", function* ({ log }) {
+  const b = patched("b", { before: { step: "a" } })
+  assert.include(yield* releases(go1, all(b, b, added(log, "a", { signal: "go 1" }), go1)), "Let that one also name")
+})
+
+law("children are found in several workflows, and with slashes in names and keys", function* ({ log }) {
+  const [mail, bill] = [
+    yield* scenario(() => Effect.void, { workflow: "shop/Mail" }),
+    yield* scenario(() => Effect.void, { workflow: "Bill" })
+  ]
+  yield* Effect.all([mail.work, bill.work])
+  const old = all(mail.workflow.execute({ key: "first" }), bill.workflow.execute({ key: "Bill/7" }), go1)
+  const next = all(added(log, "a", { child: "first" }), added(log, "b", { child: "Bill/7" }), old)
+  assert.strictEqual(yield* releases(old, next), "ended")
+  assert.deepStrictEqual(log, [])
+})
+
+law("each successor is checked for a key that an earlier child has", function* () {
+  const child = yield* scenario(() => Effect.void, { workflow: "Child" })
+  yield* child.work
+  const code = all(child.workflow.execute({ key: "A17" }), patched("check", { before: { step: "pay", child: "A17" } }))
+  assert.include(yield* releases(code), '"NAME/A17"')
+})
+
+law("a child that still runs has begun, although nothing waits for it", function* ({ log }) {
+  const child = yield* scenario(() => Effect.void, { workflow: "Child" })
+  const old = all(transactional("starts", child.workflow.execute({ key: "a" }, { discard: true })), go1, go2)
+  yield* releases(old, all(added(log, "a", { child: "a" }), old))
+  assert.deepStrictEqual(log, [])
+})
+
+law("a patch binds a short sleep inside a step", function* ({ does, log }) {
+  const old = all(go1, step("outer", all(sleep("nap", 10), does("pay"))))
+  assert.include(yield* releases(all(patched("check", { before: { sleep: "nap" } }), old), old), "without the patch")
+  assert.deepStrictEqual(log, [])
+})
+
+law("a step that was cut off after it got a signal has begun", function* ({ log }) {
+  let code: Code = step("outer", all(signal("inner"), Effect.never))
+  const it = yield* scenario(() => code)
+  yield* Effect.all([it.start, it.send("inner")])
+  const { stop } = yield* it.work
+  yield* Effect.all([aWhile, stop])
+  code = all(added(log, "a", { step: "outer" }), step("outer", signal("inner")))
+  yield* Effect.all([it.work, it.result])
+  assert.deepStrictEqual(log, [])
+})
+
+law("a failed step has begun, also after a resume", function* ({ log }) {
+  let code: Code = fails
+  const it = yield* scenario(() => code, { halts: true })
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile])
+  code = step("fails", Effect.never)
+  yield* Effect.all([it.resume, aWhile, stop])
+  code = all(added(log, "a", { step: "fails" }), step("fails", Effect.void))
+  yield* Effect.all([it.work, it.result])
+  assert.deepStrictEqual(log, [])
+})

@@ -1,0 +1,151 @@
+/** Each step of the backup and the restore of all tenants, with a failure or another call at that step. */
+import { copyFileSync, readdirSync, statSync } from "node:fs"
+import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
+import { Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import { unavailable } from "../../packages/domain/src/backend/errors.ts"
+import { partitionMarker, restoreMarker } from "../../packages/domain/src/core/SystemKeys.ts"
+import { jsonValue } from "../../packages/domain/src/core/values/JsonValue.ts"
+import { fromCounter } from "../../packages/domain/src/core/values/Value.ts"
+import { DRef, Store, type StoreError, Tx } from "../../packages/domain/src/index.ts"
+import * as Operation from "../../packages/domain/src/stm/operations/Operation.ts"
+import { backUp, restore, verify } from "../../packages/domain/src/tenants/backups.ts"
+import { Directory } from "../../packages/domain/src/tenants/Directory.ts"
+import { TenantStores } from "../../packages/domain/src/tenants/TenantStores.ts"
+import { keysIn, Shared } from "../../packages/domain/test/support/tenantSuite.ts"
+import { TappedStores } from "../../packages/domain/test/tenants/TappedStores.ts"
+
+const note = DRef.make("note", { value: Schema.String, initial: "" })
+const plan = DRef.make("plan", { value: Schema.String, initial: "", store: Shared })
+const directory = new Directory("Tenants", Shared)
+const down = unavailable("down")
+
+const setUp = Effect.gen(function* () {
+  const folder = `${yield* (yield* FileSystem.FileSystem).makeTempDirectoryScoped()}/backup`
+  const stores = new TappedStores()
+  const tenants = new TenantStores(directory, { backend: stores.backend })
+  /** Runs an effect in a new process. */
+  const script = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+    Effect.provide(self, Shared.layer(stores.backend("shared"), { reportMillis: 0 }), { local: true })
+  const inTenant = <A>(name: string, self: Effect.Effect<A, StoreError, Store>) =>
+    script(Effect.provide(self, tenants.layer(name)))
+  return {
+    folder,
+    stores,
+    tenants,
+    script,
+    write: (name: string, text: string) => Effect.andThen(script(tenants.create(name)), inTenant(name, note.set(text))),
+    notes: Effect.flatMap(script(Stream.runCollect(directory.names)), (names) =>
+      Effect.forEach(names, (name) => inTenant(name, note.get))
+    ),
+    states: Effect.map(script(directory.all), (all) => all.map(([name, { state }]) => `${name} ${state}`)),
+    save: script(backUp(tenants, folder)),
+    load: (onBegin: Effect.Effect<unknown, StoreError> = Effect.void, replace = true) =>
+      script(restore(tenants, folder, { replace, onBegin: Effect.orDie(Effect.asVoid(onBegin)) }))
+  }
+})
+
+type Tools = Effect.Success<typeof setUp>
+
+const test = (name: string, body: (tools: Tools) => Generator<Effect.Effect<any, any, FileSystem.FileSystem>, void>) =>
+  it(name, () =>
+    Effect.flatMap(setUp, Effect.fnUntraced(body)).pipe(
+      Effect.scoped,
+      Effect.provide(Layer.merge(NodeFileSystem.layer, Logger.layer([]))),
+      Effect.runPromise
+    )
+  )
+
+test("each tenant has a file of its own in a private folder", function* ({ folder, load, notes, save, write }) {
+  const names = ["../a", "___a", "x".repeat(255)]
+  for (const name of names) yield* write(name, name)
+  yield* Effect.all([save, load()])
+  expect(yield* notes).toEqual(names)
+  expect(readdirSync(folder)).toHaveLength(5)
+  if (process.platform !== "win32") expect(statSync(folder).mode & 0o777).toBe(0o700)
+})
+
+test("a backup notes who is created or removed meanwhile", function* (tools) {
+  const { load, save, script, states, stores, tenants, write } = tools
+  yield* write("removed", "monday")
+  stores.before("open", "unfinished", down)
+  yield* Effect.flip(script(tenants.create("unfinished")))
+  stores.before("open", "removed", script(tenants.remove("removed")))
+  yield* save
+  stores.servers.clear()
+  yield* load()
+  expect(yield* states).toEqual(["removed removed", "unfinished creating"])
+  // A later restore does not undo the end of that `create`.
+  yield* Effect.all([write("unfinished", "tuesday"), load()])
+  expect(yield* states).toEqual(["removed removed", "unfinished ready"])
+})
+
+test("a backup that lacks a tenant fails, and can't be restored", function* ({ load, save, stores, write }) {
+  yield* write("a", "monday")
+  stores.before("open", "a", down)
+  expect((yield* Effect.flip(save)).message).toContain("not complete")
+  expect((yield* Effect.flip(load())).message).toContain("no readable tenants.json")
+})
+
+test("a directory of another backup is refused", function* ({ folder, save, script, tenants, write }) {
+  yield* Effect.all([write("a", "monday"), save, write("b", "tuesday"), script(backUp(tenants, `${folder}2`))])
+  copyFileSync(`${folder}2/directory.backup`, `${folder}/directory.backup`)
+  expect((yield* Effect.flip(verify(folder))).message).toContain("directory.backup is from another backup")
+})
+
+test("a restore checks all stores before it begins", function* ({ load, save, stores, write }) {
+  yield* Effect.all([write("a", "monday"), write("b", "monday"), save])
+  const refusal = (replace: boolean) =>
+    Effect.map(Effect.flip(load(Effect.die("The restore has begun"), replace)), ({ message }) => message)
+  for (const name of ["shared", "a"]) stores.servers.delete(name)
+  expect(yield* refusal(false)).toMatch(/"b" .* not empty/)
+  stores.before("open", "b", down)
+  expect(yield* refusal(true)).toMatch(/"b" .* down/)
+  yield* stores.directly("a")(Operation.make(Store, "mark", (tx) => tx.set(partitionMarker, jsonValue({ index: 0 }))))
+  expect(yield* refusal(true)).toContain("is a partition")
+})
+
+test("a restore revives no tenant that is removed before or during it", function* (tools) {
+  const { load, save, script, states, stores, tenants, write } = tools
+  const remove = (name: string) => Effect.map(script(tenants.remove(name)), () => stores.servers.delete(name))
+  for (const name of ["before", "during", "stays"]) yield* write(name, "monday")
+  yield* Effect.all([save, remove("before")])
+  const { summaries } = yield* load(remove("during"))
+  expect(yield* states).toEqual(["before removed", "during removed", "stays ready"])
+  expect(summaries.map(({ tenant }) => tenant)).not.toContain("before")
+  expect(yield* keysIn(stores.backend("before"))).toEqual([])
+  const wakeUps = yield* script(Effect.forEach(["before", "during", "stays"], directory.wakeUps.jobs.get))
+  expect(wakeUps.map(Option.isSome)).toEqual([false, false, true])
+})
+
+test("a restore stops if it can't read the directory", function* ({ load, notes, save, stores, write }) {
+  yield* Effect.all([write("a", "monday"), save, write("newer", "tuesday")])
+  const error = yield* Effect.flip(load(Effect.sync(() => stores.before("read", "shared", down))))
+  expect(error.message).toContain("The restore is not complete")
+  expect(yield* notes).toEqual(["monday", "tuesday"])
+})
+
+test("a restore that stops in a tenant lists none, and can be run again", function* (tools) {
+  const { load, notes, save, states, stores, write } = tools
+  yield* Effect.all([write("a", "monday"), save])
+  stores.servers.clear()
+  yield* Effect.flip(load(Effect.sync(() => stores.before("commit", "a", down))))
+  expect(yield* states).toEqual([])
+  yield* stores.directly("a")(Operation.make(Store, "kill", (tx) => tx.set(restoreMarker, fromCounter(1))))
+  yield* load()
+  expect(yield* notes).toEqual(["monday"])
+})
+
+test("a restore replaces a namesake, and the directory's other data", function* (tools) {
+  const { load, notes, save, script, stores, write } = tools
+  yield* Effect.all([write("a", "production"), script(plan.set("production")), save])
+  stores.servers.clear()
+  yield* Effect.all([write("a", "staging"), script(plan.set("staging")), load()])
+  expect([yield* notes, yield* script(plan.get)]).toEqual([["production"], "production"])
+})
+
+test("a restore refuses to run inside a transaction", function* ({ load, save, stores }) {
+  yield* save
+  const exit = yield* Effect.exit(stores.directly("other")(Tx.transact(load())))
+  expect(String(exit)).toContain("A restore can't run inside a transaction")
+})
