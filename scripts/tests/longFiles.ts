@@ -47,6 +47,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/loops.test.ts",
   "packages/domain/test/work/workflows/mistakes.test.ts",
   "packages/domain/test/work/workflows/names.test.ts",
+  "packages/domain/test/work/workflows/patchRules.test.ts",
   "packages/domain/test/work/workflows/patchedWork.test.ts",
   "packages/domain/test/work/workflows/programs/found.test.ts",
   "packages/domain/test/work/workflows/removal.test.ts",

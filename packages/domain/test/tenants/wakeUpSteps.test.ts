@@ -43,7 +43,11 @@ describe("a wake-up", () => {
   ] as const)
     test(`that runs ${what}`, function* (fleet) {
       const [{ run }, started] = [yield* fleet.start(), [] as Array<unknown>]
-      const handler = (wakeUp: unknown) => Effect.suspend(() => (started.push(wakeUp), Effect.sleep("3 seconds")))
+      const handler = (wakeUp: unknown) =>
+        Effect.andThen(
+          Effect.sync(() => started.push(wakeUp)),
+          Effect.sleep("3 seconds")
+        )
       yield* Effect.forkScoped(run(wakeUps.jobs.worker(handler)))
       yield* Effect.andThen(run(wakeUps.wakeBy("a")), Effect.sleep("1 second"))
       for (const time of times) yield* run(wakeUps.wakeBy("a", yield* inSeconds(time)))
@@ -140,6 +144,10 @@ describe("the next work", () => {
     expect((yield* fleet.directly("a")(next)).join(" ")).toBe("other,10 jobs,20")
   })
 
+  test("is never a job that is delayed by more than 100 years", function* (fleet) {
+    expect(yield* fleet.directly("a")(Effect.andThen(jobs.add(0, { delay: "40000 days" }), next))).toEqual([])
+  })
+
   test("is put off only for the jobs that are stuck", function* (fleet) {
     const after = (change: Effect.Effect<unknown, unknown, any>) =>
       Effect.map(fleet.directly("a")(Effect.andThen(change, next) as typeof next), ([first]) => first![1])
@@ -183,6 +191,13 @@ describe("a woken tenant", () => {
     yield* Effect.all([create("a"), fleet.directly("a")(jobs.add(40)), run(Tenants.wake("a"))])
     yield* Effect.sleep("35 seconds")
     expect((yield* keysIn(Layer.succeed(Backend, fleet.server("a")))).join()).not.toContain("stuck")
+  })
+
+  test("keeps its turn while another waits", function* (fleet) {
+    const [{ seen }, web] = [yield* fleet.start({ layer: withWorker, maxWoken: 1 }), yield* fleet.start()]
+    yield* Effect.all([web.create("a", "b"), web.use("a", jobs.add(100)), web.use("b", jobs.add(0))])
+    yield* Effect.sleep("20 seconds")
+    expect(seen.openings).toEqual(["a"])
   })
 
   test("counts towards maxWoken while the directory is down", function* (fleet) {
