@@ -6,7 +6,7 @@ import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
 import { Partitions, Store, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
-import { keysOf, Servers, simulate } from "./support.ts"
+import { keysOf, messageOf, Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema
 const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
@@ -24,7 +24,6 @@ const mails = DJobs.make("mails", { value: Int })
 const collections = [balances, logins]
 
 const numbers = (count: number) => Array.from({ length: count }, (_, i) => i)
-const messageOf = <A, R>(self: Effect.Effect<A, Error, R>) => Effect.map(Effect.flip(self), ({ message }) => message)
 
 const setUp = (count: number, accounts: number) =>
   Effect.gen(function* () {

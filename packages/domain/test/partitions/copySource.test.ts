@@ -2,14 +2,12 @@
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backend, Backup, DCounter, DJobs, DMap, Move, type Partitions, Store } from "../../src/index.ts"
-import { Servers, simulate } from "./support.ts"
+import { messageOf, Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema
 const balances = DMap.make("balances", { key: Int, value: Int, partitionBy: (account) => account })
 const visits = DCounter.make("visits")
 const collections = [balances]
-
-const messageOf = <A, R>(self: Effect.Effect<A, Error, R>) => Effect.map(Effect.flip(self), ({ message }) => message)
 
 const during =
   (wanted: Partitions.CopyProgress["phase"], self: Effect.Effect<unknown, unknown>) =>

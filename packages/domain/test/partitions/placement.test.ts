@@ -1,9 +1,12 @@
 /** In a partition, a collection is used only where `partitionBy` puts it. */
 import { assert, it } from "vitest"
-import { Effect, Layer, Option, Schema, Stream } from "effect"
+import { Effect, Exit, Layer, Option, Schema, Stream } from "effect"
 import { KeyValueStore, Persistence, RateLimiter } from "effect/persistence"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import * as Description from "../../src/data/collections/base/Description.ts"
+import { type PartitionBy, Placement } from "../../src/data/collections/base/Placement.ts"
+import { KeyOf } from "../../src/data/schema/Key.ts"
 import * as WeftKeyValueStore from "../../src/effect/WeftKeyValueStore.ts"
 import * as WeftPersistence from "../../src/effect/WeftPersistence.ts"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
@@ -354,3 +357,14 @@ it("Weft's own maps need no option", () =>
       Effect.provide([WeftKeyValueStore.layer(), WeftPersistence.layerBacking(), WeftRateLimiter.layerStore()])
     )
   ))
+
+it("a key that this process cannot read has no home, and neither a bug nor a unique index passes for one", () => {
+  const partition = { count: 2, index: 0, label: "partition 0" }
+  const placementOf = (by: PartitionBy<number>, uniqueIndex?: string) =>
+    new Placement(new KeyOf<number>(Int, "map"), by, uniqueIndex)
+  assert.isUndefined(placementOf(byKey).homeOfCell(2, encodePart("text"), 0))
+  placementOf("local").checkCell(partition, encodePart("text"), 0)
+  assert.throws(() => placementOf(byKey, "email").checkCell(partition, encodePart(own), 0), /is unique/)
+  const broken = new Placement("list", () => assert.fail("a bug"))
+  assert.isTrue(Exit.hasDies(Effect.runSyncExit(broken.checkWhole(partition))))
+})

@@ -1,11 +1,13 @@
 /** Partitions in memory that several simulated processes share. Each store is 1 ms away, and can be cut off. */
-import { Effect, Layer, References, type Scope, Semaphore } from "effect"
+import { Effect, Latch, Layer, References, type Scope, Semaphore } from "effect"
 import { allKeys } from "../../src/admin/backup/copyStore.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
-import type { Reply } from "../../src/core/commits/Commit.ts"
-import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
+import type { CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
+import { Backend, Partitions, Store, type StoreError, Unavailable } from "../../src/index.ts"
 import { DirectWriter } from "../../src/backend/DirectWriter.ts"
+import type { TxView } from "../../src/stm/kernel/TxView.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
@@ -45,6 +47,46 @@ export class Servers {
       yield* writer.commit({ base, reads: [], writes: [{ _tag: "DeleteRange", ...allKeys }] })
       yield* store.raiseEpoch!(base)
     })
+  }
+
+  /** The same stores, for a process whose calls take the way of `change`. */
+  through(change: (store: Backend["Service"], name: string) => Partial<Backend["Service"]>): Servers {
+    const view = new Servers()
+    view.layer = (name) => {
+      const changed = Effect.map(Backend, (store) => ({ ...store, ...change(store, name) }))
+      return Layer.provide(Layer.effect(Backend, changed), this.layer(name))
+    }
+    return view
+  }
+
+  /** The same stores, for a process whose chosen commits wait for `goOn` before they are sent. */
+  holding(isHeld: (request: CommitRequest, name: string) => boolean) {
+    const [hasStalled, goOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const view = this.through((store, name) => ({
+      commit: (requests) =>
+        requests.some((each) => isHeld(each, name))
+          ? Effect.andThen(Effect.andThen(hasStalled.open, goOn.await), store.commit(requests))
+          : store.commit(requests)
+    }))
+    return { view, hasStalled, goOn }
+  }
+
+  /** Begins a new epoch in a store, as a failover does. */
+  failOver(name: string): Effect.Effect<void, StoreError> {
+    return Effect.suspend(() => {
+      const store = this.stores.get(name)!
+      return Effect.flatMap(store.read({ keys: [], ranges: [] }), ({ version }) => store.raiseEpoch!(version))
+    })
+  }
+
+  /** Runs an effect in a new process that does not take the store for a partition. */
+  in<A, E>(name: string, self: Effect.Effect<A, E, Store>): Effect.Effect<A, E | StoreError> {
+    return Effect.provide(self, Store.layer(this.layer(name)), { local: true })
+  }
+
+  /** Reads or writes the cells of a store. */
+  cells<A>(name: string, step: (tx: TxView) => A): Effect.Effect<A, StoreError> {
+    return this.in(name, Operation.make(Store, "cells", step))
   }
 
   /** The service for `count` partitions. By default, partition 3 is the store "3". */
@@ -87,3 +129,10 @@ export const keysOf = (count: number): ReadonlyArray<number> =>
     while (Partitions.indexOf(key, count) !== index) key++
     return key
   })
+
+/** Whether a commit sets or deletes a key that begins with `prefix`. */
+export const writesTo = (prefix: string, { writes }: CommitRequest): boolean =>
+  writes.some((each) => "key" in each && each.key.startsWith(prefix))
+
+export const messageOf = <A, R>(self: Effect.Effect<A, Error, R>) =>
+  Effect.map(Effect.flip(self), ({ message }) => message)

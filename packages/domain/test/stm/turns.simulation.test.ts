@@ -5,6 +5,8 @@ import { maxSentValueBytes } from "../../src/backend/cacheUpdates.ts"
 import { invalidInput } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import type { ReadRequest } from "../../src/core/commits/Commit.ts"
+import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
 import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
 import { DCounter, DMap, DRef, RetryPolicy, Store, Tx } from "../../src/index.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
@@ -261,6 +263,22 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     yield* Fiber.join(slow)
     yield* Effect.sleep(100)
     expect(conflicts()).toBe(before)
+  })
+
+  test("the grant of a turn brings the priorities that have begun during its wait", function* () {
+    const { open } = yield* start(1, oneKey)
+    const grants: Array<ReadRequest> = []
+    const { run } = yield* open({
+      wrap: (store) => ({
+        ...store,
+        read: (request) => {
+          if (request.turn !== undefined && request.turn.keys.length > 0) grants.push(request)
+          return store.read(request)
+        }
+      })
+    })
+    yield* Effect.timeoutOption(run(Effect.forever(oneKey())), 500)
+    expect(new Set(grants.map(({ ranges }) => ranges[0]?.start))).toEqual(new Set([priorityPrefix]))
   })
 
   test("members that conflict with each other get no priority, which would hold back the rest", function* () {

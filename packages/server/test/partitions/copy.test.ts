@@ -5,6 +5,7 @@ import { Backends } from "@weft/backends"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DMap, DQueue, Move, Partitions, Store } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -224,4 +225,15 @@ it("a partition requeues no cells of its source", () =>
       expect((yield* Effect.flip(on("0 of 1", giveBack("before")))).message).toContain("before `copyFrom`")
       expect(yield* on("0 of 1", Effect.all([take("after"), giveBack("after"), queue.size]))).toEqual([2, undefined, 1])
     }).pipe(Effect.provideService(Caller, administrator))
+  ))
+
+it("a tuple space is listed as what can't be placed", () =>
+  run(
+    Effect.gen(function* () {
+      const { file, partitions } = yield* setUp
+      const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
+      yield* Effect.provide(space.out([1]), Store.layer(file("old")))
+      const { message } = yield* Effect.flip(partitions(1).copyFrom(file("old"), { at: { space: 0 } }))
+      expect(message).toContain('"space": a TupleSpace')
+    })
   ))

@@ -1,0 +1,166 @@
+/** A process uses a store only as the partition that it is, however it has come to open it. In simulated time. */
+import { assert, describe, it } from "vitest"
+import { Clock, Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
+import { partitionMarker, restoreMarker } from "../../src/core/SystemKeys.ts"
+import { fromCounter } from "../../src/core/values/Value.ts"
+import { DCounter, DJobs, Partitions, Tx } from "../../src/index.ts"
+import { messageOf, Servers, simulate, writesTo } from "./support.ts"
+
+const visits = DCounter.make("visits", { partitionBy: "local" })
+const jobs = DJobs.make("jobs", { value: Schema.Int })
+
+const test = (name: string, body: (servers: Servers) => Effect.fn.Return<void, unknown, Scope.Scope>) =>
+  it(name, () => simulate(Effect.gen(() => body(new Servers()))))
+
+/** Starts and ends a process. Each letter names the store of a partition. */
+const startOn = (servers: Servers, names: string) =>
+  Effect.provide(Effect.void, servers.partitions(names.length, (index) => names[index]!).layer)
+
+describe("a start", () => {
+  test("refuses later partitions in another order, and one that is being restored", function* (servers) {
+    yield* startOn(servers, "012")
+    assert.include(yield* messageOf(startOn(servers, "021")), "Check the order")
+    yield* servers.cells("1", (tx) => tx.set(restoreMarker, fromCounter(1)))
+    const Shards = servers.partitions(3)
+    const open = Effect.provide(Effect.void, Layer.provide(Shards.at(1), Shards.layer))
+    assert.include(yield* messageOf(open), "being restored")
+  })
+
+  test("marks nothing if a later store has data", function* (servers) {
+    yield* servers.in("x", visits.add(1))
+    assert.include(yield* messageOf(startOn(servers, "01x")), "has data")
+    yield* startOn(servers, "01")
+  })
+
+  test("checks the others while a partition is down, and needs one that answers", function* (servers) {
+    yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "abc"))
+    servers.down.add("0")
+    assert.include(yield* messageOf(startOn(servers, "01c")), "another set")
+    assert.include(yield* messageOf(startOn(servers, "01x")), "is down")
+    servers.down.add("1").add("2")
+    assert.include(yield* messageOf(startOn(servers, "012")), "is down")
+  })
+
+  test("is not let through by a wrong store, as it is by one that is down", function* (servers) {
+    yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "ab"))
+    assert.include(yield* messageOf(startOn(servers, "0b2")), "is one of 2 partitions")
+  })
+
+  /** A first process is killed before it marks the store "1". */
+  const dieBeforeSecond = Effect.fnUntraced(function* (servers: Servers) {
+    const { view } = servers.holding((request, name) => name === "1" && writesTo(partitionMarker, request))
+    assert.isTrue(Option.isNone(yield* Effect.timeoutOption(startOn(view, "01"), "1 second")))
+  })
+
+  test("completes the markers of a first start that was killed, but only in empty stores", function* (servers) {
+    yield* Effect.all([dieBeforeSecond(servers), startOn(servers, "ab"), servers.in("x", visits.add(1))])
+    assert.include(yield* messageOf(startOn(servers, "0x")), "has data")
+    assert.include(yield* messageOf(startOn(servers, "0b")), "another set")
+    yield* startOn(servers, "01")
+  })
+
+  test("accepts a first partition that another has marked after it had found it empty", function* (servers) {
+    const { goOn, hasStalled, view } = servers.holding((request) => writesTo(partitionMarker, request))
+    const late = yield* Effect.forkChild(startOn(view, "01"))
+    yield* Effect.all([hasStalled.await, startOn(servers, "01"), goOn.open, Fiber.join(late)])
+    yield* startOn(servers, "01")
+  })
+})
+
+describe.each(["all were up", "another was down", "it was down"])("a partition, if %s at the start,", (how) => {
+  const open = Effect.fnUntraced(function* (servers: Servers) {
+    yield* Effect.andThen(startOn(servers, "01"), startOn(servers, "ab"))
+    if (how !== "all were up") servers.down.add(how === "it was down" ? "1" : "0")
+    const Shards = servers.partitions(2)
+    const process = yield* Layer.build(Shards.layer)
+    servers.down.clear()
+    const foreign = yield* servers.cells("b", (tx) => tx.get(partitionMarker)!)
+    const swap = Effect.andThen(
+      servers.cells("1", (tx) => tx.set(partitionMarker, foreign)),
+      servers.failOver("1")
+    )
+    return { store: Effect.provideContext(Layer.build(Shards.at(1)), process), swap }
+  })
+
+  test("refuses running code once its store is of another set", function* (servers) {
+    const { store, swap } = yield* open(servers)
+    const add = Effect.provideContext(visits.add(1), yield* store)
+    yield* Effect.andThen(add, swap)
+    assert.include(yield* messageOf(add), "another set")
+    assert.include(yield* messageOf(store), "another set")
+  })
+})
+
+describe("a partition that was down at the start", () => {
+  class Request extends Context.Service<Request, string>()("Request") {}
+
+  test("is refused if a store of another set answers", function* (servers) {
+    yield* Effect.andThen(startOn(servers, "01"), startOn(servers, "ab"))
+    servers.down.add("b")
+    const Shards = servers.partitions(2, (index) => "0b"[index]!)
+    const process = yield* Layer.build(Shards.layer)
+    servers.down.clear()
+    assert.include(yield* messageOf(Effect.provideContext(Layer.build(Shards.at(1)), process)), "another set")
+  })
+
+  test("is opened and built once for all callers, and gets nothing of theirs", function* (servers) {
+    yield* startOn(servers, "01")
+    const events: Array<string> = []
+    const note = (what: string, index: number) =>
+      Effect.flatMap(Effect.serviceOption(Request), (request) =>
+        index === 1
+          ? Effect.andThen(
+              Effect.sleep(10),
+              Effect.sync(() => events.push(Option.getOrElse(request, () => what)))
+            )
+          : Effect.void
+      )
+    const connection = (index: number) =>
+      Layer.effectDiscard(Effect.acquireRelease(note("open", index), () => note("close", index)))
+    class Shards extends Partitions.Service<Shards>()("Shards", {
+      count: 2,
+      backend: (index) => Layer.provide(servers.layer(`${index}`), connection(index)),
+      layer: (index) => Layer.effectDiscard(note("build", index))
+    }) {}
+    servers.down.add("1")
+    const process = yield* Layer.build(Shards.layer)
+    assert.deepStrictEqual(events.splice(0), ["open", "close"])
+    yield* Effect.sleep(30)
+    events.length = 0
+    servers.down.clear()
+    const use = Effect.provide(Effect.void, Layer.fresh(Shards.at(1)))
+    yield* Effect.provideContext(Effect.all([use, use], { concurrency: 2 }), Context.add(process, Request, "secret"))
+    assert.deepStrictEqual(events, ["open", "build"])
+  })
+
+  test("is awaited by a merged stream and by a worker", function* (servers) {
+    yield* Effect.andThen(startOn(servers, "01"), servers.in("1", jobs.add(1)))
+    servers.down.add("1")
+    const Shards = servers.partitions(2)
+    const inProcess = Effect.provideContext(yield* Layer.build(Shards.layer))
+    const ran: Array<number> = []
+    yield* Effect.forkChild(inProcess(Shards.worker(jobs, (n) => Effect.sync(() => void ran.push(n)))))
+    const merged = yield* Effect.forkChild(inProcess(Stream.runCollect(Shards.merge(Stream.fromEffect(visits.get)))))
+    yield* Effect.sleep("1 second")
+    servers.down.clear()
+    yield* Effect.sleep("10 seconds")
+    assert.deepStrictEqual([yield* Fiber.join(merged), ran], [[0, 0], [1]])
+  })
+})
+
+test("all Layers close at the same time, and then all stores", function* (servers) {
+  const slow = () => Layer.effectDiscard(Effect.addFinalizer(() => Effect.sleep("1 minute")))
+  const backend = (index: number) => Layer.provide(servers.layer(`${index}`), slow())
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend, layer: slow }) {}
+  const begin = yield* Effect.provide(Clock.currentTimeMillis, Shards.layer)
+  assert.closeTo((yield* Clock.currentTimeMillis) - begin, 120_000, 1000)
+})
+
+test("a bad count is refused, and so is a worker with a bad concurrency or in a transaction", function* (servers) {
+  for (const count of [0, 1.5, 1025]) assert.throws(() => servers.partitions(count), RangeError)
+  const Shards = servers.partitions(1)
+  const worker = (concurrency: number) => Shards.worker(jobs, () => Effect.void, { concurrency })
+  const inProcess = Effect.provide(Layer.provideMerge(Shards.at(0), Shards.layer))
+  assert.include(yield* messageOf(inProcess(worker(0))), "The concurrency of a worker")
+  assert.include(String(yield* Effect.exit(inProcess(Tx.transact(worker(1))))), "A worker of partitions")
+})

@@ -1,0 +1,151 @@
+/** Each rule by which a server finds the store of a call, or refuses the call. */
+import { Context, Effect, Exit, Layer, Schema, type Scope } from "effect"
+import { expect, it } from "vitest"
+import * as InprocBackend from "@weft/backends/InprocBackend"
+import { Partitions, Store } from "@weft/domain"
+import { Fences, IsAudited } from "@weft/domain/internal"
+import { denied, unauthenticated, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Sim } from "@weft/domain/testing/Sim"
+import type { Permit } from "../../src/auth/permitted.ts"
+import type { Member } from "../../src/collections/Kind.ts"
+import { checkedPayload } from "../../src/collections/sentFields.ts"
+import { hasPartitions, servicesOf } from "../../src/serve/partitions/partitionOf.ts"
+import { Router } from "../../src/serve/partitions/Router.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+
+const options = { count: 1, backend: () => InprocBackend.layer() }
+class Bank extends Partitions.Service<Bank>()("Bank", options) {}
+class Shop extends Partitions.Service<Shop>()("Shop", options) {}
+class Archive extends Store.named<Archive>()("archive") {}
+
+const User = Context.Reference<Effect.Effect<string, StoreError>>("User", { defaultValue: () => Effect.succeed("ada") })
+const me = Effect.flatten(User)
+const plain = { payload: {}, success: Schema.Void, run: () => Effect.void }
+const api = {
+  deposit: ServerFunction.make("deposit", { ...plain, partition: { of: Bank, by: me } }),
+  order: ServerFunction.make("order", { ...plain, partition: { of: Shop, by: me } }),
+  tip: ServerFunction.make("tip", { ...plain, partition: { of: Bank, by: Effect.succeed("bob") } }),
+  pay: ServerFunction.make("pay", { ...plain, partition: { of: Bank, by: () => me } }),
+  visit: ServerFunction.make("visit", plain),
+  file: ServerFunction.make("file", { ...plain, store: Archive })
+}
+
+interface Call {
+  readonly isMutation?: boolean
+  readonly permit?: Permit
+  readonly payload?: object
+  readonly redact?: (error: StoreError) => Effect.Effect<never, StoreError>
+}
+
+/** The router reads only these fields. */
+const memberOf = (name: string) => ({ name, store: name === "file" ? Archive : Store }) as unknown as Member
+
+/** Returns a function that says where a call runs, or why it does not. */
+const routerOf = Effect.fnUntraced(function* (names: ReadonlyArray<string> = Object.keys(api)) {
+  const members = new Map<string, Member>(names.map((name: string) => [name, memberOf(name)]))
+  const router = new Router(api, [...members], yield* Effect.context<Scope.Scope>())
+  const where = Store.useSync(({ engine }) => engine.partition?.label ?? "Store")
+  return (
+    name: keyof typeof api,
+    { isMutation = true, payload = {}, permit = (self) => self, redact = Effect.fail }: Call = {}
+  ) =>
+    router
+      .route(
+        members.get(name)!,
+        { key: undefined, mutation: isMutation ? {} : undefined, permit },
+        payload,
+        redact,
+        where
+      )
+      .pipe(Effect.catch(({ message }) => Effect.succeed(message)))
+})
+
+const test = (name: string, body: () => Effect.fn.Return<void, unknown, any>) =>
+  it(name, () => {
+    const layers = Layer.mergeAll(Bank.layer, Shop.layer, Store.layerMemory)
+    return new Sim().run(Effect.provide(Effect.scoped(Effect.gen(body)), layers) as Effect.Effect<void, unknown>)
+  })
+
+const inBank = 'partition 0 of "Bank"'
+const elsewhere = expect.stringContaining("run in one store")
+
+test("a mutation runs only in the set and by the key of the first function of the user", function* () {
+  const call = yield* routerOf()
+  const places = yield* Effect.forEach(["deposit", "order", "tip", "visit", "pay"] as const, (name) => call(name))
+  expect(places).toEqual([inBank, elsewhere, elsewhere, elsewhere, expect.stringContaining("depends on its payload")])
+})
+
+test("other calls run where they belong, and so do mutations of a named store", function* () {
+  const call = yield* routerOf()
+  const places = yield* Effect.forEach(["order", "tip", "pay", "visit"] as const, (name) =>
+    call(name, { isMutation: false })
+  )
+  expect([...places, yield* call("file")]).toEqual(['partition 0 of "Shop"', inBank, inBank, "Store", "Store"])
+})
+
+test("mutations run on Store without a function of the user, and for a visitor, but not after another error", function* () {
+  expect(yield* (yield* routerOf(["pay", "visit"]))("visit")).toBe("Store")
+  const visit = (yield* routerOf())("visit")
+  expect(yield* Effect.provideService(visit, User, unauthenticated("Log in"))).toBe("Store")
+  expect(yield* Effect.provideService(visit, User, unavailable("No users"))).toContain("No users")
+})
+
+test("a caller without the right learns nothing else", function* () {
+  const call = yield* routerOf()
+  const permit = () => denied("No right")
+  expect(yield* call("pay", { permit })).toContain("No right")
+  for (const isMutation of [true, false])
+    expect(
+      yield* Effect.provideService(call("deposit", { isMutation, permit }), User, unavailable("No users"))
+    ).toContain("No right")
+})
+
+test("an error of the search for a partition is redacted", function* () {
+  const call = (yield* routerOf())("pay", { isMutation: false, redact: () => denied("Redacted") })
+  expect(yield* Effect.provideService(call, User, unavailable("No users"))).toContain("Redacted")
+})
+
+test("the payload of another release stops only a search that needs it", function* () {
+  const payload = yield* Schema.decodeEffect(checkedPayload({ account: Schema.String }, true))({ account: 1 })
+  const call = yield* routerOf()
+  expect(yield* call("pay", { isMutation: false, payload })).toContain("can't find the partition")
+  expect(yield* call("deposit", { isMutation: false, payload })).toBe(inBank)
+})
+
+test("a page's progress is in the user's partition, and that of a visitor on Store", function* () {
+  const { ofMutations } = new Router(api, [["deposit", memberOf("deposit")]], yield* Effect.context<Scope.Scope>())
+  expect(yield* ofMutations).toMatchObject({ name: "Bank", index: 0 })
+  expect(yield* Effect.provideService(ofMutations, User, unauthenticated("Log in"))).toBeUndefined()
+})
+
+test("only a lock in the server's store stops a call, and only one that runs in a partition", function* () {
+  const call = yield* routerOf()
+  const lockIn = ({ engine }: Store["Service"]) => Effect.provideService(Fences, [{ engine } as never])
+  const [own, other] = [lockIn(yield* Store), lockIn(yield* Effect.provide(Store, Shop.at(0)))]
+  expect(yield* own(call("deposit"))).toContain("outside withLock")
+  expect(yield* other(call("deposit"))).toBe(inBank)
+  expect(yield* own(Effect.provideService(call("visit"), User, unauthenticated("Log in")))).toBe("Store")
+})
+
+test("the audit log of a partition opens only if the server has one, and only once", function* () {
+  const { engine } = yield* Effect.provide(Store, Bank.at(0))
+  yield* (yield* routerOf())("deposit")
+  expect(engine.audit).toBeUndefined()
+  const call = yield* Effect.provideService(routerOf(), IsAudited, true)
+  yield* call("deposit")
+  const { audit, backend } = engine
+  yield* call("deposit")
+  expect([audit !== undefined, engine.audit === audit, engine.backend === backend]).toEqual([true, true, true])
+})
+
+test("an error of a partition's Layer that no client can decode is a defect", function* () {
+  const partitions = { ...(yield* Bank), servicesAt: () => Effect.fail("broken") }
+  expect(yield* Effect.exit(servicesOf({ partitions, name: "Bank", index: 0 }))).toEqual(Exit.die("broken"))
+})
+
+it("an API has partitions by a function or by a query", () => {
+  const balance = ServerQuery.make("balance", { ...plain, partition: { of: Bank, by: me } })
+  expect([{ a: api.pay }, { balance }, { a: api.visit }].map(hasPartitions)).toEqual([true, true, false])
+})

@@ -1,0 +1,187 @@
+/** The rules by which a server notices that a store is down, and what it allows then. In simulated time. */
+import { Context, Effect, Exit, type Scope } from "effect"
+import { describe, expect, it } from "vitest"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import type { StoreShape } from "@weft/domain/extension"
+import { closed, commitUnknown, denied, invalidInput, overloaded, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Sim } from "@weft/domain/testing/Sim"
+import { administrator, Caller, userNamed } from "../../src/auth/Caller.ts"
+import type { Place } from "../../src/collections/Kind.ts"
+import { LostStore, requireKnownRights } from "../../src/serve/outages/knownRights.ts"
+import { PartitionWatches } from "../../src/serve/outages/PartitionWatch.ts"
+import { presentOf } from "../../src/serve/outages/presentOf.ts"
+
+/** These rules use only the backend of a store. */
+const storeOf = (backend: object) => ({ engine: { backend } }) as StoreShape
+
+const gone = unavailable("No connection")
+const busy = overloaded("Too many calls", { limit: "maxCalls", max: 1 })
+const lostReply = commitUnknown("No reply", { client: "", sequence: 0 })
+
+const codeOf = (call: Effect.Effect<unknown, StoreError>) =>
+  Effect.match(call, {
+    onSuccess: () => "ok",
+    onFailure: ({ reason }) => ("code" in reason ? reason.code : undefined) ?? reason._tag
+  })
+
+describe("the watch of a partition", () => {
+  const setUp = Effect.gen(function* () {
+    const state = { answer: Effect.void as Effect.Effect<void, StoreError>, probes: 0, changes: 0 }
+    const read = () => {
+      state.probes++
+      return Effect.as(Effect.delay(state.answer, 1), { version: 1 })
+    }
+    const store = storeOf({ capabilities: {}, read })
+    const watches = new PartitionWatches(yield* Effect.context<Scope.Scope>(), timeoutsOf())
+    watches.onChange = () => void state.changes++
+    return { state, store, watches, watch: watches.of(undefined, store) }
+  })
+  const test = (name: string, body: (given: Effect.Success<typeof setUp>) => Effect.fn.Return<void, unknown>) =>
+    it(name, () => new Sim().run(Effect.scoped(Effect.flatMap(setUp, (given) => Effect.gen(() => body(given))))))
+
+  test("does not probe for quick calls, for answers, or at rest", function* ({ state, watch }) {
+    for (const call of [Effect.sleep(100), Effect.fail(busy), Effect.fail(invalidInput("No"))]) {
+      const all = [watch.call(call), watch.call(call), watch.read(call)]
+      expect(yield* Effect.forEach(all, codeOf, { concurrency: 3 })).toEqual(Array(3).fill(yield* codeOf(call)))
+    }
+    yield* Effect.sleep("1 minute")
+    expect(state.probes).toBe(0)
+  })
+
+  test("probes once for slow calls, each time, and interrupts none", function* ({ state, watch }) {
+    const slow = watch.call(Effect.sleep("3 seconds"))
+    yield* Effect.all([slow, Effect.delay(slow, 100)], { concurrency: 2 })
+    expect(state).toMatchObject({ probes: 1, changes: 0 })
+    state.answer = Effect.never
+    yield* slow
+    expect(watch.isDown).toBe(true)
+  })
+
+  test("starts no call and no read while it is down, and keeps one series of probes", function* ({ state, watch }) {
+    state.answer = gone
+    const failed = [gone, closed("Closed"), lostReply].map((error) => codeOf(watch.call(Effect.fail(error))))
+    expect(yield* Effect.all(failed, { concurrency: 3 })).toEqual(["PartitionDown", "PartitionDown", "CommitUnknown"])
+    for (const call of [watch.call(Effect.die("started")), watch.read(Effect.die("started"))])
+      expect(yield* codeOf(call)).toBe("PartitionDown")
+    watch.countQuery(1)
+    yield* Effect.sleep(10_100)
+    expect(state).toMatchObject({ probes: 21, changes: 1 })
+    state.answer = Effect.void
+    yield* Effect.andThen(watch.untilUp, Effect.sleep(1))
+    expect([yield* codeOf(watch.call(Effect.void)), state.changes]).toEqual(["ok", 2])
+  })
+
+  test("keeps the error of a call that has failed for its own reason in an outage", function* ({ state, watch }) {
+    state.answer = Effect.never
+    expect(yield* codeOf(watch.call(Effect.delay(invalidInput("No"), "3 seconds")))).toBe("InvalidInput")
+  })
+
+  test("is up if it answers a probe with an error, and keeps the code of an error", function* ({ state, watch }) {
+    for (const answer of [busy, denied("No")]) {
+      state.answer = answer
+      const errors = [gone, unavailable("Later", { code: "Restoring" }), lostReply]
+      const codes = yield* Effect.forEach(errors, (error) => codeOf(watch.call(Effect.fail(error))))
+      expect([codes, state.changes]).toEqual([["PartitionDown", "Restoring", "CommitUnknown"], 0])
+    }
+  })
+
+  test("ends a read that hangs, and probes again after a probe that hangs", function* ({ state, watch }) {
+    state.answer = Effect.never
+    expect(yield* codeOf(watch.read(Effect.sleep("2 seconds")))).toBe("PartitionDown")
+    yield* Effect.sleep("20 seconds")
+    expect(state.changes).toBe(1)
+    state.answer = Effect.void
+    yield* Effect.sleep("6 seconds")
+    expect(watch.isDown).toBe(false)
+  })
+
+  test("probes after a read that has failed", function* ({ state, watch }) {
+    state.answer = gone
+    yield* Effect.andThen(Effect.flip(watch.read(gone)), Effect.sleep(10))
+    expect(watch.isDown).toBe(true)
+  })
+
+  test("is down if its replica answers, but no leader", function* ({ watches }) {
+    const replica = storeOf({
+      capabilities: { reads: "local" },
+      read: () => Effect.succeed({ version: 1 }),
+      commit: () => gone
+    })
+    const watch = watches.of(undefined, replica)
+    yield* Effect.flip(watch.call(gone))
+    expect(watch.isDown).toBe(true)
+  })
+
+  test("probes while any query follows it", function* ({ state, watch }) {
+    const probes: Array<number> = []
+    for (const change of [1, 1, -1, -1, 1] as const) {
+      watch.countQuery(change)
+      probes.push(
+        yield* Effect.delay(
+          Effect.sync(() => state.probes),
+          5100
+        )
+      )
+    }
+    expect(probes).toEqual([1, 2, 3, 3, 4])
+  })
+
+  test("is one for each partition of each set, and for the server's store", function* ({ store, watch, watches }) {
+    const [bank, shop] = [0, undefined].map((own) => ({
+      stores: { indexOf: () => own },
+      servicesAt: () => Effect.never
+    }))
+    const of = (partitions: unknown, index: number) => watches.of({ partitions, index, name: "" } as Place, store)
+    const all = [watch, of(bank, 0), of(bank, 1), of(bank, 1), of(shop, 0), of(shop, 1), of(bank, 1)]
+    yield* Effect.void
+    expect(all.map((each) => all.indexOf(each))).toEqual([0, 0, 2, 2, 4, 5, 2])
+  })
+})
+
+it.each([
+  // reads, the client's version, after others, the leader's reply, result. The replica is at version 5.
+  ["linearizable", 9, true, undefined, 5],
+  ["local", 5, false, undefined, 5],
+  ["local", 6, false, undefined, "behind"],
+  ["local", 0, true, { _tag: "Committed", version: 5 }, 5],
+  ["local", 0, true, { _tag: "Committed", version: 6 }, "behind"],
+  ["local", 6, true, { _tag: "Committed", version: 5 }, "behind"],
+  ["local", 0, true, { _tag: "Conflict", version: 5 }, "behind"]
+])(
+  "the present of %s reads, from version %i on (after others: %s, %j) is %s",
+  (reads, least, isAfter, reply, result) => {
+    const backend = {
+      capabilities: { reads },
+      read: () => Effect.succeed({ version: 5 }),
+      commit: () => Effect.succeed([reply])
+    }
+    expect(Effect.runSync(Effect.orElseSucceed(presentOf(storeOf(backend))(least, isAfter), () => "behind"))).toBe(
+      result
+    )
+  }
+)
+
+it("without its own store, a server lets only those go on whose rights it knows", () => {
+  const endUser = (functions: Array<string>, confirm?: boolean) =>
+    ({
+      _tag: "EndUser",
+      rights: { functions },
+      confirm: confirm === undefined ? undefined : Effect.succeed(confirm)
+    }) as never
+  const callers = [
+    administrator,
+    endUser(["pay"]),
+    endUser(["pay"], true),
+    endUser(["pay"], false),
+    endUser([]),
+    userNamed("shop")
+  ]
+  const mayGoOn = (lost: StoreError | undefined) =>
+    callers.map((caller) => {
+      const context = Context.add(Context.make(Caller, caller), LostStore, () => lost)
+      return Exit.isSuccess(Effect.runSyncExitWith(context)(requireKnownRights([{ kind: "function", name: "pay" }])))
+    })
+  expect(mayGoOn(gone)).toEqual([true, true, true, false, false, false])
+  expect(mayGoOn(undefined)).not.toContain(false)
+})
