@@ -148,7 +148,7 @@ const laterThan = (path: string, allowed?: string): Ban => {
   const parent = path.slice(0, path.indexOf("/") + 1)
   const relative = later.filter((other) => other !== allowed).map((other) => other.replace(parent, `(${parent})?`))
   return {
-    regex: `^(\\.\\./)+(${[...relative, "(index|extension|internal\\w*)\\.ts"].join("|")})`,
+    regex: `^(\\.\\./)+(${[...relative, "(index|unstable|internal\\w*)\\.ts"].join("|")})`,
     message: "A folder imports only those before it in `domainOrder` of oxlint.config.ts."
   }
 }
@@ -224,7 +224,7 @@ const clientOnly = "The client loads nothing of the server: import only client/ 
 const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
-  layer("domain", ["index.ts", "extension.ts", "internalClient.ts"], attempt),
+  layer("domain", ["index.ts", "unstable.ts", "internalClient.ts"], attempt),
   // The rules after this one lift it for each place that has its order.
   layer("domain", ["*/**/*.ts"], unlisted),
   ...coreRules("packages/domain"),

@@ -13,7 +13,7 @@ export interface Module {
 }
 
 /** Entries that may change in any version (docs/guide/stability.md), and the command, which exports nothing. */
-const notPublic = /^\.\/(internal|core|test|testing|weft)(\/|$)/
+const notPublic = /^\.\/(unstable|internal|core|test|testing|weft)(\/|$)/
 
 export const modulesOf = (folder: string): ReadonlyArray<Module> => {
   const { exports, name }: { exports: Record<string, string>; name: string } = JSON.parse(

@@ -22,6 +22,28 @@ const withHeadingsForNames = (page: string): string =>
 const parts =
   /^((Type )?Parameters|Returns|Examples?|\w+ Signature|Type Declaration|Inherited from|Overrides|Extends|Extended by|Implements|Properties|Methods|Accessors|Constructors?|Throws|See)$/
 
+/** The modules that the short path of the guide imports, by subject. The reference begins with them. */
+const shortPath: Readonly<Record<string, ReadonlyArray<string>>> = {
+  Transactions: ["domain/Store", "domain/Tx"],
+  Data: ["domain/DMap", "domain/DCounter", "domain/DRef", "domain/Migrations"],
+  Stores: ["backends/Backends", "backends/FileBackend", "backends/PostgresBackend"],
+  RPC: ["server/StoreServer", "server/Client", "server/Collections", "server/ServerFunction"],
+  Locks: ["domain/Lock", "domain/Coordination"],
+  "Tuple spaces": ["tuplespace/StoreTupleSpace", "tuplespace/TupleSpace"],
+  Jobs: ["domain/DJobs"]
+}
+
+const linkTo = (module: string): string => `[\`${module.split("/").at(-1)}\`](@weft/${module}.md)`
+
+/** Puts the list of these modules where `tools/reference.md` marks its place. */
+const withShortPath = (page: string): string =>
+  page.replace(
+    "<!-- short path -->",
+    Object.entries(shortPath)
+      .map(([subject, modules]) => `- **${subject}**: ${modules.map(linkTo).join(", ")}`)
+      .join("\n")
+  )
+
 /** Returns a page for each public module, and their index. Writes to the folder `work`. */
 export const referencePages = (work: string): ReadonlyArray<Source> => {
   mkdirSync(work, { recursive: true })
@@ -42,6 +64,6 @@ export const referencePages = (work: string): ReadonlyArray<Source> => {
     .toSorted()
     .map((path) => ({
       path: `reference/${slashed(path)}`,
-      text: withHeadingsForNames(readFileSync(join(out, path), "utf8"))
+      text: withShortPath(withHeadingsForNames(readFileSync(join(out, path), "utf8")))
     }))
 }

@@ -1,15 +1,16 @@
 /** The ways by which processes reach a store in simulated time. Each has other batching on its way. */
 import { Context, Effect, Layer, Redacted, type Scope } from "effect"
 import type { Protocol } from "effect/rpc/RpcClient"
-import * as RaftBackend from "@weft/backends/RaftBackend"
-import { Backend, Store } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { makeCluster } from "@weft/backends/test/raftCluster"
+import { Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/test/FarStore"
 import type { Prng } from "@weft/domain/testing/Prng"
 import type { Sim } from "@weft/domain/testing/Sim"
 import type { Transport } from "@weft/raft/Transport"
 import { Collections } from "@weft/server"
-import * as RemoteBackend from "@weft/server/RemoteBackend"
+import * as RemoteBackend from "../../packages/server/src/client/RemoteBackend.ts"
 import * as StoreServer from "@weft/server/StoreServer"
 import { PromptNetwork } from "../../packages/backends/test/raft/support.ts"
 import { farStore } from "../../packages/domain/test/stm/verify/support/farStore.ts"
@@ -68,7 +69,7 @@ const onRaft: Way["start"] = Effect.fnUntraced(function* (sim) {
     open: (endpoint) =>
       network.open({ ...endpoint, receive: (message) => sim.after(1, () => endpoint.receive(message)) })
   }
-  const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport, tickMillis: neverMillis }))
+  const nodes = yield* makeCluster(["a", "b", "c"], () => ({ transport, tickMillis: neverMillis }))
   let opened = 0
   return Effect.suspend(() => {
     const node = Context.get(nodes[opened++ % nodes.length]!, Backend)

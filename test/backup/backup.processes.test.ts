@@ -7,7 +7,8 @@ import { promisify } from "node:util"
 import { Effect, Layer, Option, Schedule, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
-import { Backend, DMap, Migrations, Store } from "@weft/domain"
+import { DMap, Migrations, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { moves } from "@weft/domain/core/SystemKeys"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -52,7 +53,10 @@ const names = DMap.make("names", { key: Schema.Int, value: Name })
 
 const finishMigration = Effect.gen(function* () {
   yield* DMap.make("names", { key: Schema.Int, value: Schema.String }).set(1, "Ada Lovelace")
-  const split = DMap.migration(Schema.String, (name) => ({ first: name.split(" ")[0]!, last: name.split(" ")[1]! }))
+  const split = Migrations.migration(Schema.String, (name) => ({
+    first: name.split(" ")[0]!,
+    last: name.split(" ")[1]!
+  }))
   yield* Migrations.migrate(DMap.make("names", { key: Schema.Int, value: Name, migrations: [split] }))
 })
 

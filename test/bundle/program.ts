@@ -10,6 +10,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import { DCounter, DMap, DQueue, Store, Tx } from "@weft/domain"
 import * as Backends from "@weft/backends/Backends"
 import * as FileBackend from "@weft/backends/FileBackend"
+import * as FileMaintenance from "@weft/backends/internal/FileMaintenance"
 import * as Monitoring from "@weft/server/Monitoring"
 import * as Page from "@weft/server/Page"
 import * as StoreServer from "@weft/server/StoreServer"
@@ -63,7 +64,7 @@ const inThread = <E>(self: Effect.Effect<unknown, E>) =>
 
 const parts: Readonly<Record<string, Effect.Effect<unknown, unknown>>> = {
   file: Effect.andThen(workOn("file:a.weft"), workOn("file:a.weft")),
-  backup: Effect.andThen(workOn("file:b.weft"), inThread(FileBackend.backup({ path: "b.weft", to: "b.backup" }))),
+  integrity: Effect.andThen(workOn("file:b.weft"), inThread(FileMaintenance.integrity({ path: "b.weft" }))),
   raft: inThread(Effect.replicateEffect(workOn("raft://a=127.0.0.1:0?id=a&path=a.raft"), 2)),
   served: Effect.gen(function* () {
     const server = Context.get(yield* Layer.build(StoreServer.layer({ port: 0 })), SocketServer)

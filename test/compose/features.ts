@@ -32,7 +32,7 @@ import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Client, Collections, ServerFunction, ServerQuery } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
 import { StoreTupleSpace } from "@weft/tuplespace"
@@ -246,11 +246,11 @@ export const features: ReadonlyArray<Feature> = [
 export const others: Record<string, string> = {
   "It is a place in places.ts, or the Layer of one.": "StoreServer Tcp Client Worker Workers",
   "It makes a Layer or a backend, which code does not call.": `
-    Backend BackendKit MemoryBackend BrowserClient RemoteBackend RemoteStore StoreRpcs Monitoring Page WeftCluster`,
+    Backend BrowserClient RemoteStore Monitoring Page WeftCluster`,
   "It has values, types or settings, and no operation on a store.": `
     Api Key Paging RetryPolicy Sessions StoreError Tokens TupleSpace WorkerPlaces`,
   "It uses no store of its caller.": "FenceVerifier JobThreads LocalLock LocalTupleSpace Members WorkerHost",
-  "It goes through a feature that has a row.": "Atoms Live Login Rights View extension",
+  "It goes through a feature that has a row.": "Atoms Live Login Rights View",
   "It would take the store away from the other rows. test/joins has its refusal.": "Move"
 }
 

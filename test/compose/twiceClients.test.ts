@@ -7,7 +7,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { Collections } from "@weft/server"
 import * as Api from "@weft/server/Api"
 import * as Atoms from "@weft/server/Atoms"
-import * as BrowserClient from "@weft/server/BrowserClient"
+import * as RemoteStore from "@weft/server/RemoteStore"
 import * as Live from "@weft/server/Live"
 import * as ServerQuery from "@weft/server/ServerQuery"
 import { StoreTupleSpace } from "@weft/tuplespace"
@@ -88,7 +88,7 @@ describe("two services whose members have the same names", () => {
 
   // Shipping's client reaches no server. So a call, a session or a release that uses it fails or never ends.
   const nowhere = Collections.layerRemote(shipping).pipe(
-    Layer.provide(BrowserClient.layerConnection("ws://127.0.0.1:1"))
+    Layer.provide(RemoteStore.layerConnection({ url: "ws://127.0.0.1:1" }))
   )
 
   it.live.each(Object.entries(rows))(

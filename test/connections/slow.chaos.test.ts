@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
-import { Backend } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as Sessions from "@weft/domain/Sessions"
 import * as Postgres from "../../packages/backends/test/postgres/operations/support.ts"
 import * as Redis from "../../packages/backends/test/redis/support.ts"

@@ -6,12 +6,11 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
+import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import {
   Apply,
-  Backend,
   type Cell,
   type Change,
-  type ChangesRequest,
   type CommitRecord,
   type Entry,
   Limits,
@@ -19,7 +18,7 @@ import {
   type Range,
   sealRequest,
   select
-} from "@weft/domain/BackendKit"
+} from "@weft/domain/unstable"
 
 const limits = Limits.make({ clients: 1_000_000, recentCommits: 1_000_000, outcomesPerClient: 1_000_000 })
 

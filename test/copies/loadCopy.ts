@@ -5,7 +5,7 @@ import type * as FileBackend from "@weft/backends/FileBackend"
 import type * as Domain from "@weft/domain"
 import type * as Coordination from "@weft/domain/Coordination"
 import type * as Lock from "@weft/domain/Lock"
-import type * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type * as Client from "@weft/server/Client"
 import type * as Collections from "@weft/server/Collections"
 import type * as Tuples from "@weft/tuplespace"
@@ -62,7 +62,7 @@ export const loadWeft = async (copy: Copy) => ({
   ...(await loadCopy<typeof Domain>(copy, "@weft/domain")),
   Lock: await loadCopy<typeof Lock>(copy, "@weft/domain/Lock"),
   Coordination: await loadCopy<typeof Coordination>(copy, "@weft/domain/Coordination"),
-  MemoryBackend: await loadCopy<typeof MemoryBackend>(copy, "@weft/domain/MemoryBackend"),
+  MemoryBackend: await loadCopy<typeof MemoryBackend>(copy, "@weft/domain/internal/MemoryBackend"),
   FileBackend: await loadCopy<typeof FileBackend>(copy, "@weft/backends/FileBackend"),
   Tuples: await loadCopy<typeof Tuples>(copy, "@weft/tuplespace"),
   Collections: await loadCopy<typeof Collections>(copy, "@weft/server/Collections"),

@@ -15,7 +15,7 @@ import { Activity, DurableClock, Workflow, type WorkflowEngine } from "effect/wo
 import { DQueue, DRef, Store, Tx } from "@weft/domain"
 import * as WeftCluster from "@weft/domain/effect/WeftCluster"
 import { outsideTransactions } from "@weft/domain/internal"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { withoutSyncMethods } from "@weft/domain/test/CollectionSuite"
 import { until } from "@weft/domain/test/until"
 

@@ -3,9 +3,10 @@ import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
 import { type Context, Effect, Layer, type Scope } from "effect"
-import { Backend, Store } from "@weft/domain"
+import { Store } from "@weft/domain"
 import * as FileBackend from "@weft/backends/FileBackend"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 
 /** A temporary directory, in memory if possible. */
 export const directory = Effect.acquireRelease(

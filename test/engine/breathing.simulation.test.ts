@@ -6,8 +6,9 @@ import { Effect, Exit, Fiber, Layer, ManagedRuntime, Schema, SchemaGetter, Strea
 import { TestClock } from "effect/testing"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { Archive, Backend, DCounter, DJobs, DList, DMap, DQueue, DSet, DTopic, Store, Tx } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Archive, DCounter, DJobs, DList, DMap, DQueue, DSet, DTopic, Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
 import * as Sim from "../../packages/domain/testing/Sim.ts"
 

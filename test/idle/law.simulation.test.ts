@@ -5,7 +5,7 @@
 import { Effect, Latch, Layer, Record, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, Partitions } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Collections } from "@weft/server"
 import { features, withoutSockets } from "../compose/features.ts"
 import { Stage } from "../outages/stage.ts"

@@ -21,8 +21,8 @@ import {
   Tx,
   View
 } from "@weft/domain"
-import { versionedOf } from "@weft/domain/extension"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { versionedOf } from "@weft/domain/unstable"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { type Row, rowsOf, type Subject, subject } from "./rows.ts"
 
 const value = Schema.Int
@@ -339,7 +339,7 @@ export const collectionRows: ReadonlyArray<Row> = [
     },
     isRefused: { explain: (h) => Tx.explain(h.get), live: (h) => Tx.live(h.get), versioned: (h) => Tx.versioned(h.get) }
   }),
-  ...rowsOf("extension", ref, { isRefused: { versionedOf: (h) => versionedOf(Store, "read", h.get) } }),
+  ...rowsOf("unstable", ref, { isRefused: { versionedOf: (h) => versionedOf(Store, "read", h.get) } }),
   ...rowsOf("Changes", ref, { isRefused: { listen: (h) => Changes.listen(h.changes()) } }),
   ...rowsOf("Catalog", map, {
     joins: {

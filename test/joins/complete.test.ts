@@ -26,7 +26,7 @@ it("the law has a row for each public operation", () => {
     "without a row"
   ).toEqual([])
   expect(
-    known.filter((name) => !publicNames.includes(name)),
+    known.filter((name) => !publicNames.includes(name) && !name.startsWith("unstable.")),
     "not public"
   ).toEqual([])
 })

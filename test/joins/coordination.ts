@@ -1,7 +1,7 @@
 /** What each operation of jobs, locks and tuple spaces does inside a transaction. */
 import { Deferred, Effect, FileSystem, Layer, Schema } from "effect"
 import { Coordination, DJobs, Lock, Namespaces, Partitions, Store } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreTupleSpace, TupleSpace, Worker, Workers } from "@weft/tuplespace"
 import { type Row, rowsOf, subject } from "./rows.ts"
 

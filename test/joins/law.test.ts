@@ -4,9 +4,10 @@
  */
 import { Effect, Fiber } from "effect"
 import { describe, expect, it } from "vitest"
-import { type Backend, Tx } from "@weft/domain"
+import { Tx } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
 import { isSystemKey } from "@weft/domain/core/SystemKeys"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
 import * as Sim from "../../packages/domain/testing/Sim.ts"
 import { collectionRows } from "./collections.ts"

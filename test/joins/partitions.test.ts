@@ -2,7 +2,7 @@
 import { assert, it } from "vitest"
 import { Cause, Effect, Exit, Layer, Schema } from "effect"
 import { DList, DQueue, DRef, DTopic, Partitions, Store } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { collectionRows } from "./collections.ts"
 
 class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => MemoryBackend.layer() }) {}

@@ -1,9 +1,9 @@
 /** Counts what an operation costs. */
 import { Array, Effect, Stream } from "effect"
-import type { Backend } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
 import type { Cell, Change, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
 import * as Sim from "../../packages/domain/testing/Sim.ts"
 import { counts, noCounts, type Row, type Share, type Step } from "./rows.ts"

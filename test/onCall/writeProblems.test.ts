@@ -1,7 +1,7 @@
 /** How often a server tries a write, and how long it lets a request wait for that. */
 import { Effect } from "effect"
 import { expect, it } from "vitest"
-import { Backend } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { denied } from "@weft/domain/internal/errors"
 import { simulate, World } from "../../packages/domain/test/admin/move/World.ts"
 import { watchWrites, writeProblemsOf } from "../../packages/server/src/admin/writeProblems.ts"

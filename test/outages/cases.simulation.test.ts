@@ -1,22 +1,11 @@
 /** What the table of the law can't show: limits, bounds, interruptions, and work of many steps. */
 import { Array, Effect, Exit, Fiber, Latch, Layer, Schedule, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
-import {
-  Backend,
-  DCounter,
-  DJobs,
-  DMap,
-  DQueue,
-  Lock,
-  Migrations,
-  Partitions,
-  Store,
-  type StoreError,
-  Tx
-} from "@weft/domain"
-import { inSmallSteps } from "@weft/domain/extension"
+import { DCounter, DJobs, DMap, DQueue, Lock, Migrations, Partitions, Store, type StoreError, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { inSmallSteps } from "@weft/domain/unstable"
 import { limitExceeded, unavailable } from "@weft/domain/internal/errors"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"

@@ -1,9 +1,10 @@
 /** A store whose calls can fail, and a process that uses it directly or through a real server, in simulated time. */
 import { type Context, Deferred, Duration, Effect, Exit, Latch, Layer, Logger, Redacted, Scope, Stream } from "effect"
 import type { Protocol } from "effect/rpc/RpcClient"
-import { Backend, Store, type StoreError } from "@weft/domain"
+import { Store, type StoreError } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { commitUnknown, overloaded, unavailable } from "@weft/domain/internal/errors"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreOptions } from "@weft/domain/Store"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"

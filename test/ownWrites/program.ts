@@ -1,7 +1,7 @@
 /** Draws programs, and runs them on new stores. The simulated time stands still, except in the step `sleep`. */
 import { Effect, Predicate, References } from "effect"
 import { Tx } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "../../packages/domain/test/support/FarStore.ts"
 import { Prng } from "../../packages/domain/testing/Prng.ts"
 import * as Sim from "../../packages/domain/testing/Sim.ts"

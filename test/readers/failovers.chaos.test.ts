@@ -2,9 +2,9 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
-import * as RaftBackend from "@weft/backends/RaftBackend"
 import * as RedisBackend from "@weft/backends/RedisBackend"
-import { Backend } from "@weft/domain"
+import { makeCluster } from "@weft/backends/test/raftCluster"
+import { Backend } from "@weft/domain/Backend"
 import { subjects } from "@weft/domain/test/readers/subjects"
 import { throughFault, throughLoss } from "@weft/domain/test/readers/reports"
 import { playRounds } from "@weft/domain/test/readers/rounds"
@@ -76,7 +76,7 @@ it.live("readers keep their snapshots when Raft elects another leader, and when 
   Effect.gen(function* () {
     const network = new PromptNetwork(3)
     const settings = { ...quick, transport: network, leaderWaitMillis: 600_000, raftLimits: { electionTicks: 50 } }
-    const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => settings)
+    const nodes = yield* makeCluster(["a", "b", "c"], () => settings)
     const [a, b] = nodes.map((node) => Layer.succeed(Backend, Context.get(node, Backend)))
     const world = yield* World.make({ backend: b!, readersBackend: a! }, subjects)
     // The node of the readers is the first leader. It misses these writes, and catches up when it returns.

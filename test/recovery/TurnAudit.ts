@@ -3,7 +3,7 @@
  * in spite of such a fault, which then starves a process or stalls a key only now and then.
  */
 import { Effect } from "effect"
-import type { Backend } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
 import type { CommitRequest, TurnRequest } from "@weft/domain/core/commits/Commit"
 import { maxTurnWaitMillis, turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import type { Sim } from "@weft/domain/testing/Sim"

@@ -1,9 +1,10 @@
 /** Plays one history in simulated time. It sees only what callers and the store see. */
 import { Array, Effect, Fiber, Latch, Layer, Redacted, References, Schedule } from "effect"
-import { Backend, Store as WeftStore } from "@weft/domain"
+import { Store as WeftStore } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"

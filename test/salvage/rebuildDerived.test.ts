@@ -7,7 +7,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { fromCounter, toCounter, type Value } from "@weft/domain/core/values/Value"
 import { rebuildDerived } from "@weft/domain/internal/salvage"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreTupleSpace } from "@weft/tuplespace"
 
 const value = Schema.Int

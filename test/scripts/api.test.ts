@@ -9,7 +9,10 @@ const folder = mkdtempSync(join(tmpdir(), "weft-api-"))
 afterAll(() => rmSync(folder, { recursive: true }))
 
 const files = {
-  "package.json": JSON.stringify({ name: "p", exports: { "./Shop": "./Shop.ts", "./internal/parts": "./parts.ts" } }),
+  "package.json": JSON.stringify({
+    name: "p",
+    exports: { "./Shop": "./Shop.ts", "./internal/parts": "./parts.ts", "./unstable": "./more.ts" }
+  }),
   "parts.ts": "export class Part {}\nexport const size = 1\nexport interface Size {}",
   "more.ts": "export const leaked = 1",
   "Shop.ts": `
@@ -26,7 +29,7 @@ const files = {
 for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text)
 const modules = modulesOf(folder)
 
-it("lists types and values, also those of other files, but no internal entry", () => {
+it("lists types and values, also those of other files, but no internal or unstable entry", () => {
   expect(reportOf(modules).trimEnd().split("\n")).toEqual([
     "p/Shop Item class",
     "p/Shop Parts module",

@@ -1,7 +1,8 @@
 /** How the suite of tuple spaces runs on any store. */
 import { Effect, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
-import type { Backend, Store } from "@weft/domain"
+import type { Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
 import { patientStore } from "@weft/domain/test/patience"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/test/provideStore"

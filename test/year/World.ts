@@ -2,14 +2,15 @@
 import { Clock, Deferred, Effect, Exit, Scope } from "effect"
 import type { Store } from "@weft/domain"
 import { format } from "@weft/domain/core/keys/KeyDecode"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { storeError } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Sim from "@weft/domain/testing/Sim"
 
 export const dayMillis = 86_400_000
 
-const dead = StoreError.make(new StoreError.Unavailable({ message: "The process is dead" }))
+const dead = storeError(new StoreError.Unavailable({ message: "The process is dead" }))
 
 export type Process = Effect.Success<ReturnType<World["start"]>>
 

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest"
 import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Store, Tx } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { fromCounter } from "@weft/domain/core/values/Value"
-import { Operation } from "@weft/domain/extension"
+import { Operation } from "@weft/domain/unstable"
 import { uses } from "./uses.ts"
 import { dayMillis, World } from "./World.ts"
 

@@ -7,12 +7,11 @@
  * Needs the package `koffi` (`npm install koffi`) and the library `librados2`, version 15 or later.
  * docs/internals/CEPH.md has the settings.
  */
-import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat, epochAfter } from "@weft/domain/BackendKit"
+import { checkFormat, epochAfter } from "@weft/domain/unstable"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -20,6 +19,7 @@ import { feed } from "@weft/domain/core/machine/MachineReads"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
+import { defaultLimits } from "./internal/ceph/defaultLimits.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
 import { identityOf, originKey, originOf } from "@weft/domain/core/StoreIdentity"
@@ -27,15 +27,6 @@ import { otherStore } from "@weft/domain/internal/client"
 
 export interface Options extends Settings {
   readonly limits?: Partial<Limits> | undefined
-}
-
-/** Default limits. A request is also refused if it exceeds `maxWriteBytes` with the cells that it replaces. */
-export const defaultLimits: Partial<Limits> = {
-  valueBytes: 4 * 1024 * 1024,
-  requestBytes: 16 * 1024 * 1024,
-  requestWrites: 60_000,
-  deleteRangeKeys: 20_000,
-  recentCommits: 8192
 }
 
 /**
@@ -46,24 +37,6 @@ export const defaultLimits: Partial<Limits> = {
  * - Cost: a batch of commits is 1 write to one object. A read asks the cluster for new commits.
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
-
-/**
- * Opens the store with settings from the configuration. They have the names of `Options`.
- *
- * - Errors: as `layer`, and `ConfigError`.
- * - Cost: as `layer`.
- */
-export const layerConfig = (
-  config: Config.Config<Options> = options
-): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.effect(Backend, Effect.flatMap(config, make))
-
-const options: Config.Config<Options> = Config.all({
-  monitors: Config.String("monitors"),
-  pool: Config.String("pool"),
-  name: Config.String("name").pipe(Config.withDefault("default")),
-  client: Config.String("client").pipe(Config.withDefault("admin")),
-  key: Config.String("key").pipe(Config.withDefault(undefined))
-})
 
 /**
  * Opens the store as a `Backend`, until the scope closes.

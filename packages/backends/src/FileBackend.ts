@@ -12,16 +12,11 @@
  */
 import { existsSync } from "node:fs"
 import * as Clock from "effect/Clock"
-import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { PlatformError } from "effect/PlatformError"
-import * as Schedule from "effect/Schedule"
-import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat } from "@weft/domain/BackendKit"
-import type * as Backup from "@weft/domain/Backup"
+import { checkFormat } from "@weft/domain/unstable"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -29,24 +24,14 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { feed, withProgress } from "@weft/domain/core/machine/MachineReads"
 import { ReadCacheBytes } from "@weft/domain/internal/client"
 import type * as StoreError from "@weft/domain/StoreError"
-import { Database, defaultWalPages } from "./internal/file/Database.ts"
-import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
-import { checkedBackup } from "./internal/file/maintenance/checkedBackup.ts"
-import { compactionSteps } from "./internal/file/maintenance/compaction.ts"
-import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
-import type { Integrity } from "./internal/file/maintenance/maintenance.ts"
-import { Replacement } from "./internal/file/maintenance/Replacement.ts"
-import { FileMode } from "./Settings.ts"
-import { refuseBadPath } from "./internal/file/openFile.ts"
+import type { FileStore } from "./internal/file/FileStore.ts"
+import { open, retryWhileBusy } from "./internal/file/openStore.ts"
 import type { Journal } from "./internal/file/Presence.ts"
-import { defaultFlushCells } from "./internal/file/UnflushedCells.ts"
 import { defaultPollMillis } from "./internal/file/ProcessSignals.ts"
 import { lockRetryMillis, Writer } from "./internal/file/Writer.ts"
 import * as SqliteError from "./internal/file/sqliteError.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
-
-export type { Integrity } from "./internal/file/maintenance/maintenance.ts"
 
 export interface Options {
   /**
@@ -79,12 +64,6 @@ export interface Options {
   readonly limits?: Partial<Limits> | undefined
 }
 
-/** Default of `cacheBytes`, in bytes. */
-export const defaultCacheBytes = 64 * 1024 * 1024
-
-/** Default of `pageBytes`, in bytes. */
-export const defaultPageBytes = 4096
-
 /**
  * Opens the store, and creates the file if there is none.
  *
@@ -109,30 +88,6 @@ export const defaultPageBytes = 4096
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))
-
-/**
- * Opens the store with settings from the configuration. They have the names of `Options`. `limits` cannot be
- * configured.
- *
- * - Errors: as `layer`, and `ConfigError`.
- * - Cost: as `layer`.
- */
-export const layerConfig = (
-  config: Config.Config<Options> = options
-): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
-  Layer.effect(Backend, Effect.flatMap(config, make))
-
-const options: Config.Config<Options> = Config.all({
-  path: Config.String("path"),
-  journal: Config.Literals(["wal", "rollback"], "journal").pipe(Config.withDefault("wal" as const)),
-  mode: Config.schema(FileMode, "mode").pipe(Config.withDefault(undefined)),
-  cacheBytes: Config.Int("cacheBytes").pipe(Config.withDefault(defaultCacheBytes)),
-  maxLogBytes: Config.Int("maxLogBytes").pipe(Config.withDefault(defaultMaxLogBytes)),
-  flushCells: Config.Int("flushCells").pipe(Config.withDefault(defaultFlushCells)),
-  pageBytes: Config.Int("pageBytes").pipe(Config.withDefault(defaultPageBytes)),
-  walPages: Config.Int("walPages").pipe(Config.withDefault(defaultWalPages)),
-  pollMillis: Config.Int("pollMillis").pipe(Config.withDefault(defaultPollMillis))
-})
 
 /**
  * Opens the store as a `Backend`, until the scope closes.
@@ -167,126 +122,6 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
-/**
- * Checks SQLite's structure, every cell and every log row. The store may be in use. Returns what it has found.
- *
- * - Errors: `InvalidInput` if there is no store at `path`. Otherwise as `layer`.
- * - Cost: reads the whole file once.
- */
-export const integrity = (
-  options: Pick<Options, "path" | "journal">
-): Effect.Effect<Integrity, StoreError.StoreError> =>
-  Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" })
-
-/**
- * Checks the store as `integrity` does, then writes a backup to the new file `to`, as `Backup.toFile` does. The store
- * may be in use. Fails with `Corrupt` if the check finds corruption, and with `InvalidInput` if the store is missing or
- * `to` exists. Needs the package `@effect/platform-node`.
- *
- * - Cost: reads the whole file twice.
- */
-export const backup = ({
-  to,
-  ...options
-}: Options & { readonly to: string }): Effect.Effect<Backup.Summary, StoreError.StoreError | PlatformError> =>
-  Effect.flatMap(integrity(options), (found) => checkedBackup(found, layer(options), to))
-
-/**
- * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`
- * says what was left out. No process may have the store open, and it stays as it is.
- *
- * Sizes in the copy count the entries that were saved. The indexes and totals of a map are built anew at their first use.
- *
- * - Errors: `StoreError` if the store can't be opened, or `to` can't be created.
- * - Cost: reads the whole file, and writes what it can read.
- */
-export const salvage = (options: {
-  readonly path: string
-  readonly to: string
-}): Effect.Effect<Integrity, StoreError.StoreError> =>
-  Maintainer.runTask({ _tag: "salvage", path: options.path, to: options.to })
-
-/**
- * Makes a new store, lets `fill` write to it, and then moves it to `path` in one step. Use it with `Backup.restore` if the
- * store there is corrupt. If `fill` fails or is killed, nothing changes. No process may have the old store open.
- *
- * The new store has the permissions of the old one, and a later epoch. Without an old one, it has `mode`.
- *
- * - Errors: those of `fill`, and `StoreError` if the old store is in use or the new one can't be made.
- * - Cost: that of `fill`, and disk space for both stores.
- */
-export const replace = <A, E, R>(
-  options: Options,
-  fill: Effect.Effect<A, E, R>
-): Effect.Effect<A, E | StoreError.StoreError, Exclude<R, Backend>> => {
-  const attempt = <B>(work: () => B) => retryWhileBusy(options.path, "be replaced", work)
-  const fillAndMove = Effect.fnUntraced(function* (replacement: Replacement) {
-    const result = yield* Effect.acquireUseRelease(
-      Scope.make(),
-      Effect.fnUntraced(function* (scope) {
-        const backend = yield* Scope.provide(make({ ...options, path: replacement.tempFile }), scope)
-        const filled = yield* Effect.provideService(fill, Backend, backend)
-        // The new store must be in a later epoch than the one that it replaces, whose commits may be lost.
-        const lost = yield* attempt(() => replacement.lostVersion())
-        if (lost !== undefined) yield* backend.raiseEpoch!(lost)
-        return filled
-      }),
-      Scope.close
-    )
-    yield* attempt(() => replacement.finish())
-    return result
-  })
-  return Effect.acquireUseRelease(
-    attempt(() => new Replacement(options.path, options.mode)),
-    fillAndMove,
-    (replacement) => Effect.sync(() => replacement.discard())
-  )
-}
-
-/**
- * Makes the file about as small as its contents. The store may be in use.
- *
- * The log has the values that were overwritten or deleted, so only its last MiB stays. A change stream that is further
- * behind gets a `Gap`.
- *
- * - Errors: `InvalidInput` if there is no store at `path`. Otherwise as `layer`.
- * - Cost: writes all data anew, in short transactions between which others commit. The file may grow meanwhile.
- */
-export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effect<void, StoreError.StoreError> => {
-  const attempt = <A>(work: () => A) => retryWhileBusy(options.path, "be compacted", work)
-  const repeat = (step: () => boolean) =>
-    Effect.repeat(Effect.delay(attempt(step), compactPauseMillis), { while: Boolean })
-  // Opens the store without limits on its log, because the processes that use it may keep a longer log than the
-  // defaults allow. So nothing but the steps of the compaction trims the log.
-  const limits = MachineLimits.make({ recentCommits: Number.MAX_SAFE_INTEGER })
-  return Effect.acquireUseRelease(
-    Effect.andThen(
-      attempt(() => refuseBadPath(options.path, { mustExist: true })),
-      open({ ...options, maxLogBytes: Infinity }, limits)
-    ),
-    (store) => Effect.forEach(compactionSteps(store), repeat, { discard: true }),
-    (store) => Effect.sync(() => store.close())
-  )
-}
-
-/** Runs work that needs the file's lock. `doing` completes the sentence "The store could not ...". */
-const retryWhileBusy = <A>(path: string, doing: string, work: () => A): Effect.Effect<A, StoreError.StoreError> =>
-  Effect.retry(Effect.try({ try: work, catch: (error) => new Thrown(error) }), {
-    while: ({ error }) => SqliteError.isBusy(error),
-    schedule: Schedule.spaced("2 millis").pipe(Schedule.upTo({ times: openRetries }))
-  }).pipe(Effect.mapError(({ error }) => SqliteError.toStoreError(path, doing, error)))
-
-/** Between two steps of `compact`, processes that wait for the file's lock have time to try it. In milliseconds. */
-const compactPauseMillis = 3 * lockRetryMillis
-
-const databaseOptions = (options: Pick<Options, "path" | "journal" | "mode" | "pageBytes" | "walPages">) => ({
-  mode: options.mode,
-  walPages: options.walPages,
-  path: options.path,
-  journal: options.journal ?? ("wal" as const),
-  pageBytes: options.pageBytes ?? defaultPageBytes
-})
-
 const capabilities = (limits: Limits): Capabilities => ({
   name: "file",
   durability: "disk",
@@ -308,53 +143,6 @@ const startWriter = (
       return SqliteError.toStoreError(path, "be opened", error)
     }
   })
-
-/** Retries while another process creates or closes the file. Only the pauses can be interrupted. */
-const open = (options: Options, limits: Limits): Effect.Effect<FileStore, StoreError.StoreError> => {
-  const attempt = Effect.try({
-    try: () => {
-      const database = new Database({ ...databaseOptions(options), version: Version.none })
-      try {
-        const cacheBytes = options.cacheBytes ?? defaultCacheBytes
-        const maxLogBytes = options.maxLogBytes ?? defaultMaxLogBytes
-        return new FileStore(database, {
-          limits,
-          cacheBytes,
-          maxLogBytes,
-          flushCells: options.flushCells ?? defaultFlushCells
-        })
-      } catch (error) {
-        database.close()
-        throw error
-      }
-    },
-    catch: (error) => new Thrown(error)
-  })
-  const openWithRetries = (left: number): Effect.Effect<FileStore, StoreError.StoreError> =>
-    Effect.catch(attempt, ({ error }) =>
-      SqliteError.isBusy(error) && left > 0
-        ? Effect.andThen(Effect.interruptible(Effect.sleep(openRetryMillis)), openWithRetries(left - 1))
-        : Effect.fail(SqliteError.toStoreError(options.path, "be opened", error))
-    )
-  return Effect.suspend(() => openWithRetries(openRetries))
-}
-
-/** An error of SQLite or the file system, before it becomes a `StoreError`. */
-class Thrown {
-  readonly error: unknown
-  constructor(error: unknown) {
-    this.error = error
-  }
-}
-
-/** The pause between two tries to open a busy file, in milliseconds. */
-const openRetryMillis = 10
-
-/**
- * How often a busy file is tried again. Opening pauses for `openRetryMillis` each time, so it gives up after about 10
- * seconds. `retryWhileBusy` pauses for 2 milliseconds, so it gives up after about 2 seconds.
- */
-const openRetries = 1000
 
 /**
  * Begins the epoch after that of `above`. If no further epoch is left, the store stays in the last one, and skips the

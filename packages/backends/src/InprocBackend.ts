@@ -1,2 +1,6 @@
-/** A store in memory. Its data is lost when the process ends. See `@weft/domain/MemoryBackend`. */
-export { byName, layer, make, of, type Options } from "@weft/domain/MemoryBackend"
+/**
+ * A store in the memory of this process. Its data is lost when the process ends.
+ *
+ * Each call of `layer` makes a new store. To share one, keep the Layer in a constant and provide it once.
+ */
+export { byName, layer, make, type Options } from "@weft/domain/internal/MemoryBackend"

@@ -1,7 +1,7 @@
 /**
  * Parts for the settings of a store, which an address can give: `file:desk.weft?cacheBytes=1000000&limits.keyBytes=512`.
  * Each Schema takes its value as it is, or as the string in an address. docs/operations/settings.md lists all settings.
- * These names may change in any version.
+ * This is the entry `@weft/backends/unstable`, for authors of stores. Its names may change in any version.
  */
 import { accessSync, constants, readFileSync, statSync } from "node:fs"
 import * as Effect from "effect/Effect"

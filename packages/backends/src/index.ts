@@ -1,6 +1,5 @@
 /** Stores for Weft: in memory, in a file, in PostgreSQL, on a Redis server, on a Ceph cluster, and on a Raft cluster. */
 export * as Backends from "./Backends.ts"
-export { BackendRegistry, type Plugin } from "./BackendRegistry.ts"
 export * as CephBackend from "./CephBackend.ts"
 export * as FileBackend from "./FileBackend.ts"
 export * as InprocBackend from "./InprocBackend.ts"

@@ -5,16 +5,17 @@ import * as Layer from "effect/Layer"
 import { Backend } from "@weft/domain/Backend"
 import { Machine, type Options } from "@weft/domain/core/machine/Machine"
 import { make as version } from "@weft/domain/core/commits/Version"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { smallLimits, suite } from "@weft/domain/testing/BackendSuite"
 import * as InprocBackend from "../src/InprocBackend.ts"
 
 /** Keeps the data when the Layer is closed, so that it can be opened again in a new epoch. */
 const place = (options: Options) => {
   const machine = new Machine(options)
-  const layer = Layer.sync(Backend, () => InprocBackend.of(machine))
+  const layer = Layer.sync(Backend, () => MemoryBackend.of(machine))
   const newEpoch = Layer.sync(Backend, () => {
     machine.raiseEpoch()
-    return InprocBackend.of(machine)
+    return MemoryBackend.of(machine)
   })
   return { layer, newEpoch }
 }

@@ -2,14 +2,14 @@
 import { Effect, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, Store, Tx } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as CephBackend from "../src/CephBackend.ts"
-import * as PostgresBackend from "../src/PostgresBackend.ts"
-import * as RaftBackend from "../src/RaftBackend.ts"
-import * as RedisBackend from "../src/RedisBackend.ts"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { defaultLimits as ceph } from "../src/internal/ceph/defaultLimits.ts"
+import { defaultLimits as postgres } from "../src/internal/postgres/defaultLimits.ts"
+import { defaultLimits as raft } from "../src/internal/raft/defaultLimits.ts"
+import { defaultLimits as redis } from "../src/internal/redis/defaultLimits.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })
-const all = [CephBackend, PostgresBackend, RaftBackend, RedisBackend].map(({ defaultLimits }) => defaultLimits)
+const all = [ceph, postgres, raft, redis]
 const lowest = Object.fromEntries(
   all
     .flatMap((limits) => Object.entries(limits))

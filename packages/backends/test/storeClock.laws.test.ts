@@ -12,6 +12,7 @@ import * as RaftBackend from "../src/RaftBackend.ts"
 import * as raft from "./raft/support.ts"
 import { onBothWays } from "./services/onPostgres.ts"
 import { onRedis } from "./services/onRedis.ts"
+import { makeCluster } from "./support/raftCluster.ts"
 
 const law = (address: () => string) =>
   void it.live("a process with a wrong clock uses the store's", () => followsStoreClock(Backends.layer(address())))
@@ -37,7 +38,7 @@ it.live("a Raft node that never reads from its leader has the time of each new l
         })
     }
     const options = { ...raft.quick, transport, consistency: "quorum" } as const
-    const [first] = yield* RaftBackend.makeCluster(["a", "b", "c"], () => options)
+    const [first] = yield* makeCluster(["a", "b", "c"], () => options)
     const { node } = Context.get(first!, RaftBackend.Replica)
     const store = yield* Layer.build(Store.layer(Layer.succeed(Backend, Context.get(first!, Backend))))
     for (const leader of ["b", "c", "a"]) {

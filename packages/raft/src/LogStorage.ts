@@ -1,6 +1,7 @@
 /**
  * Defines how a Raft node stores its data: its term and vote, the log entries and the snapshots. Read it before you write
  * another storage. `SqliteLogStorage` and `MemoryLogStorage` are the existing ones.
+ * This is the entry `@weft/raft/unstable`. Its names may change in any version.
  *
  * Data is durable before the node tells others anything that depends on it. The interface uses plain callbacks, like the
  * driver that calls it, and `LogStorageFactory` wraps it in Effect. Each of these rules has a test in the exported suite
@@ -41,6 +42,18 @@ import type {
 } from "./core/Types.ts"
 import { type FailureReason, isFinalReason } from "./storage/FailureReason.ts"
 import { typeId } from "./core/typeId.ts"
+
+export type {
+  ArrivedChunk,
+  CorruptedRange,
+  Entry,
+  HardState,
+  IndexRange,
+  Install,
+  PersistWork,
+  Restored,
+  SnapshotMeta
+} from "./core/Types.ts"
 
 /** The file has a newer format than this version of Weft can read. Nothing was changed. */
 export class FormatNewer extends Schema.TaggedError<FormatNewer>()("FormatNewer", {

@@ -4,57 +4,16 @@
  * Every acknowledged write has reached the disk (`synchronous = FULL`). Only one process can open the file at a time
  * (`AlreadyOpen`). The file system must be local, because SQLite's write-ahead log needs shared memory.
  *
- * `node:sqlite` is synchronous. `openWorker`, which `layer` uses, runs it in its own thread. The event loop never waits
- * for the disk, so heartbeats continue and the node notices a hung disk. `openInline` blocks the event loop until each
- * sync is done (typically 0.1 to 1 ms, unbounded on a bad disk), so a hung disk cannot be detected. Use it for tools
- * and tests, or for a driver that sends its messages before it writes, and writes only once per cycle.
+ * The log runs in its own thread. The event loop never waits for the disk, so heartbeats continue and the node notices
+ * a hung disk.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Result from "effect/Result"
-import type { ArrivedChunk, IndexRange, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
-import { chunkTooLarge, workRefusal } from "./storage/logExtent.ts"
-import type { FailureReason } from "./storage/FailureReason.ts"
-import { type Command, encodeChunk, encodeWork, type CommandResult } from "./storage/sqliteCommands.ts"
-import { failureOf } from "./storage/sqliteFile.ts"
-import { openOnThisThread, type LogThread, openInWorker } from "./storage/sqliteThreads.ts"
-import { type FilePorts, nodePorts } from "./storage/sqlitePorts.ts"
 import { inRealTime } from "./node/NodeRequests.ts"
 import * as LogStorage from "./LogStorage.ts"
+import { openWorker, type SqliteLogOptions } from "./storage/openSqliteLog.ts"
 
-export interface SqliteLogOptions {
-  /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
-  readonly path: string
-  readonly limits?: Partial<LogStorage.StorageLimits>
-  /** How long `layer` waits for the last writes at the end of its scope, in milliseconds. Default 10,000. */
-  readonly maxCloseMillis?: number
-}
-
-const errorOf = (storage: string, operation: LogStorage.Operation, reason: FailureReason): LogStorage.LogStorageError =>
-  new LogStorage.LogStorageError({ storage, operation, reason: LogStorage.reasonOf(reason) })
-
-const limitsOf = (options: SqliteLogOptions): LogStorage.StorageLimits => ({
-  ...LogStorage.defaultStorageLimits,
-  ...options.limits
-})
-
-/** Opens or creates a log on this thread. Throws `LogStorageError`. Cost: reads and verifies the whole log. */
-export const openInline = (options: SqliteLogOptions, ports: FilePorts = nodePorts): LogStorage.LogStorage => {
-  try {
-    return new Handle(options.path, limitsOf(options), openOnThisThread(ports, options.path))
-  } catch (error) {
-    throw errorOf(options.path, "open", failureOf(error, "open").reason)
-  }
-}
-
-/** Opens or creates a log in its own thread. Rejects with `LogStorageError`. */
-export const openWorker = async (options: SqliteLogOptions): Promise<LogStorage.LogStorage> => {
-  try {
-    return new Handle(options.path, limitsOf(options), await openInWorker(options.path))
-  } catch (error) {
-    throw errorOf(options.path, "open", failureOf(error, "open").reason)
-  }
-}
+export type { SqliteLogOptions }
 
 /**
  * Closes a log, but does not wait longer than `maxCloseMillis` for a disk that hangs. The log's thread then keeps
@@ -83,76 +42,3 @@ export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStor
       (storage) => closeInTime(storage, options)
     )
   })
-
-class Handle implements LogStorage.LogStorage {
-  readonly name: string
-  readonly durable = true
-  restored: Restored
-  readonly limits: LogStorage.StorageLimits
-  private readonly send: LogThread["submit"]
-  private ended: LogStorage.Ended | LogStorage.Closed | undefined
-
-  constructor(name: string, limits: LogStorage.StorageLimits, thread: LogThread) {
-    this.name = name
-    this.limits = limits
-    this.restored = thread.restored
-    this.send = thread.submit
-  }
-
-  persist(works: ReadonlyArray<PersistWork>, done: LogStorage.Done<void>): void {
-    // The driver has read the restored entries by now. Drop them, so that they don't stay in memory.
-    if (this.restored.entries.length > 0) this.restored = { ...this.restored, entries: [] }
-    const refusal = workRefusal(works, this.limits)
-    this.submit<void>("persist", refusal, () => ({ op: "persist", works: works.map(encodeWork) }), done)
-  }
-
-  storeChunk(stage: LogStorage.Stage, chunk: ArrivedChunk, done: LogStorage.Done<void>): void {
-    const refusal = chunkTooLarge(chunk.data, this.limits)
-    this.submit<void>("storeChunk", refusal, () => encodeChunk(stage, chunk), done)
-  }
-
-  install(install: Install, done: LogStorage.Done<void>): void {
-    this.submit<void>("install", undefined, () => ({ op: "install", install }), done)
-  }
-
-  adopt(meta: SnapshotMeta, done: LogStorage.Done<void>): void {
-    this.submit<void>("adopt", undefined, () => ({ op: "adopt", meta }), done)
-  }
-
-  readChunk(request: LogStorage.ChunkRequest, done: LogStorage.Done<Uint8Array | undefined>): void {
-    this.submit("readChunk", undefined, () => ({ op: "readChunk", request }), done)
-  }
-
-  readEntries(range: IndexRange, done: LogStorage.Done<LogStorage.EntriesRead>): void {
-    this.submit("readEntries", undefined, () => ({ op: "readEntries", range }), done)
-  }
-
-  close(done: LogStorage.Done<void>): void {
-    this.submit<void>("close", undefined, () => ({ op: "close" }), done)
-    this.ended ??= new LogStorage.Closed({})
-  }
-
-  /**
-   * Sends a call to the thread of the log. For a call that is already refused, it sends an empty write instead, and
-   * reports the refusal when that returns. So all callbacks run in the order of their calls.
-   */
-  private submit<A extends CommandResult | void>(
-    operation: LogStorage.Operation,
-    refusal: FailureReason | undefined,
-    command: () => Command,
-    done: LogStorage.Done<A>
-  ): void {
-    const knownFailure = this.ended ?? refusal
-    const submitted: Command = knownFailure === undefined ? command() : { op: "persist", works: [] }
-    if (this.ended !== undefined) return done(Result.fail(errorOf(this.name, operation, this.ended)))
-    this.send(submitted, (failure, value) => {
-      const reason = knownFailure ?? (this.ended instanceof LogStorage.Ended ? this.ended : failure)
-      // The engine returns a fixed type of value for each operation.
-      if (reason === undefined) return done(Result.succeed(value as A))
-      const error = errorOf(this.name, operation, reason)
-      if (LogStorage.isFinal(error) && reason._tag !== "Ended")
-        this.ended = new LogStorage.Ended({ because: error.message })
-      done(Result.fail(error))
-    })
-  }
-}

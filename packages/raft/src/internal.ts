@@ -1,4 +1,3 @@
 /** What only Weft's own packages need. These names can change in any version. */
 export { defaultLimits } from "./core/Config.ts"
 export { isJoint, membersOf } from "./core/membership/Configurations.ts"
-export { ProgramTooOld } from "./core/clients/Replica.ts"

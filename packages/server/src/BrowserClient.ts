@@ -31,15 +31,9 @@ const absolute = (url: string): string => {
   return url.startsWith("/") && location !== undefined ? location.origin.replace(/^http/, "ws") + url : url
 }
 
-/**
- * Provides only the connection of `layer`, for RPC clients of your own.
- *
- * - Errors: `InvalidInput` if an address is wrong.
- * - Cost: one WebSocket.
- */
-export const layerConnection = (
+const layerConnection = (
   url: string | ReadonlyArray<string>,
-  options: Pick<Options, "credentials" | "token"> = {}
+  options: Pick<Options, "credentials" | "token">
 ): Layer.Layer<RpcClient.Protocol, StoreError> =>
   Layer.unwrap(
     Effect.flatMap(

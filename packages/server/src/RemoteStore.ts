@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
 import type * as RpcClient from "effect/rpc/RpcClient"
-import * as Settings from "@weft/backends/Settings"
+import * as Settings from "@weft/backends/unstable"
 import type { Backend } from "@weft/domain/Backend"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -54,13 +54,13 @@ export interface Options extends RemoteBackend.Options {
  * import { Effect, Layer } from "effect"
  * import { SocketServer } from "effect/socket"
  * import { DCounter, Store } from "@weft/domain"
- * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import * as InprocBackend from "@weft/backends/InprocBackend"
  * import * as RemoteStore from "@weft/server/RemoteStore"
  * import * as StoreServer from "@weft/server/StoreServer"
  *
  * const visits = DCounter.make("visits")
  * // What `weft serve memory` starts.
- * const server = StoreServer.layer({ port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ * const server = StoreServer.layer({ port: 0 }).pipe(Layer.provide(InprocBackend.layer()))
  *
  * const program = Effect.gen(function* () {
  *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Schedule, Schema, SchemaGetter } from "effect"
 import { Backend } from "@weft/domain/Backend"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Store } from "@weft/domain/Store"
 import { withShortAnswers } from "@weft/domain/test/internal/ShortAnswers"
 import { until } from "@weft/domain/test/until"

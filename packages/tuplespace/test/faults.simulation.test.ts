@@ -5,7 +5,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { type Context, Effect, Exit, Fiber, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as Prng from "@weft/domain/testing/Prng"

@@ -1,6 +1,6 @@
 import { describe } from "@effect/vitest"
 import { Effect, Schema } from "effect"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as HistorySuite from "@weft/domain/test/HistorySuite"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 

@@ -2,7 +2,7 @@
  * Flaws of tuple space designs that model checking found, as far as the models (`TupleModels.simulation.test.ts`) don't cover
  * them.
  */
-import { Operation, type TxView } from "@weft/domain/extension"
+import { Operation, type TxView } from "@weft/domain/unstable"
 import { sessionOps } from "@weft/domain/internal"
 import { existsKey } from "@weft/domain/core/sessions/SessionCells"
 import * as Sessions from "@weft/domain/internal/Sessions"

@@ -1,7 +1,7 @@
 /** Generated histories of Schema changes, for a tuple space whose tuples have one generated field. */
 import { Effect, Option, Schema } from "effect"
 import { Migrations } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { type Kind, present } from "@weft/domain/test/evolution/kinds"
 import { convert, type Version } from "@weft/domain/test/evolution/releases"
 import * as SchemaHistories from "@weft/domain/test/SchemaHistories"

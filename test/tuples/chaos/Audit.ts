@@ -5,7 +5,7 @@
  * A waiting take may get a younger tuple, if an older one became free while its commit was on its way. So the audit
  * allows one position for each tuple that became free since the ticket was added.
  */
-import { Collection } from "@weft/domain/extension"
+import { Collection } from "@weft/domain/unstable"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { SpaceKeys, stampOf } from "../../../packages/tuplespace/src/internal/SpaceKeys.ts"

@@ -19,6 +19,7 @@ import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import { decodeHead, randomTag } from "../../src/internal/ceph/headCodec.ts"
 import { headName } from "../../src/internal/ceph/omapKeys.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
+import { defaultLimits } from "../../src/internal/ceph/defaultLimits.ts"
 import { Client, nextChange } from "../redis/support.ts"
 import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
@@ -219,7 +220,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
 
   it.live("an osd shows a write before its caller has the response: this process does not know of it before", () =>
     Effect.promise(async () => {
-      const limits = Limits.make(CephBackend.defaultLimits)
+      const limits = Limits.make(defaultLimits)
       const store = await CephStore.open({ ...fresh(), limits })
       const { committer, logReader, localState } = store
       for (let sequence = 1; sequence <= 300; sequence++) {

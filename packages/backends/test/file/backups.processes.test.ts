@@ -13,6 +13,7 @@ import { Store } from "@weft/domain/Store"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { fill, inDirectory, using } from "./inDirectory.ts"
 import { Database } from "../../src/internal/file/Database.ts"
+import * as FileMaintenance from "../../src/internal/file/maintenance/FileMaintenance.ts"
 import { Presence } from "../../src/internal/file/Presence.ts"
 import { newTempSuffix } from "../../src/internal/file/maintenance/unfinishedCopies.ts"
 import { client, contents, opened, value } from "./support.ts"
@@ -22,7 +23,7 @@ const backupOf = (file: string) =>
 
 /** Replaces a file by a backup. `last` runs when the new store is complete. */
 const restore = (file: string, backup: ReadonlyArray<Uint8Array>, last: Effect.Effect<unknown, string> = Effect.void) =>
-  FileBackend.replace(
+  FileMaintenance.replace(
     { path: file },
     Effect.flatMap(Backend, (backend) =>
       Effect.provide(Backup.restore(Stream.fromIterable(backup)), Store.layer(Layer.succeed(Backend, backend)))
@@ -59,7 +60,7 @@ describe("replacing a file", () => {
       const backup = yield* backupOf(file)
       yield* fill(file, 2)
       const lost = (yield* opened(file)).version
-      yield* FileBackend.salvage({ path: file, to: `${file}.saved` })
+      yield* FileMaintenance.salvage({ path: file, to: `${file}.saved` })
       yield* restore(file, backup)
       assert.deepStrictEqual(yield* keysIn(file), ["k0"])
       for (const path of [file, `${file}.saved`]) {
@@ -143,7 +144,7 @@ describe("maintenance", () => {
       // The check opens the file and waits for this lock.
       const other = new DatabaseSync(file)
       other.exec("BEGIN EXCLUSIVE")
-      const running = yield* Effect.forkChild(FileBackend.integrity({ path: file }))
+      const running = yield* Effect.forkChild(FileMaintenance.integrity({ path: file }))
       while (!fs.existsSync(`${file}-open`)) yield* Effect.sleep(1)
       const interrupted = yield* Effect.forkChild(Fiber.interrupt(running))
       yield* Effect.sleep(1)
@@ -168,7 +169,7 @@ describe("maintenance", () => {
       fs.writeFileSync(file, bytes.fill(0, page, page + 12))
       assert.strictEqual((yield* Effect.flip(backupOf(file))).reason._tag, "Corrupt")
       const before = fs.readFileSync(file)
-      const { cells, corruptions } = yield* FileBackend.salvage({ path: file, to: `${file}.saved` })
+      const { cells, corruptions } = yield* FileMaintenance.salvage({ path: file, to: `${file}.saved` })
       assert.include(corruptions.join(), "block of cells at 0x6b3")
       assert.isAbove(corruptions.length, 1)
       assert.isTrue(fs.readFileSync(file).equals(before), "the corrupt store was changed")
@@ -201,7 +202,7 @@ describe("maintenance", () => {
         const big = value("x".repeat(4000))
         yield* commit(Array.from({ length: 500 }, (_, i) => ({ _tag: "Set" as const, key: `k${i}`, value: big })))
         yield* commit([{ _tag: "DeleteRange", start: "k", end: "l" }])
-        yield* FileBackend.compact({ path: file })
+        yield* FileMaintenance.compact({ path: file })
         assert.deepStrictEqual(yield* contents(backend), {})
         assert.isBelow(fs.statSync(file).size, 500 * 4000 * 4)
       })

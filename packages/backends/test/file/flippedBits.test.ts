@@ -13,6 +13,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../src/FileBackend.ts"
+import * as FileMaintenance from "../../src/internal/file/maintenance/FileMaintenance.ts"
 import { using } from "./inDirectory.ts"
 import { client, contents, memoryDirectory, value } from "./support.ts"
 
@@ -123,7 +124,7 @@ for (const [which, seq] of [
       db.close()
       const missing = new RegExp(`log row ${seq} .* is missing`)
       assert.match(String(yield* Effect.flip(using(file, contents))), missing)
-      assert.match((yield* FileBackend.integrity({ path: file })).corruptions.join(), missing)
+      assert.match((yield* FileMaintenance.integrity({ path: file })).corruptions.join(), missing)
     })
   )
 }

@@ -8,6 +8,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { epochOf } from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../../src/FileBackend.ts"
+import * as FileMaintenance from "../../src/internal/file/maintenance/FileMaintenance.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 import { using } from "./inDirectory.ts"
 import { client, contents, memoryDirectory, value } from "./support.ts"
@@ -93,7 +94,7 @@ for (const journal of ["wal", "rollback"] as const) {
       yield* commit(keys.map(set))
       yield* commit(keys.filter((n) => n % 10 > 0).map((n) => ({ _tag: "Delete", key: `k${n}` })))
       const expected = yield* contents(backend)
-      const compacting = yield* Effect.forkChild(FileBackend.compact(options))
+      const compacting = yield* Effect.forkChild(FileMaintenance.compact(options))
       for (let n = 0; compacting.pollUnsafe() === undefined; n++) {
         const key = `k${(n * 7919) % 100}`
         yield* commit([{ _tag: "Set", key, value: value((expected[key] = `${n}`)) }])
@@ -105,7 +106,7 @@ for (const journal of ["wal", "rollback"] as const) {
       assert.deepStrictEqual(yield* Effect.scoped(Effect.flatMap(FileBackend.make(options), contents)), expected)
       const first = yield* Stream.runHead(backend.changes({ from: 0, values: true }))
       assert.deepInclude(Option.getOrThrow(first), { _tag: "Gap", reason: "trimmed" })
-      assert.deepStrictEqual((yield* FileBackend.integrity(options)).corruptions, [])
+      assert.deepStrictEqual((yield* FileMaintenance.integrity(options)).corruptions, [])
     }).pipe(Effect.scoped)
   )
 }

@@ -6,6 +6,7 @@ import { Effect } from "effect"
 import { epochOf } from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { Database } from "../../src/internal/file/Database.ts"
+import * as FileMaintenance from "../../src/internal/file/maintenance/FileMaintenance.ts"
 import { salvage } from "../../src/internal/file/maintenance/salvage.ts"
 import { inDirectory, using } from "./inDirectory.ts"
 import { client, opened } from "./support.ts"
@@ -35,7 +36,7 @@ const assertRefused = Effect.fnUntraced(function* (file: string) {
 for (const [what, meanwhile] of Object.entries({
   "it was opened": () => Effect.void,
   "another process has closed it": opened,
-  "it was compacted": (path: string) => FileBackend.compact({ path })
+  "it was compacted": (path: string) => FileMaintenance.compact({ path })
 })) {
   inDirectory(`a file is refused until its log is back, after ${what}`, (first) =>
     Effect.gen(function* () {
@@ -94,7 +95,7 @@ inDirectory("a store opens after a crash that follows a compaction, whose log is
   using(file, (backend) =>
     Effect.gen(function* () {
       yield* client(backend).set("old", "1")
-      yield* FileBackend.compact({ path: file })
+      yield* FileMaintenance.compact({ path: file })
       for (const end of ["", "-wal"]) fs.copyFileSync(file + end, `${file}.crashed${end}`)
       assert.isBelow(fs.statSync(`${file}-wal`).size, 2 * 4096)
       assert.deepStrictEqual((yield* opened(`${file}.crashed`)).cells, { old: "1" })
@@ -133,7 +134,7 @@ inDirectory("a file without its log can be salvaged and replaced", (first) =>
     fs.rmSync(`${file}-wal`)
     assert.match(salvage(file, `${file}.saved`, ".part").corruptions.join(), /crashed-wal is missing/)
     assert.deepStrictEqual((yield* opened(`${file}.saved`)).cells, { old: "1" })
-    yield* FileBackend.replace({ path: file }, Effect.void)
+    yield* FileMaintenance.replace({ path: file }, Effect.void)
     assert.isAbove(epochOf((yield* opened(file)).version), 0)
   })
 )

@@ -4,7 +4,7 @@
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { Entry, Range, Reply, Write } from "@weft/domain/core/commits/Commit"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"

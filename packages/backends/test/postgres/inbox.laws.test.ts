@@ -178,8 +178,8 @@ onPostgres("the inbox", (on) => {
     const Euros = Schema.Struct({ sum: Schema.Int })
     const Cents = Schema.Struct({ sum: Schema.Number, unit: Schema.optionalKey(Schema.Literal("cent")) })
     const migrations = [
-      DJobs.migration(Euros, ({ sum }) => ({ sum: sum * 100, unit: "cent" as const })),
-      DJobs.migration(Schema.Int, (sum) => ({ sum }))
+      Migrations.migration(Euros, ({ sum }) => ({ sum: sum * 100, unit: "cent" as const })),
+      Migrations.migration(Schema.Int, (sum) => ({ sum }))
     ]
     yield* Effect.flatMap(DJobs.make("bills", { value: Euros }).toSql({ sum: 1 }), t.run)
     yield* Effect.all([t.add("bills", "2"), t.add("bills", '{"sum": 3}')])

@@ -1,7 +1,8 @@
 /** A job that SQL has committed is a job for each call, though no worker runs. `jobsBySql.laws.test.ts` has the other laws. */
 import { assert } from "@effect/vitest"
 import { Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
-import { Backend, DJobs, Migrations, RetryPolicy, Store, Tx } from "@weft/domain"
+import { DJobs, Migrations, RetryPolicy, Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
 import * as Catalog from "@weft/domain/internal/Catalog"
 import { until } from "@weft/domain/test/until"
@@ -162,7 +163,10 @@ const deploys = (test: Test): void => {
 
   test("migrate converts the rows, and check finds one that comes later", function* (t) {
     const value = Schema.Struct({ cents: Schema.Int })
-    const during = DJobs.make("numbers", { value, migrations: [DJobs.migration(Schema.Int, (cents) => ({ cents }))] })
+    const during = DJobs.make("numbers", {
+      value,
+      migrations: [Migrations.migration(Schema.Int, (cents) => ({ cents }))]
+    })
     const after = DJobs.make("numbers", { value })
     const severities = Effect.map(Migrations.check([after]), (all) => all.map(({ severity }) => severity))
     const call = yield* numbers.toSql(1)

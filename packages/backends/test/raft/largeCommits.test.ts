@@ -1,7 +1,8 @@
 /** A commit may be larger than the recent commits that Raft replicates. It must cost the readers of other collections nothing. */
 import { assert, it } from "@effect/vitest"
 import { Array, Context, Effect, Layer, Number, Option, Schema, Stream } from "effect"
-import { Archive, Backend, DMap, Migrations, Store, Tx } from "@weft/domain"
+import { Archive, DMap, Migrations, Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { steady } from "./support.ts"
 
 const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })

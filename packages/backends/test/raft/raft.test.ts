@@ -18,6 +18,7 @@ import * as RaftBackend from "../../src/RaftBackend.ts"
 import { Replica } from "../../src/internal/raft/Replica.ts"
 import * as raft from "./support.ts"
 import { client, contents, memoryDirectory, textOf, value } from "../file/support.ts"
+import { makeCluster } from "../support/raftCluster.ts"
 
 const count = DCounter.make("count")
 const ids = ["a", "b", "c"]
@@ -30,7 +31,7 @@ const storesOf = (nodes: ReadonlyArray<Context.Context<Backend>>) =>
 /** Three nodes, and the network that connects them. */
 const cluster = (options: Partial<RaftBackend.Options> = {}) => {
   const network = new LocalNetwork()
-  const start = RaftBackend.makeCluster(ids, () => ({ ...raft.quick, transport: network, ...options }))
+  const start = makeCluster(ids, () => ({ ...raft.quick, transport: network, ...options }))
   return Effect.map(start, (nodes) => ({
     network,
     nodes,
@@ -73,7 +74,7 @@ describe("the store on Raft", () => {
 
   it.live("when a node has stopped, nobody waits for its store any more", () =>
     Effect.gen(function* () {
-      const [context] = yield* RaftBackend.makeCluster(["a"])
+      const [context] = yield* makeCluster(["a"])
       const store = yield* Layer.build(Store.layer(Layer.succeedContext(context!)))
       const queue = DQueue.make("queue", { value: Schema.String })
       const error = yield* Effect.forkChild(Effect.flip(Effect.provideContext(queue.take, store)))
@@ -335,7 +336,7 @@ describe("the store on Raft", () => {
           if (fs.existsSync(log("a") + end)) fs.copyFileSync(log("a") + end, log(lost) + end)
         }
       }
-      const nodes = yield* RaftBackend.makeCluster(ids, (id) => ({ ...raft.quick, path: log(id) }))
+      const nodes = yield* makeCluster(ids, (id) => ({ ...raft.quick, path: log(id) }))
       for (const node of nodes) assert.deepStrictEqual(yield* contents(Context.get(node, Backend)), { k: "kept" })
     }).pipe(Effect.scoped)
   )
@@ -357,7 +358,7 @@ describe("the store on Raft", () => {
             setTimeout(() => network.isolated.clear(), 500)
           }
         }))
-      yield* RaftBackend.makeCluster(ids, () => ({ ...raft.quick, transport: network, leaderWaitMillis: 0 }))
+      yield* makeCluster(ids, () => ({ ...raft.quick, transport: network, leaderWaitMillis: 0 }))
       assert.isTrue(isLost)
     }).pipe(Effect.scoped)
   )
@@ -379,7 +380,7 @@ describe("the store on Raft", () => {
         raftLimits,
         path: path.join(directory, id)
       })
-      const [a, b, c] = yield* RaftBackend.makeCluster(ids, optionsOf)
+      const [a, b, c] = yield* makeCluster(ids, optionsOf)
       yield* Context.get(c!, Replica).node.stop
       yield* Effect.retry(Context.get(a!, Replica).node.remove("c"), Schedule.spaced(10))
       if (when === "long ago") yield* forgotten([a!, b!], "c")

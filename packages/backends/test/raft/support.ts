@@ -4,8 +4,9 @@ import { Context, Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import type { Endpoint } from "@weft/raft/Transport"
-import * as RaftBackend from "../../src/RaftBackend.ts"
+import type * as RaftBackend from "../../src/RaftBackend.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
+import { makeCluster } from "../support/raftCluster.ts"
 
 /** Short ticks, so that a leader is elected soon. */
 export const quick = { tickMillis: 10 }
@@ -19,7 +20,7 @@ export interface Place {
 }
 
 const start = ({ consistency, directory, limits, nodes }: Place, options: Partial<RaftBackend.Options> = {}) =>
-  RaftBackend.makeCluster(nodes === 1 ? ["a"] : ["a", "b", "c"], (id) => ({
+  makeCluster(nodes === 1 ? ["a"] : ["a", "b", "c"], (id) => ({
     ...quick,
     ...options,
     limits,

@@ -4,7 +4,7 @@
  */
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
-import { Codec } from "@weft/domain/extension"
+import { Codec } from "@weft/domain/unstable"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
 import { UnflushedCells } from "../../src/internal/file/UnflushedCells.ts"

@@ -7,12 +7,14 @@
  */
 import * as Reasons from "./StoreError.ts"
 
+export const storeError = (reason: Reasons.Reason): Reasons.StoreError => new Reasons.StoreError({ reason })
+
 type Details<Reason> = Omit<Reason, "message">
 
 const constructorOf =
   <Fields extends { readonly message: string }>(Reason: new (fields: Fields) => Reasons.Reason) =>
   (message: string, ...[details]: {} extends Details<Fields> ? [Details<Fields>?] : [Details<Fields>]) =>
-    Reasons.make(new Reason({ message, ...details } as Fields))
+    storeError(new Reason({ message, ...details } as Fields))
 
 export const unavailable = /* @__PURE__ */ constructorOf(Reasons.Unavailable)
 export const closed = /* @__PURE__ */ constructorOf(Reasons.Closed)

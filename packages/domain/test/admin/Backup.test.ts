@@ -2,6 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
 import * as Backup from "../../src/admin/backup/Backup.ts"
+import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
@@ -208,7 +209,7 @@ for (const [name, layer] of [
   it.live(`a transaction that outlasts a restore does not keep its schema number, ${name} synchronous methods`, () =>
     Effect.gen(function* () {
       const older = DRef.make("limit", { value: Schema.String, initial: "" })
-      const options = { value: Schema.Int, initial: -1, migrations: [DRef.migration(Schema.String, Number)] }
+      const options = { value: Schema.Int, initial: -1, migrations: [Migrations.migration(Schema.String, Number)] }
       const newer = DRef.make("limit", options)
       const chunks = yield* onNewStore(Effect.andThen(older.set("1"), backup))
       // From the third write on, a process knows its schema number and reads nothing.
@@ -228,7 +229,7 @@ it.live("a slow reader of changes does not take a value from before a restore fo
   Effect.gen(function* () {
     const Euros = Schema.Struct({ price: Schema.Int })
     const value = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
-    const migrations = [DMap.migration(Euros, ({ price }) => ({ price: 100 * price }))]
+    const migrations = [Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))]
     const cents = () => DMap.make("prices", { key: Schema.Int, value, migrations })
     const euros = DMap.make("prices", { key: Schema.Int, value: Euros })
     const chunks = yield* onNewStore(Effect.andThen(euros.set(0, { price: 1 }), backup))

@@ -5,6 +5,7 @@ import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import * as Archive from "../../src/admin/archive/Archive.ts"
 import * as Catalog from "../../src/admin/Catalog.ts"
+import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { presenceMarker } from "../../src/data/collections/base/Collection.ts"
 import * as DMap from "../../src/data/collections/map/DMap.ts"
@@ -113,7 +114,7 @@ describe("an import refuses", () => {
 
   it("keys of another type, although there is a migration of the values, and removes nothing", async () => {
     const content = await run(text)
-    const migrations = [DMap.migration(User, ({ name }) => name)]
+    const migrations = [Migrations.migration(User, ({ name }) => name)]
     const names = DMap.make("users", { key: Schema.Int, value: Schema.String, migrations })
     const [error, left] = await run(
       Effect.gen(function* () {
@@ -169,7 +170,7 @@ it("an import keeps values of an old Schema for the migrations of the collection
   const people = DMap.make("users", {
     key: Schema.String,
     value: Person,
-    migrations: [DMap.migration(User, ({ name }) => ({ first: name }))]
+    migrations: [Migrations.migration(User, ({ name }) => ({ first: name }))]
   })
   const values = await run(
     Effect.andThen(Stream.runDrain(Archive.import([people, inbox], Stream.succeed(content))), people.values())

@@ -26,6 +26,7 @@ import {
   DRef,
   DSet,
   DTopic,
+  Migrations,
   Store
 } from "../../src/index.ts"
 
@@ -114,7 +115,7 @@ describe("Catalog", () => {
       const dates = DMap.make("dates", {
         key: Schema.String,
         value: Schema.DateTimeUtcFromMillis,
-        migrations: [DMap.migration(Schema.Number, (millis) => DateTime.makeUnsafe(millis))]
+        migrations: [Migrations.migration(Schema.Number, (millis) => DateTime.makeUnsafe(millis))]
       })
       yield* dates.set("new", DateTime.makeUnsafe(7))
       const entry = yield* find("dates")

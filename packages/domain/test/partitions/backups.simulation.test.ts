@@ -4,9 +4,10 @@
  */
 import { assert, it } from "vitest"
 import { Effect, Exit, Fiber, Layer, Option, Random, Schema, Stream } from "effect"
+import { Backend } from "../../src/backend/Backend.ts"
 import type { ReadRequest } from "../../src/core/commits/Commit.ts"
 import * as InboxCells from "../../src/core/InboxCells.ts"
-import { Backend, DJobs, DMap, Partitions, Tx } from "../../src/index.ts"
+import { DJobs, DMap, Partitions, Tx } from "../../src/index.ts"
 import { isFullScale } from "../../testing/scale.ts"
 import { Situations } from "../support/Situations.ts"
 import { until } from "../support/until.ts"

@@ -3,7 +3,19 @@ import { assert, it } from "vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
 import * as InboxCells from "../../src/core/InboxCells.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
-import { Archive, DBytes, DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
+import {
+  Archive,
+  DBytes,
+  DCounter,
+  DJobs,
+  DList,
+  DMap,
+  DQueue,
+  DRef,
+  DSet,
+  DTopic,
+  Migrations
+} from "../../src/index.ts"
 import { Partitions, Store, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
@@ -91,7 +103,7 @@ it("a whole collection arrives as it was, with values of an earlier Schema", () 
     Effect.gen(function* () {
       const { Bank, inAll, inOld, old } = yield* setUp(1, 1)
       const before = DMap.make("prices", { key: Int, value: Text })
-      const migrations = [DMap.migration(Text, Number)]
+      const migrations = [Migrations.migration(Text, Number)]
       const prices = DMap.make("prices", { key: Int, value: Int, migrations, partitionBy: "local" })
       const queue = DQueue.make("queue", { value: Int })
       const topic = DTopic.make("topic", { value: Int })

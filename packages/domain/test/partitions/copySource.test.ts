@@ -1,7 +1,8 @@
 /** `copyFrom` closes its source for writes, and takes the stored outcomes of calls along. */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Fiber, Layer, Option, Schema, Stream } from "effect"
-import { Backend, Backup, DCounter, DJobs, DMap, Move, type Partitions, Store } from "../../src/index.ts"
+import { Backend } from "../../src/backend/Backend.ts"
+import { Backup, DCounter, DJobs, DMap, Move, type Partitions, Store } from "../../src/index.ts"
 import { Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema

@@ -1,20 +1,8 @@
 /** A process crashes after each of its commits: while it copies into partitions, and while it claims an address. */
 import { assert, it } from "vitest"
 import { Deferred, Effect, Exit, Layer, Option, Schema } from "effect"
-import {
-  Backend,
-  DCounter,
-  DJobs,
-  DList,
-  DMap,
-  DRef,
-  DSet,
-  Migrations,
-  Move,
-  Partitions,
-  Store,
-  Tx
-} from "../../src/index.ts"
+import { Backend } from "../../src/backend/Backend.ts"
+import { DCounter, DJobs, DList, DMap, DRef, DSet, Migrations, Move, Partitions, Store, Tx } from "../../src/index.ts"
 import { Servers, simulate } from "./support.ts"
 
 const { Int, String: Text } = Schema

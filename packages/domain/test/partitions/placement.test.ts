@@ -135,7 +135,7 @@ it("misplaced entries can be found, indexed, migrated and removed, and they expi
         key: Int,
         value: Schema.Struct({ n: Int }),
         indexes: { n: { fields: ["n"] } },
-        migrations: [DMap.migration(Int, (n) => ({ n }))],
+        migrations: [Migrations.migration(Int, (n) => ({ n }))],
         partitionBy: byKey
       })
       yield* Migrations.migrate(next)
@@ -256,7 +256,7 @@ it("a misplaced collection can be exported, checked, migrated, read and dropped,
       yield* importOf(yield* Stream.runCollect(Archive.export(all)))
       yield* unchecked(Effect.all(writesOf(wholes)))
       const lines = yield* Stream.runCollect(Archive.export(all))
-      const migrations = [DList.migration(Int, String)]
+      const migrations = [Migrations.migration(Int, String)]
       const texts = DList.make("list", { value: Schema.String, migrations, partitionBy: () => foreign })
       assert.strictEqual(yield* Migrations.removeUnreadable(wholes.queue), 0)
       for (const each of [texts, ...all.slice(1)]) yield* Migrations.migrate(each)

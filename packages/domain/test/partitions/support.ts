@@ -1,11 +1,13 @@
 /** Partitions in memory that several simulated processes share. Each store is 1 ms away, and can be cut off. */
 import { Effect, Layer, References, type Scope, Semaphore } from "effect"
 import { allKeys } from "../../src/admin/backup/copyStore.ts"
+import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { make as storeError } from "../../src/backend/StoreError.ts"
 import type { Reply } from "../../src/core/commits/Commit.ts"
-import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
+import { Partitions, type StoreError } from "../../src/index.ts"
 import { DirectWriter } from "../../src/backend/DirectWriter.ts"
+import { storeError } from "../../src/backend/errors.ts"
+import { Unavailable } from "../../src/backend/StoreError.ts"
 import * as FarStore from "../support/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 

@@ -2,10 +2,11 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Option, Schema, Stream } from "effect"
 import { KeyValueStore, RateLimiter } from "effect/persistence"
-import { Backend, Backup, DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import { Backup, DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
 import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { Backend } from "../../src/backend/Backend.ts"
 import { outsideTransactions } from "../../src/stm/context/outsideTransactions.ts"
 
 const accounts = DMap.make("accounts", { key: Schema.String, value: Schema.Int })

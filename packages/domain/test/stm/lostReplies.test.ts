@@ -7,6 +7,7 @@ import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
+import { storeError } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
 import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
@@ -24,7 +25,7 @@ const withoutReplies = (inner: Backend["Service"]): Backend["Service"] => ({
         writes.some((write) => write._tag === "Append" && write.prefix === priorityPrefix)
       )
       if (lost === undefined) return Effect.succeed(replies)
-      return Effect.fail(StoreError.make(new StoreError.CommitUnknown({ message: "no reply", ...lost.id! })))
+      return Effect.fail(storeError(new StoreError.CommitUnknown({ message: "no reply", ...lost.id! })))
     })
 })
 
@@ -87,7 +88,7 @@ it("a commit that is sent again, alone, keeps its id, because its interrupted ca
       const inner = later(MemoryBackend.make())
       const sent = yield* Deferred.make<number>()
       const refuse = yield* Deferred.make<void>()
-      const corrupted = StoreError.make(new StoreError.Corrupt({ message: "a corrupted cell" }))
+      const corrupted = storeError(new StoreError.Corrupt({ message: "a corrupted cell" }))
       const refusing: Backend["Service"] = {
         ...inner,
         commit: (requests) =>
@@ -121,8 +122,8 @@ for (const [what, isApplied] of [
     new Sim().run(
       Effect.gen(function* () {
         const inner = later(MemoryBackend.make())
-        const lost = StoreError.make(new StoreError.CommitUnknown({ message: "no reply", client: "", sequence: 0 }))
-        const corrupted = StoreError.make(new StoreError.Corrupt({ message: "a corrupted cell" }))
+        const lost = storeError(new StoreError.CommitUnknown({ message: "no reply", client: "", sequence: 0 }))
+        const corrupted = storeError(new StoreError.Corrupt({ message: "a corrupted cell" }))
         let batches = 0
         const refusing: Backend["Service"] = {
           ...inner,

@@ -1,8 +1,9 @@
 /** The option `layer` of `Namespaces`. */
 import { Context, Duration, Effect, Layer, Logger, Option, References, Schema } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
+import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Backend, DCounter, DJobs, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import { DCounter, DJobs, Namespaces, Store, type StoreError } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 class Pool extends Context.Service<Pool, string>()("Pool") {}

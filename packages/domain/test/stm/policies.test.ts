@@ -6,6 +6,7 @@ import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { unavailable } from "../../src/backend/errors.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import * as RetryPolicy from "../../src/stm/RetryPolicy.ts"
@@ -172,9 +173,7 @@ describe("retry policies", () => {
 
   it("a store that is down is Unavailable at once, never a conflict", async () => {
     const inner = later(MemoryBackend.make())
-    const down = Effect.fail(
-      await import("../../src/backend/StoreError.ts").then((S) => S.make(new S.Unavailable({ message: "down" })))
-    ) as Effect.Effect<never, StoreError>
+    const down = Effect.fail(unavailable("down")) as Effect.Effect<never, StoreError>
     const layer = Store.layer(Layer.succeed(Backend, { ...inner, commit: () => down }))
     const error = await Effect.runPromise(Effect.flip(raw.set("a", 1)).pipe(Effect.provide(layer)))
     expect(error.reason._tag).toBe("Unavailable")

@@ -1,6 +1,7 @@
 /** Paths of the engine that only a mistake of the caller, a long outage or a long life of the process reaches. */
 import { assert, it } from "@effect/vitest"
 import { Array, Clock, Duration, Effect, Fiber, Latch, Logger, Schedule, Schema, type Scope, Stream } from "effect"
+import { storeError } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
 import { DMap, DQueue, RetryPolicy, Store, Tx, View } from "../../src/index.ts"
@@ -11,9 +12,7 @@ import { Sim } from "../../testing/Sim.ts"
 const test = (name: string, body: () => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>) =>
   it(name, () => new Sim().run(Effect.provide(Effect.scoped(Effect.gen(body)), Store.layerMemory)))
 
-const noReply = StoreError.make(
-  new StoreError.CommitUnknown({ message: "The reply was lost.", client: "", sequence: 0 })
-)
+const noReply = storeError(new StoreError.CommitUnknown({ message: "The reply was lost.", client: "", sequence: 0 }))
 
 /** A process that can lose the replies to its commits, or get them late. The store applies the commits. */
 const withBadLink = Effect.gen(function* () {

@@ -1,8 +1,9 @@
 /** The law of readers in simulated time: on distant stores, and through a move, a loss of commits, a gap and the limit. */
 import { Effect, Latch, Layer, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
+import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Backend, Backup, Move } from "../../src/index.ts"
+import { Backup, Move } from "../../src/index.ts"
 import * as FarStore from "../support/FarStore.ts"
 import { withStoreClock } from "../../testing/internal/withStoreClock.ts"
 import * as Prng from "../../testing/Prng.ts"

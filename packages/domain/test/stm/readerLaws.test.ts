@@ -1,7 +1,7 @@
 /** The law of readers in memory. `readerLaws.simulation.test.ts` has distant stores, and `test/readers` real ones. */
 import { Effect, Layer } from "effect"
+import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Backend } from "../../src/index.ts"
 import * as ReaderSuite from "../support/ReaderSuite.ts"
 
 ReaderSuite.suite("in memory", {

@@ -1,11 +1,12 @@
 /** `Namespaces` with a directory, in memory. */
 import { Effect, Layer, Stream } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
+import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { unavailable } from "../../src/backend/errors.ts"
 import { fence } from "../../src/core/MoveCells.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
-import { Backend, Backup, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
+import { Backup, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
 import {

@@ -9,7 +9,7 @@ import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { LogStorageFactory } from "../../src/LogStorage.ts"
 import { requestedChange } from "../../src/node/AdminRequest.ts"
 import type { NodeStatus } from "../../src/RaftNode.ts"
-import { openInline } from "../../src/SqliteLogStorage.ts"
+import { openInline } from "../../src/storage/openSqliteLog.ts"
 import { awaitEvent, awaitLeader, startNode, type TestNode, tickMillis } from "../support/nodes.ts"
 import { corruptPageIn, corruptRecordsIn, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
 

@@ -15,7 +15,7 @@ import { DatabaseSync } from "node:sqlite"
 import { afterEach, beforeEach, expect, it } from "vitest"
 import type { Entry, PersistWork, Restored } from "../../src/core/Types.ts"
 import { isFinal, LogStorageError } from "../../src/LogStorage.ts"
-import { openInline } from "../../src/SqliteLogStorage.ts"
+import { openInline } from "../../src/storage/openSqliteLog.ts"
 import {
   entries,
   hardState,

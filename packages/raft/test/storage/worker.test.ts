@@ -7,7 +7,8 @@ import { promisify } from "node:util"
 import { Effect, Result } from "effect"
 import { afterEach, beforeEach, expect, it } from "vitest"
 import { type LogStorage, LogStorageFactory } from "../../src/LogStorage.ts"
-import { layer, openInline, openWorker } from "../../src/SqliteLogStorage.ts"
+import { layer } from "../../src/SqliteLogStorage.ts"
+import { openInline, openWorker } from "../../src/storage/openSqliteLog.ts"
 import {
   adopt,
   close,

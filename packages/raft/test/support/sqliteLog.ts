@@ -9,7 +9,7 @@ import { DatabaseSync } from "node:sqlite"
 import { decodeBatch } from "../../src/storage/batchCodec.ts"
 import { type DatabasePort, type FilePorts, nodePorts } from "../../src/storage/sqlitePorts.ts"
 import type { LogStorage } from "../../src/LogStorage.ts"
-import { openInline, openWorker } from "../../src/SqliteLogStorage.ts"
+import { openInline, openWorker } from "../../src/storage/openSqliteLog.ts"
 import type { LogUnderTest } from "../../testing/LogStorageSuite.ts"
 
 /**

@@ -3,7 +3,7 @@
  * acknowledged one. When a write fails, prints the reason and that of the next call. Then nothing keeps it alive.
  */
 import { Result } from "effect"
-import { openWorker } from "../../src/SqliteLogStorage.ts"
+import { openWorker } from "../../src/storage/openSqliteLog.ts"
 import { entry, hardState, persistWork } from "../../testing/logStorage/support.ts"
 
 const log = await openWorker({ path: process.argv[2]! })

@@ -58,7 +58,7 @@ export const memberOf = (tag: string, handle: unknown): Member => {
   }
   if (hasProperty(handle, "takeLeased"))
     throw new TypeError(
-      `"${tag}" is a tuple space without a store, which a server can't offer. Make it with StoreTupleSpace.make. To keep it in memory, give the server MemoryBackend.layer()`
+      `"${tag}" is a tuple space without a store, which a server can't offer. Make it with StoreTupleSpace.make. To keep it in memory, give the server InprocBackend.layer()`
     )
   throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
 }

@@ -5,7 +5,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { LostStore } from "./outages/knownRights.ts"

@@ -1,7 +1,8 @@
 /** The page and the command line find jobs and change them, free locks, and read every kind of collection. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Fiber, Latch, Layer, Logger, Schedule, Schema } from "effect"
-import { Backend, DBytes, DCounter, DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, Sessions, Store } from "@weft/domain"
+import { DBytes, DCounter, DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, Sessions, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { withLongLease } from "@weft/domain/test/patience"

@@ -1,9 +1,10 @@
 /** The commands that answer the questions of the web page, for an administrator and for a user who may only read. */
 import { Effect, Layer, Logger, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
-import { Backend, DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"
+import { DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as Lock from "@weft/domain/Lock"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { withLongLease } from "@weft/domain/test/patience"
 import { rights } from "../../src/auth/Rights.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"

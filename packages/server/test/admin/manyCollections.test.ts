@@ -2,15 +2,17 @@
 import { Array, Effect, Layer, Logger, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import * as Weft from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { generationsKey } from "@weft/domain/core/commits/Generations"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { droppedNames } from "@weft/domain/core/SystemKeys"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { encodeString } from "@weft/domain/core/values/ValueCodec"
-import { Operation } from "@weft/domain/extension"
+import { Operation } from "@weft/domain/unstable"
 import { InspectCollections } from "@weft/domain/internal"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { storeError } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -24,10 +26,10 @@ import { Access } from "../../src/auth/Access.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
 import { scrape } from "../support/scrape.ts"
 
-const { Archive, Backend, Backup, Catalog, Migrations, Store } = Weft
+const { Archive, Backup, Catalog, Migrations, Store } = Weft
 const { DCounter, DJobs, DList, DMap, DPriorityQueue, DQueue, DSet, DTopic } = Weft
 
-type Server = Weft.Backend["Service"]
+type Server = Backend["Service"]
 type Work<A = unknown> = Effect.Effect<A, unknown, Weft.Store>
 
 const [key, value] = [Schema.Int, Schema.Int]
@@ -199,7 +201,7 @@ for (const [what, kind, cause, line] of damage)
 
 simulate("a cell that the store can't read hides no other collection of its call", function* (server) {
   yield* on(server, Effect.forEach(carts(9), emptied.lists))
-  const corrupted = StoreError.make(new StoreError.Corrupt({ message: "bad checksum" }))
+  const corrupted = storeError(new StoreError.Corrupt({ message: "bad checksum" }))
   const read: Server["read"] = (request) =>
     request.keys.includes(encode(["cart/4", null, "end"])) ? Effect.fail(corrupted) : server.read(request)
   expect(yield* on(FarStore.remote({ ...server, read }), problems)).toEqual(["bad checksum · cart/4: can't be read"])

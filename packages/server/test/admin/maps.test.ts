@@ -1,11 +1,12 @@
 /** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
 import { Array, Effect, Layer, Option, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Backend, DMap, Migrations, Store } from "@weft/domain"
+import { DMap, Migrations, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { Value } from "@weft/domain/core/values/Value"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { By, Row, SearchStep } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
@@ -230,7 +231,7 @@ it("`weft find` says that entries may be in an older Schema, and `weft range` ta
       const renamed = DMap.make("guests", {
         key,
         value: Schema.Struct({ fullName: Schema.String }),
-        migrations: [DMap.migration(Before, ({ name }) => ({ fullName: name }))]
+        migrations: [Migrations.migration(Before, ({ name }) => ({ fullName: name }))]
       })
       const backend = Layer.succeed(Backend, MemoryBackend.make())
       const inNewProcess = Effect.provide(Store.layer(backend), { local: true })

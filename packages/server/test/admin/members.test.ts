@@ -5,6 +5,7 @@ import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
 import { expect, it } from "vitest"
 import * as RaftBackend from "@weft/backends/RaftBackend"
+import { makeCluster } from "@weft/backends/test/raftCluster"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
 
@@ -17,7 +18,7 @@ const rowsOf = (printed: string): ReadonlyArray<Record<string, unknown>> =>
 it("administrators see the members, remove one and choose the leader", () =>
   run(
     Effect.gen(function* () {
-      const [cluster, , other] = yield* RaftBackend.makeCluster(["a", "b", "c"], () => ({ cluster: "desk" }))
+      const [cluster, , other] = yield* makeCluster(["a", "b", "c"], () => ({ cluster: "desk" }))
       const port = yield* serve({ token, users }, Layer.succeedContext(cluster!))
       const as = (token: string) => runWeft({ WEFT_STORE: `weft://127.0.0.1:${port}`, WEFT_TOKEN: token })
       const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => as("administrator")(...args, "--json"))

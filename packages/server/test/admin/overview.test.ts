@@ -3,9 +3,10 @@ import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
-import { Backend, DRef, Store } from "@weft/domain"
+import { DRef, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { overviewOf } from "../../src/admin/overview.ts"
 
 const price = DRef.make("price", { value: Schema.Int, initial: 0 })

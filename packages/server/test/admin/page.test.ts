@@ -8,11 +8,13 @@ import * as Redacted from "effect/Redacted"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { Backend, DJobs, DMap, DQueue } from "@weft/domain"
+import { DJobs, DMap, DQueue } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { storeError } from "@weft/domain/internal/errors"
 import * as Lock from "@weft/domain/Lock"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
 import { audit } from "../../src/auth/Rights.ts"
@@ -31,7 +33,7 @@ const corrupted = Layer.sync(Backend, () => {
     outcome,
     read: (request) =>
       request.keys.some(isCorrupted)
-        ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "the item is corrupted" })))
+        ? Effect.fail(storeError(new StoreError.Corrupt({ message: "the item is corrupted" })))
         : read(request)
   })
 })

@@ -4,7 +4,7 @@ import { Clock, Effect, Fiber, Layer, Logger, Redacted, References, type Scope, 
 import { describe, expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import { unavailable } from "@weft/domain/internal/errors"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { until } from "@weft/domain/test/until"
 import * as Client from "../../src/Client.ts"
 import { WebSocketLink } from "../../src/client/transport/webSocketTransport.ts"

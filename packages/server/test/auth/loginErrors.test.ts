@@ -4,7 +4,7 @@ import { Effect, Layer, Logger, Redacted, References, Schema, Stream } from "eff
 import { expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as Login from "../../src/Login.ts"

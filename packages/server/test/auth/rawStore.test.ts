@@ -14,10 +14,9 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import { DJobs, DMap, Store, type StoreError } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Rights from "../../src/auth/Rights.ts"
-import * as BrowserClient from "../../src/BrowserClient.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { CatalogRpcs } from "../../src/protocol/CatalogRpcs.ts"
@@ -95,7 +94,7 @@ it("this file knows all groups of RPCs", () => {
 
 const transports = {
   TCP: (at: string, token?: Redacted.Redacted) => RemoteStore.layerConnection({ url: `weft://${at}`, token }),
-  WebSockets: (at: string, token?: Redacted.Redacted) => BrowserClient.layerConnection(`ws://${at}`, { token })
+  WebSockets: (at: string, token?: Redacted.Redacted) => RemoteStore.layerConnection({ url: `ws://${at}`, token })
 }
 
 describe.each(Object.entries(transports))("over %s", (_, connect) => {

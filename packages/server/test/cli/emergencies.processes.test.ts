@@ -18,11 +18,12 @@ import * as CliError from "effect/cli/CliError"
 import { afterAll, expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
 import * as FileBackend from "@weft/backends/FileBackend"
-import * as RaftBackend from "@weft/backends/RaftBackend"
+import { makeCluster } from "@weft/backends/test/raftCluster"
 import { Backend } from "@weft/domain/Backend"
 import * as Coordination from "@weft/domain/Coordination"
+import { storeError } from "@weft/domain/internal/errors"
 import * as Lock from "@weft/domain/Lock"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import { inEnvironment, ownServer, showStoreError } from "../../src/cli/common.ts"
@@ -196,7 +197,7 @@ it("an administrator can give the first right on the command line", () =>
 
 it("a command without a response says what to do on the command line", async () => {
   const reason = new StoreError.CommitUnknown({ message: "Ask Store.outcome", client: "s", sequence: 1 })
-  const error = await Effect.runPromise(Effect.flip(showStoreError(Effect.fail(StoreError.make(reason)))))
+  const error = await Effect.runPromise(Effect.flip(showStoreError(Effect.fail(storeError(reason)))))
   expect(String(error.cause)).toContain("Store.outcome")
   expect(error[CliError.userMessage]).toContain("Look at the data")
 })
@@ -222,7 +223,7 @@ it("a server says in its log that its store has failed, but not each time", asyn
   const logged: Array<string> = []
   const logger = Logger.layer([Logger.make(({ message }) => void logged.push(String(message)))])
   const { capabilities, changes, outcome, read } = MemoryBackend.make()
-  const full = StoreError.make(new StoreError.Unavailable({ message: "the disk is full" }))
+  const full = storeError(new StoreError.Unavailable({ message: "the disk is full" }))
   const backend = Backend.of({ capabilities, changes, outcome, read, commit: () => Effect.fail(full) })
   const program = Effect.gen(function* () {
     const port = yield* serve({}, Layer.succeed(Backend, backend))
@@ -239,7 +240,7 @@ it("if a server is partitioned from its cluster, the calls of its clients go to 
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const quick = { transport, tickMillis: 10, leaderWaitMillis: 300 }
-      const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => quick)
+      const nodes = yield* makeCluster(["a", "b", "c"], () => quick)
       const ports = yield* Effect.forEach(nodes, (node) => serve({}, Layer.succeedContext(node)))
       const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
       const use = Effect.gen(function* () {
@@ -255,7 +256,7 @@ it("if a server can't reach its store, a stream of changes goes on at the next o
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const unavailable = StoreError.make(new StoreError.Unavailable({ message: "no way to the store" }))
+      const unavailable = storeError(new StoreError.Unavailable({ message: "no way to the store" }))
       const partitioned = { ...store, changes: () => Stream.fail(unavailable) }
       const ports = yield* Effect.forEach([partitioned, store], (each) => serve({}, Layer.succeed(Backend, each)))
       const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
@@ -272,7 +273,7 @@ it("a commit that one server refused and the next finds too old is tried again, 
   run(
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const unavailable = StoreError.make(new StoreError.Unavailable({ message: "no way to the store" }))
+      const unavailable = storeError(new StoreError.Unavailable({ message: "no way to the store" }))
       const tooOld = { _tag: "TooOld", versionWatermark: 0, version: 0 } as const
       const stores = [
         { ...store, commit: () => Effect.fail(unavailable) },
@@ -296,7 +297,7 @@ it("a client that goes to a server with older data does not read them", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const options = { transport, tickMillis: 10, consistency: "quorum" } as const
-      const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => options)
+      const nodes = yield* makeCluster(["a", "b", "c"], () => options)
       const first = yield* Scope.make()
       const [a, b, c] = yield* Effect.forEach(nodes, (node, i) =>
         i === 0 ? Scope.provide(serve({}, Layer.succeedContext(node)), first) : serve({}, Layer.succeedContext(node))

@@ -10,10 +10,10 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { afterAll, expect, it } from "vitest"
-import { DMap, Store } from "@weft/domain"
+import { DMap, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { Collection } from "@weft/domain/extension"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { Collection } from "@weft/domain/unstable"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { linesOf } from "../../src/cli/stores/archive.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -36,7 +36,7 @@ it("old values are shown, exported and imported with all their fields", async ()
   const users = DMap.make("users", {
     key,
     value: Schema.Struct({ name: Schema.String, phones: Schema.optionalKey(Schema.Array(Schema.String)) }),
-    migrations: [DMap.migration(Old, ({ name, phone }) => ({ name, phones: [phone] }))]
+    migrations: [Migrations.migration(Old, ({ name, phone }) => ({ name, phones: [phone] }))]
   })
   const [source, copy] = [storeAt("old.weft"), storeAt("old-copy.weft")]
   await source.run(DMap.make("users", { key, value: Old }).set("a", { name: "A", phone: "123" }))

@@ -12,10 +12,12 @@ import * as Redacted from "effect/Redacted"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import * as RaftBackend from "@weft/backends/RaftBackend"
+import { makeCluster } from "@weft/backends/test/raftCluster"
 import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { storeError } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Sessions from "@weft/domain/Sessions"
 import * as StoreError from "@weft/domain/StoreError"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
@@ -261,7 +263,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         const shared = { ...store, sync: undefined, capabilities: { ...store.capabilities, reach: "network" } } as const
         let isRefusing = false
         const unlessRefused = <A>(call: Effect.Effect<A, StoreError.StoreError>) =>
-          Effect.suspend(() => (isRefusing ? Effect.fail(StoreError.make(reason)) : call))
+          Effect.suspend(() => (isRefusing ? Effect.fail(storeError(reason)) : call))
         const next = yield* serveDesk({
           ...shared,
           read: (request) => unlessRefused(store.read(request)),
@@ -344,7 +346,7 @@ describe.for(clients)("$name", ({ name, open }) => {
     return simulated(
       Effect.gen(function* () {
         const transport = new LocalNetwork()
-        const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport }))
+        const nodes = yield* makeCluster(["a", "b", "c"], () => ({ transport }))
         const raftOf = (node: (typeof nodes)[number]) => Context.get(node, RaftBackend.Replica).node.driver.raft
         isElecting = () => !nodes.map(raftOf).some(({ id, leader }) => id === leader && !transport.isolated.has(id))
         yield* Effect.addFinalizer(() => Effect.sync(() => (isElecting = () => false)))

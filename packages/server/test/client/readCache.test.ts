@@ -9,17 +9,18 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
-import { ReadCache } from "@weft/domain/BackendKit"
+import { ReadCache } from "@weft/domain/unstable"
 import type { ReadCheck, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { Value } from "@weft/domain/core/values/Value"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { chunkBytes } from "../../src/protocol/store/readChunks.ts"
 import { listen, protocol, proxy, storeServer } from "../support/connection.ts"
 import { run } from "../support/served.ts"
 import { originKey } from "@weft/domain/core/StoreIdentity"
+import { storeError } from "@weft/domain/internal/errors"
 
 let sequence = 0
 
@@ -109,7 +110,7 @@ it("a read does not join a call that was sent, and a late response does not outd
 it("a read that the server denies fails alone", () =>
   run(
     Effect.gen(function* () {
-      const denied = StoreError.make(new StoreError.Denied({ message: "no right" }))
+      const denied = storeError(new StoreError.Denied({ message: "no right" }))
       const { port } = yield* serve(({ keys }: ReadRequest) => (keys.includes("c") ? Effect.fail(denied) : Effect.void))
       const client = yield* connect(port)
       const keys = ["a", "b", "c", "d", "e"]

@@ -16,11 +16,13 @@ import { describe, expect, it } from "vitest"
 import { DMap, DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { storeError } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { patientMillis } from "@weft/domain/test/patience"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
-import { layerHandlers, StoreRpcs } from "../../src/StoreRpcs.ts"
+import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
+import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { listen, protocol, type Proxy, openRemote, proxy, storeServer as server } from "../support/connection.ts"
 
@@ -123,9 +125,9 @@ describe("a remote store without answers", () => {
 const busy = { message: "too many calls", limit: "maxCalls", max: 1 }
 
 it.for([
-  ["the store is unavailable", Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no leader" })))],
-  ["the server has no room for more calls", Effect.fail(StoreError.make(new StoreError.Overloaded(busy)))],
-  ["the server is overloaded", Effect.fail(StoreError.make(new StoreError.Overloaded(busy)))],
+  ["the store is unavailable", Effect.fail(storeError(new StoreError.Unavailable({ message: "no leader" })))],
+  ["the server has no room for more calls", Effect.fail(storeError(new StoreError.Overloaded(busy)))],
+  ["the server is overloaded", Effect.fail(storeError(new StoreError.Overloaded(busy)))],
   ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", versionWatermark: 0, version: 0 } as const])]
 ] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, answer]) => {
   const total = DRef.make("total", { value: Schema.Int, initial: 0 })
@@ -203,7 +205,7 @@ describe("a server that a client does not understand", () => {
 
   it("another protocol is named in the error", async () => {
     const newer = StoreRpcs.toLayerHandler("Store.open", () =>
-      Effect.fail(StoreError.make(new StoreError.Denied({ message: "The client speaks protocol 1 and the server 2" })))
+      Effect.fail(storeError(new StoreError.Denied({ message: "The client speaks protocol 1 and the server 2" })))
     )
     const others = Layer.merge(layerHandlers, newer)
     const error = await open(listen(RpcServer.layer(StoreRpcs).pipe(Layer.provide(others)), "binary"))

@@ -7,13 +7,14 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
+import { storeError } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
 import { untilAnswered } from "../../src/client/calls/retry.ts"
 import { withoutDefects } from "../../src/serve/errors/defects.ts"
 
-const refusal = StoreError.make(new StoreError.Unavailable({ message: "there is no leader" }))
+const refusal = storeError(new StoreError.Unavailable({ message: "there is no leader" }))
 
 const overWire = Schema.toCodecJson(StoreError.StoreError)
 
@@ -26,7 +27,7 @@ const retries = (retry: Schedule.Schedule<unknown>, leave = Effect.void) => ({
   endCopy: () => true,
   setAside: () => 0,
   explained: identity,
-  unknown: (message: string) => StoreError.make(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
+  unknown: (message: string) => storeError(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
 })
 
 /** Sends a call whose copies have these results, for a second. */
@@ -53,7 +54,7 @@ it("all servers refuse: nothing was written", async () => {
 
 it("a server with too many calls of this client says so at once, and keeps its connection", async () => {
   const max = { message: "too many calls", limit: "maxCalls", max: 1 }
-  const busy = StoreError.make(new StoreError.Overloaded(max))
+  const busy = storeError(new StoreError.Overloaded(max))
   let isLeft = false
   const leave = Effect.sync(() => void (isLeft = true))
   const asked = untilAnswered(Effect.fail(busy), retries(Schedule.forever, leave))

@@ -1,7 +1,7 @@
 /** What a client remembers of its store, and which clients a server admits. `test/identity` tries real servers. */
 import { make as v } from "@weft/domain/core/commits/Version"
 import { lossKey, type Seen } from "@weft/domain/core/StoreIdentity"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Effect } from "effect"
 import { expect, it } from "vitest"
 import { SeenStore } from "../../src/client/SeenStore.ts"

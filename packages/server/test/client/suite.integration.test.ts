@@ -1,7 +1,7 @@
 /** The suite of all stores, on a store over RPC and real sockets. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { BackendSuite } from "@weft/domain/testing"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"

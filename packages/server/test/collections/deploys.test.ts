@@ -3,7 +3,7 @@ import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, References, Sche
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, Store } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"

@@ -1,9 +1,10 @@
 /** The worker of a typed client rests, and the client's session closes. In simulated time. */
 import { Clock, Effect, Layer, Logger, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
-import { Backend, DJobs, DQueue, Store } from "@weft/domain"
+import { DJobs, DQueue, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { InspectProcesses } from "@weft/domain/internal"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import * as Collections from "../../src/Collections.ts"

@@ -2,7 +2,7 @@
 import { Effect, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DQueue } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { serveApi } from "../support/clients.ts"

@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { it } from "vitest"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { checkListening, listened, sourcesOf } from "@weft/domain/test/collections/listenLaws"
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Client from "../../src/Client.ts"

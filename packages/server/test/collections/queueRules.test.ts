@@ -1,8 +1,9 @@
 /** Each rule of a job queue holds for each way to run a job, beside the store and in a client. In simulated time. */
 import { Array, Effect, Exit, Layer, Logger, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Backend, DJobs, Store } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { DJobs, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"

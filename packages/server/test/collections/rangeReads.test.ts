@@ -2,7 +2,7 @@
 import { Effect, Layer, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { expiring, readModelLaw } from "@weft/domain/test/collections/readModelLaw"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"

@@ -1,8 +1,9 @@
 /** A function that only reads is a reader, although the server stores the outcome of its call. */
 import { Array, Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Backend, DMap, Tx } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { DMap, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"

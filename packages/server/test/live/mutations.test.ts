@@ -1,7 +1,8 @@
 /** The queue of a page's mutations, against two real servers. `browser/atoms.test.ts` has changes of the user. */
 import { Clock, Effect, Equal, Exit, Fiber, Latch, Redacted, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
-import { type Backend, Backup, DMap, Tx } from "@weft/domain"
+import { Backup, DMap, Tx } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
 import { unavailable } from "@weft/domain/internal/errors"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { until } from "@weft/domain/test/until"

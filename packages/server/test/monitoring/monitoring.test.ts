@@ -9,10 +9,11 @@ import { HttpServer } from "effect/http/HttpServer"
 import { expect, it } from "vitest"
 import { DJobs, DRef, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
-import { unavailable } from "@weft/domain/internal/errors"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { storeError, unavailable } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RaftBackend from "@weft/backends/RaftBackend"
+import { makeCluster } from "@weft/backends/test/raftCluster"
 import { until } from "@weft/domain/test/until"
 import { jobGauges } from "../../src/admin/jobGauges.ts"
 import * as Monitoring from "../../src/Monitoring.ts"
@@ -85,7 +86,7 @@ it("a server is degraded while its store refuses commits, although reads work", 
     Effect.gen(function* () {
       const store = Context.get(yield* Layer.build(MemoryBackend.layer()), Backend)
       let isFull = true
-      const refused = Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "the disk is full" })))
+      const refused = Effect.fail(storeError(new StoreError.Unavailable({ message: "the disk is full" })))
       const commit: typeof store.commit = (batch) => (isFull ? refused : store.commit(batch))
       const backend = Layer.succeed(Backend, { ...store, commit })
       const { get } = yield* monitor(backend)
@@ -121,7 +122,7 @@ it("a cluster is degraded without one node, and unavailable without two", () =>
   run(
     Effect.gen(function* () {
       const quick = { tickMillis: 10, leaderWaitMillis: 200 }
-      const [a, b, c] = yield* RaftBackend.makeCluster(["a", "b", "c"], () => quick)
+      const [a, b, c] = yield* makeCluster(["a", "b", "c"], () => quick)
       const { get } = yield* monitor(Layer.succeedContext(a!))
       const untilAnswer = (body: string, path: string, code: number) =>
         until(
@@ -141,7 +142,7 @@ it("a cluster is degraded without one node, and unavailable without two", () =>
 it("a server whose node was removed from the cluster says so", () =>
   run(
     Effect.gen(function* () {
-      const [a, b] = yield* RaftBackend.makeCluster(["a", "b"], () => ({ tickMillis: 10, leaderWaitMillis: 200 }))
+      const [a, b] = yield* makeCluster(["a", "b"], () => ({ tickMillis: 10, leaderWaitMillis: 200 }))
       const { get } = yield* monitor(Layer.succeedContext(b!))
       yield* Effect.retry(Context.get(a!, RaftBackend.Replica).node.remove("b"), Schedule.spaced("50 millis"))
       const isTold = ({ text }: { readonly text: string }) => text.includes('Node \\"b\\" was removed from the cluster')

@@ -1,8 +1,9 @@
 /** A bank in partitions behind two servers, in simulated time. Each store can be stopped. */
 import { Context, Effect, Latch, Layer, Option, References, Schema, type Scope } from "effect"
-import { Backend, DCounter, DMap, Partitions, Store } from "@weft/domain"
+import { DCounter, DMap, Partitions, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { unavailable } from "@weft/domain/internal/errors"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import * as Collections from "../../src/Collections.ts"

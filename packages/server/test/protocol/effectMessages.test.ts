@@ -1,7 +1,7 @@
 /** `effect/rpc` has no code for two conditions, so the client knows them by their messages. */
 import { Effect, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Store } from "@weft/domain/Store"
 import { Client, Collections, ServerFunction } from "../../src/index.ts"
 import * as StoreServer from "../../src/StoreServer.ts"

@@ -4,7 +4,7 @@ import { Array, Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import { maxUserTurns, turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import { withTurns } from "@weft/domain/internal"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { withOwnIds } from "../../src/auth/withOwnIds.ts"
 
 it.effect.each([

@@ -11,7 +11,7 @@ import { DCounter, DJobs, DMap, DQueue, DRef, DTopic, Store } from "@weft/domain
 import { Backend } from "@weft/domain/Backend"
 import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Client from "../../src/Client.ts"

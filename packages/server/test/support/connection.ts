@@ -3,7 +3,7 @@ import * as http from "node:http"
 import * as net from "node:net"
 import type { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type * as Prng from "@weft/domain/testing/Prng"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
@@ -24,7 +24,8 @@ import * as Scope from "effect/Scope"
 import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
-import { layerHandlers, layerSerialization, StoreRpcs } from "../../src/StoreRpcs.ts"
+import { layerSerialization, StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
+import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
 
 const serialization = {
   ndjson: RpcSerialization.layerNdjson,

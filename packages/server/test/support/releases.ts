@@ -2,7 +2,7 @@
 import { Cause, Effect, Exit, Layer } from "effect"
 import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreError } from "@weft/domain/StoreError"
 import { until } from "@weft/domain/test/until"
 import * as Api from "../../src/Api.ts"

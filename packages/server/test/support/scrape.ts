@@ -1,6 +1,6 @@
 /** Measures a store as `/metrics` does, from 1 ms away, and counts what that costs. Use it in simulated time. */
 import { Effect, Metric } from "effect"
-import { Backend } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { jobGauges } from "../../src/admin/jobGauges.ts"

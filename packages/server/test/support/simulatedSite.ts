@@ -1,8 +1,9 @@
 /** Real servers with a login and their pages, over the simulated network. A page's token is the name of its user. */
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { Effect, Exit, Layer, References, type Scope } from "effect"
-import { Backend, Store } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import type { RemoteOptions } from "../../src/client/Remote.ts"

@@ -7,7 +7,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { inSmallSteps, type StoreShape } from "@weft/domain/extension"
+import { inSmallSteps, type StoreShape } from "@weft/domain/unstable"
 import { isInTransaction, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Compiled } from "../core/Template.ts"

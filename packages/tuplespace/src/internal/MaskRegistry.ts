@@ -9,7 +9,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import type { Value } from "@weft/domain/core/values/Value"
-import { type Item, type TxView } from "@weft/domain/extension"
+import { type Item, type TxView } from "@weft/domain/unstable"
 import { readyValue, StableRange } from "@weft/domain/internal"
 import { classesOf, rangeOf, type SpaceKeys } from "./SpaceKeys.ts"
 

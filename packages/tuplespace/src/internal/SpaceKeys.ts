@@ -15,7 +15,7 @@
  * literals. Arity, mask and literals together are a *class*: the common prefix of the index entries, or of the tickets,
  * that have them.
  */
-import type { Collection } from "@weft/domain/extension"
+import type { Collection } from "@weft/domain/unstable"
 import { masksPrefix } from "@weft/domain/internal"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { type Key, type Part, prefixEnd } from "@weft/domain/core/keys/Key"

@@ -3,7 +3,7 @@
  * its definition, so web pages and command lines can show any space.
  */
 import type * as Effect from "effect/Effect"
-import { isExpiredNow, Operation, type TxView } from "@weft/domain/extension"
+import { isExpiredNow, Operation, type TxView } from "@weft/domain/unstable"
 import { type Key, prefixEnd, type Stamp } from "@weft/domain/core/keys/Key"
 import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { decodeFrom } from "@weft/domain/core/keys/KeyDecode"

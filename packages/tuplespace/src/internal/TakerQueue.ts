@@ -4,7 +4,7 @@
  */
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
-import type { TxView } from "@weft/domain/extension"
+import type { TxView } from "@weft/domain/unstable"
 import { type Compiled, matchOrFailure } from "../core/Template.ts"
 import { stampOf } from "./SpaceKeys.ts"
 import { fromValue, type Templates, type TicketContent } from "./TakerTickets.ts"

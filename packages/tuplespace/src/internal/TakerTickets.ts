@@ -2,7 +2,7 @@
  * Encodes and decodes tickets. A taker that finds no matching tuple waits, and stores a ticket with its template. So
  * other processes know which tuples it waits for.
  */
-import type { TxView } from "@weft/domain/extension"
+import type { TxView } from "@weft/domain/unstable"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import { type CleanupAction, ownPrefix } from "@weft/domain/core/sessions/SessionCells"

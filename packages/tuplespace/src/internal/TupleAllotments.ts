@@ -7,7 +7,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/extension"
+import { releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/unstable"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import { hasLostToOtherProcess } from "@weft/domain/internal"

@@ -3,7 +3,7 @@
  * docs/internals/TUPLES.md). Takers with equal templates get the matches in the order of their tickets. So the taker
  * with n tickets ahead of it gets match n + 1, and needn't wait until the others have taken theirs.
  */
-import { isExpiredNow, type TxView } from "@weft/domain/extension"
+import { isExpiredNow, type TxView } from "@weft/domain/unstable"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { type Compiled, doesMatch, keyOfPlainTemplate } from "../core/Template.ts"

@@ -1,5 +1,5 @@
 /** Checks the limits of a space, and gives them their defaults. */
-import { wholeOption } from "@weft/domain/extension"
+import { wholeOption } from "@weft/domain/unstable"
 
 const defaults = { maxReturns: 5, maxWaiters: 100_000, maxTuples: 10_000_000, listenerBuffer: 1024 } as const
 

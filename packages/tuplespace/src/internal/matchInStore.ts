@@ -2,7 +2,7 @@
  * Reads from a store which waiting taker is due which tuple, by the rules of `matchTakers`. Each taker then takes its
  * own tuple.
  */
-import type { TxView } from "@weft/domain/extension"
+import type { TxView } from "@weft/domain/unstable"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampLength } from "@weft/domain/core/keys/KeyCodec"
 import { cleanupOf } from "@weft/domain/core/sessions/SessionCells"

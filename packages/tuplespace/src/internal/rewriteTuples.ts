@@ -2,7 +2,7 @@
 import type { Key } from "@weft/domain/core/keys/Key"
 import { format, formatEntry } from "@weft/domain/core/keys/KeyDecode"
 import { schemaNumberOf } from "@weft/domain/core/values/ValueCodec"
-import type { Item, TxView } from "@weft/domain/extension"
+import type { Item, TxView } from "@weft/domain/unstable"
 import { entryValue } from "@weft/domain/internal"
 import { undecodable } from "@weft/domain/internal/errors"
 import type { SpaceCells } from "./SpaceCells.ts"

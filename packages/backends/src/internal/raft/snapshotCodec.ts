@@ -14,7 +14,7 @@ import type { ClientState } from "@weft/domain/core/machine/Outcomes"
 import { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { ChunkRestore } from "@weft/raft"
-import { ProgramTooOld } from "@weft/raft/internal"
+import { ProgramTooOld } from "@weft/raft/internal/Replica"
 import { decodeBatch, LogWriter } from "../shared/logCodec.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
 

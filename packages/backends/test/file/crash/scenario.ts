@@ -8,6 +8,7 @@ import { Effect } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { Database } from "../../../src/internal/file/Database.ts"
+import * as FileMaintenance from "../../../src/internal/file/maintenance/FileMaintenance.ts"
 import { client, value } from "../support.ts"
 
 /**
@@ -61,7 +62,7 @@ if (process.argv[1] === import.meta.filename) {
             yield* tell(`begin ${n}`)
             const reply = yield* commit(writesOf(n), isRelaxed(n) ? "relaxed" : undefined)
             yield* tell(`ack ${n} ${reply._tag === "Committed" ? reply.version : reply._tag}`)
-            if (n % 40 === 25) yield* FileBackend.compact({ path: file, journal })
+            if (n % 40 === 25) yield* FileMaintenance.compact({ path: file, journal })
           })
       )
     })

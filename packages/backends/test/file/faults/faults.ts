@@ -3,6 +3,7 @@ import { spawn } from "node:child_process"
 import * as path from "node:path"
 import { Effect } from "effect"
 import * as FileBackend from "../../../src/FileBackend.ts"
+import * as FileMaintenance from "../../../src/internal/file/maintenance/FileMaintenance.ts"
 import { textOf } from "../support.ts"
 import { client } from "./worker.ts"
 
@@ -141,7 +142,7 @@ export const validate = (file: string, journal: Journal, told: Told) =>
     }
     const allowed = new Set([...acknowledged, ...unknown].map(String))
     for (const n of log.keys()) if (!allowed.has(n)) wrong.push(`commit ${n} is there, but nobody was told of it`)
-    const { corruptions } = yield* FileBackend.integrity({ path: file, journal })
+    const { corruptions } = yield* FileMaintenance.integrity({ path: file, journal })
     for (const corruption of corruptions) wrong.push(`integrity: ${corruption}`)
     const verdict: Verdict = {
       acknowledged: acknowledged.length,

@@ -10,6 +10,7 @@ import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Version from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../../../src/FileBackend.ts"
+import * as FileMaintenance from "../../../src/internal/file/maintenance/FileMaintenance.ts"
 import { client, contents, memoryDirectory, value } from "../support.ts"
 import type { Order } from "./visitor.ts"
 
@@ -102,7 +103,7 @@ describe.each(["wal", "rollback"] as const)("a process with its own store open, 
         )
         yield* use
         yield* visit(1, "set", key("last"))
-        const { cells, corruptions } = yield* FileBackend.integrity({ path: file, journal })
+        const { cells, corruptions } = yield* FileMaintenance.integrity({ path: file, journal })
         assert.deepStrictEqual([cells, corruptions], [keys.length, []])
         assert.isFalse(fs.existsSync(`${file}-wal`), "the last one to close it leaves the file alone")
         assert.strictEqual(fs.readFileSync(file)[18], 1, "and in rollback mode")

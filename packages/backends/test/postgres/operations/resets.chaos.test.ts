@@ -4,6 +4,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Queue, Schema, Stream } from "effect"
 import { DJobs, DMap, Store, Tx } from "@weft/domain"
 import { epochOf, make as makeVersion, maxEpoch } from "@weft/domain/core/commits/Version"
+import { migrationSql } from "../../../src/internal/postgres/sql/migrationSql.ts"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { value } from "../../file/support.ts"
@@ -87,7 +88,7 @@ const emptied = (): void => {
     ["TRUNCATE", [truncateAll]],
     ["TRUNCATE of one table after the other", each("truncate", tables)],
     ["DELETE from one table after the other", each("delete from", tables.toReversed())],
-    ["DROP SCHEMA and the printed SQL", ["drop schema weft cascade", PostgresBackend.migrationSql()]]
+    ["DROP SCHEMA and the printed SQL", ["drop schema weft cascade", migrationSql()]]
   ] as const)("a running process goes on after %s, again and again", ([, statements]) =>
     Effect.gen(function* () {
       const { url } = yield* serverOf()
@@ -318,7 +319,7 @@ const replication = (): void => {
       yield* ask(server, "create publication warehouse for all tables")
       const client = yield* open(server.url)
       yield* Effect.all([client.set("a", "1"), client.set("a", "2"), client.store.raiseEpoch!(yield* client.version)])
-      yield* run(server.url, `${PostgresBackend.migrationSql()} select weft.drop_store('default')`)
+      yield* run(server.url, `${migrationSql()} select weft.drop_store('default')`)
       assert.isEmpty(yield* ask(server, "select tablename from pg_tables where schemaname = 'weft' and not hasindexes"))
     })
   )
@@ -343,7 +344,7 @@ const replication = (): void => {
       const goesOn = yield* application(network.url)
       const client = yield* open(network.url, sleepy)
       yield* client.set("copied", "1")
-      yield* run(green.url, PostgresBackend.migrationSql())
+      yield* run(green.url, migrationSql())
       const caughtUp = yield* subscribe(green, blue)
       for (const namespace of ["default", "new"])
         assert.match(yield* refusal(open(green.url, { namespace })), /^Denied.*DROP SUBSCRIPTION/)
@@ -363,7 +364,7 @@ const replication = (): void => {
     Effect.gen(function* () {
       const [blue, green] = [yield* serverOf(logical), yield* serverOf(logical)]
       yield* (yield* open(blue.url)).set("copied", "1")
-      yield* run(green.url, PostgresBackend.migrationSql())
+      yield* run(green.url, migrationSql())
       yield* Effect.flatten(subscribe(green, blue))
       yield* ask(green, "drop subscription move")
       const caughtUp = yield* subscribe(blue, green, "with (copy_data = false)")

@@ -5,6 +5,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import { TestClock } from "effect/testing"
 import { Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { storeError } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
@@ -18,7 +19,7 @@ onPostgres("PostgresTx with faults", (on) => {
     const proxy = yield* startProxy(place.url)
     const real = yield* PostgresBackend.make(place)
     const seen = { runs: 0, hooks: 0, tellsOutcomes: true }
-    const down = StoreError.make(new StoreError.Unavailable({ message: "down" }))
+    const down = storeError(new StoreError.Unavailable({ message: "down" }))
     const backend = Layer.succeed(Backend, {
       ...real,
       outcome: (id) => Effect.suspend(() => (seen.tellsOutcomes ? real.outcome(id) : Effect.fail(down)))

@@ -32,8 +32,6 @@ export interface Options<P> {
   readonly maxWaiters?: number | undefined
 }
 
-export { maxWaiters } from "./internal/lockErrors.ts"
-
 /** Size limit of the cache from path strings to node keys. */
 const maxCachedPaths = 4096
 

@@ -1,8 +1,9 @@
 /** Places, processes and movers in simulated time. The places are stores in memory that pass for durable ones on a network. */
 import { Deferred, Effect, Fiber, Latch, Layer, References, type Scope, Stream } from "effect"
 import { allKeys } from "../../../src/admin/backup/copyStore.ts"
+import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import { Backend, Move, Sessions, Store } from "../../../src/index.ts"
+import { Move, Sessions, Store } from "../../../src/index.ts"
 import * as FarStore from "../../support/FarStore.ts"
 import type { Faults } from "../../../testing/FaultyBackend.ts"
 import { Sim } from "../../../testing/Sim.ts"

@@ -1,6 +1,7 @@
 /** Each rule of a move by itself. `moves.simulation.test.ts` has them together, under faults. */
 import { Effect, Fiber, Layer, Logger, Option, References, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
+import { Backend } from "../../../src/backend/Backend.ts"
 import { backendLogs, makeBackendLog } from "../../../src/backend/backendLogs.ts"
 import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -12,18 +13,7 @@ import { claimOf, fence, fenceOf } from "../../../src/core/MoveCells.ts"
 import { restoreMarker } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
 import { fromCounter } from "../../../src/core/values/Value.ts"
-import {
-  Archive,
-  Backend,
-  Backup,
-  DCounter,
-  DMap,
-  DQueue,
-  Lock,
-  Migrations,
-  type Move,
-  Store
-} from "../../../src/index.ts"
+import { Archive, Backup, DCounter, DMap, DQueue, Lock, Migrations, type Move, Store } from "../../../src/index.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { DirectWriter } from "../../../src/backend/DirectWriter.ts"
 import { forwarding } from "../../../src/stm/store/moves/Forwarding.ts"

@@ -7,6 +7,7 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
@@ -207,7 +208,7 @@ describe("changes", () => {
     const next = DMap.make("m", {
       key: Schema.String,
       value: Schema.String,
-      migrations: [DMap.migration(Schema.Number, String)]
+      migrations: [Migrations.migration(Schema.Number, String)]
     })
     await run(old.set("a", 1), backend)
     await run(

@@ -3,9 +3,11 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import { Backend, type ReadReply, type ReadRequest } from "../../../src/backend/Backend.ts"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import { LimitExceeded, make, type StoreError } from "../../../src/backend/StoreError.ts"
+import { LimitExceeded, type StoreError } from "../../../src/backend/StoreError.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
@@ -20,7 +22,7 @@ const plain = DMap.make("numbers", options)
 const newer = DMap.make("numbers", {
   key: Schema.Int,
   value: Schema.Struct({ text: Schema.String }),
-  migrations: [DMap.migration(options.value, ({ n }) => ({ text: `${n}` }))]
+  migrations: [Migrations.migration(options.value, ({ n }) => ({ text: `${n}` }))]
 })
 const numbers = DMap.indexed("numbers", {
   ...options,
@@ -98,7 +100,9 @@ it("check the unique keys of `setMany` in a few round trips", async () => {
 })
 
 it("are built of entries that are together too large for one message", async () => {
-  const tooLarge = make(new LimitExceeded({ message: "too large", limit: "maxFrameBytes", max: 100, actual: 101 }))
+  const tooLarge = storeError(
+    new LimitExceeded({ message: "too large", limit: "maxFrameBytes", max: 100, actual: 101 })
+  )
   const small = observed((_, { cells, ranges }) =>
     cells.length + ranges.flat().length > 100 ? Effect.fail(tooLarge) : Effect.void
   )

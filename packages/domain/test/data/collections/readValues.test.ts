@@ -3,7 +3,7 @@
  */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Option, Schema, SubscriptionRef } from "effect"
-import { DDoc, DMap, Store, View } from "../../../src/index.ts"
+import { DDoc, DMap, Migrations, Store, View } from "../../../src/index.ts"
 
 class Owner extends Schema.Class<Owner>("Owner")({ name: Schema.mutableKey(Schema.String) }) {}
 const Names = Schema.mutable(Schema.Array(Schema.String))
@@ -55,7 +55,7 @@ describe("a DDoc whose Schema changes", () => {
       const { reason } = yield* Effect.flip(docOf(next).at("theme").get)
       expect([reason._tag, reason.message]).toEqual(["SchemaMismatch", expect.stringContaining(why)])
       const [from, value] = [old, next].map((theme) => Schema.Struct({ theme: Schema.optional(theme) }))
-      const migrations = [DDoc.migration(from!, (whole) => whole)]
+      const migrations = [Migrations.migration(from!, (whole) => whole)]
       const migrated = DDoc.make("settings", { value: value!, initial: {}, migrations })
       expect(yield* migrated.at("theme").get).toEqual({ dark: true })
     }).pipe(Effect.provide(Store.layerMemory))

@@ -1,6 +1,7 @@
 /** Runs the lock suite on the implementation for one process. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Option, Schema, SchemaGetter, Scope } from "effect"
+import { maxWaiters } from "../../../src/data/locks/internal/lockErrors.ts"
 import * as LocalLock from "../../../src/data/locks/LocalLock.ts"
 import * as LockSuite from "../../support/LockSuite.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -11,7 +12,7 @@ const wakeUpsOf = (tree: object): number => Reflect.get(tree, "wakeUps")
 LockSuite.suite("LocalLock", { tree: (options) => Effect.sync(() => LocalLock.make("test", options)) })
 
 /** Full size: the limit unless said otherwise. */
-const waiters = isFullScale ? LocalLock.maxWaiters : 10_000
+const waiters = isFullScale ? maxWaiters : 10_000
 
 describe("LocalLock", () => {
   it.live("a caller that holds a path may wait for the same path in another tree", () =>
@@ -29,7 +30,7 @@ describe("LocalLock", () => {
     `${waiters + 1} waiters are one too many; the ${waiters} in line are unharmed, and handed over without nesting`,
     () =>
       Effect.gen(function* () {
-        const tree = LocalLock.make("desk", { maxWaiters: waiters === LocalLock.maxWaiters ? undefined : waiters })
+        const tree = LocalLock.make("desk", { maxWaiters: waiters === maxWaiters ? undefined : waiters })
         const gate = yield* Deferred.make<void>()
         let ran = 0
         const start = (work: Effect.Effect<void>) =>

@@ -5,6 +5,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
@@ -61,7 +62,7 @@ it("an upgrade that got no response leaves nothing after the next one, although 
       return isDown ? unanswered : inner.commit(requests)
     }
     // After an outage, the upgrade would try again.
-    const unanswered = Effect.fail(StoreError.make(new StoreError.Denied({ message: "no response" })))
+    const unanswered = Effect.fail(storeError(new StoreError.Denied({ message: "no response" })))
     const program = Effect.gen(function* () {
       const tree = Lock.make("late")
       const held = yield* tree.read("/a", "/b").scoped

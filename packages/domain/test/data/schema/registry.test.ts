@@ -6,6 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { StoreError } from "../../../src/backend/StoreError.ts"
@@ -119,7 +120,10 @@ describe("schemas of a collection", () => {
       key,
       value: V3,
       migrations: [
-        DMap.migration(V2, ({ name, nick }) => ({ first: name.split(" ")[0]!, last: nick ?? name.split(" ")[1] ?? "" }))
+        Migrations.migration(V2, ({ name, nick }) => ({
+          first: name.split(" ")[0]!,
+          last: nick ?? name.split(" ")[1] ?? ""
+        }))
       ]
     })
     const seen = await program(
@@ -151,7 +155,7 @@ describe("schemas of a collection", () => {
     const codes = DMap.make("m", {
       key,
       value: Schema.String.check(Schema.isMinLength(3)),
-      migrations: [DMap.migration(Schema.Number, String)]
+      migrations: [Migrations.migration(Schema.Number, String)]
     })
     const error = await program(Effect.flip(codes.get("a")))
     expect(error.reason._tag).toBe("Undecodable")
@@ -204,7 +208,7 @@ describe("schemas of a collection", () => {
   it("migrated by a newer version of the application while an older one runs: the older fails for single values", async () => {
     const { program } = world()
     const old = DMap.make("m", { key, value: V1 })
-    const migrations = [DMap.migration(V1, ({ name }) => ({ first: name, last: "" }))]
+    const migrations = [Migrations.migration(V1, ({ name }) => ({ first: name, last: "" }))]
     const newer = DMap.make("m", { key, value: V3, migrations })
     await program(
       Effect.gen(function* () {

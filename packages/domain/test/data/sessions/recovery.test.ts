@@ -4,6 +4,7 @@ import { Effect, Fiber, Layer, Option, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { DQueue, Store } from "../../../src/index.ts"
 import { Backend } from "../../../src/backend/Backend.ts"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
@@ -12,7 +13,7 @@ import * as StoreError from "../../../src/backend/StoreError.ts"
 const queue = DQueue.make("queue", { value: Schema.String, redeliverAfter: 0 })
 const lock = Lock.write("/a")
 
-const gone = Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "the process is dead" })))
+const gone = Effect.fail(storeError(new StoreError.Unavailable({ message: "the process is dead" })))
 
 /** A process takes an item and a lock, and dies. Returns the store for other processes. */
 const afterDeath = Effect.gen(function* () {

@@ -2,7 +2,7 @@
 import { Clock, DateTime, Deferred, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, type Store, Tx } from "@weft/domain"
-import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { defaultLifetimeMillis } from "../../../src/stm/context/lifetime.ts"
 import * as FarStore from "../../support/FarStore.ts"
 import * as Sim from "../../../testing/Sim.ts"

@@ -4,6 +4,7 @@ import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
@@ -40,7 +41,7 @@ it("a commit that reads a corrupted cell fails alone, not those that were sent w
         ...backend,
         commit: (requests) =>
           requests.some(({ writes }) => writes.some((write) => "key" in write && write.key === "key3"))
-            ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "key3 is corrupted" })))
+            ? Effect.fail(storeError(new StoreError.Corrupt({ message: "key3 is corrupted" })))
             : backend.commit(requests)
       }
       const exits = yield* Effect.forEach(

@@ -6,7 +6,7 @@ import * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import { describe, expect, it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
-import { commitUnknown, overloaded, unavailable } from "../../../src/backend/errors.ts"
+import { commitUnknown, overloaded, storeError, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import type { Limits } from "../../../src/core/commits/Limits.ts"
@@ -35,7 +35,7 @@ const takes = (there: number, back: number) => (call: Call) =>
 const failsWith = (error: StoreError.StoreError) => () => Effect.delay(Effect.fail(error), 200)
 const lost = commitUnknown("The reply was lost.", { client: "", sequence: 0 })
 const away = unavailable("The store is away.")
-const corrupted = StoreError.make(new StoreError.Corrupt({ message: "A cell is corrupted." }))
+const corrupted = storeError(new StoreError.Corrupt({ message: "A cell is corrupted." }))
 
 /** Opens a process whose reads are answered at once. `calls` has the time and the size of each batch. */
 const open = Effect.fnUntraced(function* (setup: Setup = {}) {

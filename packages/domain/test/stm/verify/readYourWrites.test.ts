@@ -1,8 +1,9 @@
 /** A transaction sees its own writes. Compares random ones with a sorted map in plain JavaScript. */
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import { InvalidInput, make as storeError } from "../../../src/backend/StoreError.ts"
+import { InvalidInput } from "../../../src/backend/StoreError.ts"
 import { prefixEnd, type Key } from "../../../src/core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../../src/core/values/Value.ts"
 import { Store } from "../../../src/stm/store/Store.ts"

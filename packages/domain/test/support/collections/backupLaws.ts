@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as Archive from "../../../src/admin/archive/Archive.ts"
 import * as Backup from "../../../src/admin/backup/Backup.ts"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
@@ -97,7 +98,7 @@ const restoreFromBusyStore = Effect.gen(function* () {
 const restoreUnderRunningWriters = Effect.gen(function* () {
   const value = Schema.Struct({ name: Schema.String })
   const older = DQueue.make("people", { value: Schema.String })
-  const options = { value, migrations: [DQueue.migration(Schema.String, (name) => ({ name }))] }
+  const options = { value, migrations: [Migrations.migration(Schema.String, (name) => ({ name }))] }
   const newer = DQueue.make("people", options)
   const backup = yield* elsewhere(Effect.andThen(older.offer("old"), backupOf()))
   yield* accounts.set(1, 1)

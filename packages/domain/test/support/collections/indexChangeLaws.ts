@@ -67,7 +67,7 @@ const pricesOf = <S extends Schema.Codec<{ readonly price: number }, unknown>>(n
   const price = { key: Schema.Number, of: (item: typeof Euros.Type) => [item.price], unique: true }
   const options = { key: Schema.String, indexes: { price } }
   const value: Schema.Codec<{ readonly price: number; readonly currency?: string }, unknown> = Next
-  const migrations = [DMap.migration(Euros, ({ price }) => ({ price: 100 * price, currency: "EUR" }))]
+  const migrations = [Migrations.migration(Euros, ({ price }) => ({ price: 100 * price, currency: "EUR" }))]
   return {
     euros: DMap.indexed(name, { ...options, value: Euros }),
     cents: DMap.indexed(name, { ...options, value, migrations }),
@@ -267,7 +267,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         DMap.indexed(name, {
           key: Schema.Int,
           value: Schema.Int,
-          migrations: [DMap.migration(Schema.String, (euros) => round(100 * Number(euros)))],
+          migrations: [Migrations.migration(Schema.String, (euros) => round(100 * Number(euros)))],
           indexes: { cents: { key: Schema.Int, of } }
         })
       const texts = Array.from({ length: 40 }, (_, i) => [i, i === 20 ? "0.29" : "1"] as const)
@@ -315,7 +315,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const name = "changed-throws"
       const plain = DMap.make(name, { key: Schema.Int, value: Schema.String })
       const domain = { key: Schema.String, of: ({ email }: User) => [email.split("@")[1]!.toLowerCase()] }
-      const migrations = [DMap.migration(Schema.String, (email) => ({ email }))]
+      const migrations = [Migrations.migration(Schema.String, (email) => ({ email }))]
       const users = DMap.indexed(name, { key: Schema.Int, value: User, migrations, indexes: { domain } })
       yield* plain.setMany([1, 2].map((key) => [key, "ada@a"] as const))
       yield* users.by.domain.entries()

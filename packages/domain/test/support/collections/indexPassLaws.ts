@@ -43,7 +43,7 @@ export const indexPassLaws: ReadonlyArray<Law> = [
       const map = DMap.indexed(name, {
         key,
         value: Schema.Int,
-        migrations: [DMap.migration(Old, (date) => date.getTime())],
+        migrations: [Migrations.migration(Old, (date) => date.getTime())],
         indexes: { one: { ...by(1), unique: true }, ten: by(10), hundred: by(100) },
         totals: { thousand: by(1_000) }
       })

@@ -445,7 +445,7 @@ const partLaws: ReadonlyArray<Law> = [
       for (const how of ["write", "migrate"]) {
         const name = `law-moved-${how}`
         const old = DDoc.make(name, OldName)
-        const next = DDoc.make(name, { ...NewName, migrations: [DDoc.migration(OldName.value, splitName)] })
+        const next = DDoc.make(name, { ...NewName, migrations: [Migrations.migration(OldName.value, splitName)] })
         yield* old.at("name").set("Ada King")
         yield* gives(next.get, { first: "Ada", last: "King", age: 1 })
         yield* gives(old.at("name").get, "Ada King")
@@ -459,7 +459,7 @@ const partLaws: ReadonlyArray<Law> = [
     name: "a document is migrated as a whole, and an old program can then only replace it",
     run: Effect.gen(function* () {
       const old = DDoc.make("law-doc-migrate", OldName)
-      const next = DDoc.make(old.name, { ...NewName, migrations: [DDoc.migration(OldName.value, splitName)] })
+      const next = DDoc.make(old.name, { ...NewName, migrations: [Migrations.migration(OldName.value, splitName)] })
       yield* old.at("name").set("Ada King")
       yield* gives(next.at("last").get, "King")
       yield* next.at("age").set(36)

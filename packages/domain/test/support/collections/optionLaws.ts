@@ -5,6 +5,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DPriorityQueue from "../../../src/data/collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
@@ -93,7 +94,7 @@ export const optionLaws: ReadonlyArray<Law> = [
     name: "options: a queue gets a capacity, also together with a migration that changes nothing",
     run: Effect.gen(function* () {
       yield* DQueue.make("mails", { value }).offer(1)
-      const migrations = [DQueue.migration(value, (mail) => mail)]
+      const migrations = [Migrations.migration(value, (mail) => mail)]
       const bounded = DQueue.make("mails", { value, capacity: 2, strategy: "dropping", migrations })
       assert.deepEqual(yield* bounded.offerAll([2, 3]), [3])
     })

@@ -1,7 +1,8 @@
 /** A store whose answers have a greatest length, for tests of programs with large values. */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../../src/backend/Backend.ts"
-import { LimitExceeded, make as storeError } from "../../../src/backend/StoreError.ts"
+import { storeError } from "../../../src/backend/errors.ts"
+import { LimitExceeded } from "../../../src/backend/StoreError.ts"
 
 /** A backend whose answers have at most twice as many bytes as a request, like those of a server. */
 export const withShortAnswers = (backend: Backend["Service"]): Backend["Service"] => {

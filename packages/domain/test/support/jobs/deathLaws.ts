@@ -111,7 +111,7 @@ export const deathLaws: ReadonlyArray<Law> = [
       yield* loseChild("four")
       const text = yield* exportText([jobs])
       const later = { value: Schema.Int, onDead: (length: number) => log.append(`${length}`) }
-      const migrations = [DJobs.migration(Schema.String, ({ length }) => length)]
+      const migrations = [Migrations.migration(Schema.String, ({ length }) => length)]
       const check = Effect.gen(function* () {
         yield* Migrations.migrate(DJobs.make("law-deaths", { ...later, migrations }))
         const worker = yield* Effect.forkChild(DJobs.make("law-deaths", later).worker(() => Effect.void))

@@ -10,6 +10,7 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
@@ -374,7 +375,7 @@ const withLostReplies = Effect.fnUntraced(function* () {
   const server = MemoryBackend.make()
   const network = { isCut: false, cachedVersion: -1 }
   const { active } = new JobCells(jobs.name).lists
-  const lost = StoreError.make(new StoreError.CommitUnknown({ message: "lost", client: "", sequence: 0 }))
+  const lost = storeError(new StoreError.CommitUnknown({ message: "lost", client: "", sequence: 0 }))
   const backend = Backend.of({
     ...server,
     sync: undefined,

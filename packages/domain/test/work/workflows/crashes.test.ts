@@ -8,6 +8,7 @@ import { Context, Deferred, Effect, Exit, Fiber, Layer, Option, Schema } from "e
 import { TestClock } from "effect/testing"
 import { Workflow } from "effect/workflow"
 import { Backend } from "../../../src/backend/Backend.ts"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
@@ -51,7 +52,7 @@ const undone = ["", " charge refund", " charge reserve release refund", " charge
 /** More commits than the first process makes for an order. */
 const maxCommits = 30
 
-const away = StoreError.make(new StoreError.Unavailable({ message: "The process is dead" }))
+const away = storeError(new StoreError.Unavailable({ message: "The process is dead" }))
 
 const history = Effect.fnUntraced(function* (decision: string, crashAt: number, interruptAt: number) {
   const backend = yield* Backend

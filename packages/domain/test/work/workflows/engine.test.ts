@@ -5,6 +5,7 @@ import { PersistedQueue } from "effect/persistence"
 import { SqlError } from "effect/sql"
 import { TestClock } from "effect/testing"
 import { Activity, DurableQueue, Workflow } from "effect/workflow"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
@@ -38,12 +39,12 @@ describe("what is no outcome", () => {
   const sqlError = (reason: SqlError.SqlErrorReason) => new SqlError.SqlError({ reason })
   const withCode = (code: string) => ({ cause: Object.assign(new Error("from PostgreSQL"), { code }) })
   const failures = [
-    ["a store that is away", StoreError.make(new StoreError.Unavailable({ message: "away" })), true],
-    ["a value of newer code", StoreError.make(new StoreError.Undecodable({ message: "newer", key: "k" })), true],
+    ["a store that is away", storeError(new StoreError.Unavailable({ message: "away" })), true],
+    ["a value of newer code", storeError(new StoreError.Undecodable({ message: "newer", key: "k" })), true],
     ["a lost SQL connection", sqlError(new SqlError.ConnectionError(withCode("08006"))), true],
     ["a PostgreSQL that shuts down", sqlError(new SqlError.UnknownError(withCode("57P01"))), true],
     ["a division by zero in SQL", sqlError(new SqlError.UnknownError(withCode("22012"))), false],
-    ["a duplicate", StoreError.make(new StoreError.NotUnique({ message: "twice", index: "i", key: "k" })), false]
+    ["a duplicate", storeError(new StoreError.NotUnique({ message: "twice", index: "i", key: "k" })), false]
   ] as const
   for (const [what, error, stalls] of failures)
     law(`${what} ${stalls ? "stalls the execution" : "is the outcome of its step"}`, function* () {

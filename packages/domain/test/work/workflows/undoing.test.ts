@@ -5,6 +5,7 @@ import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Schedule, Schema, Semaphore } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
+import { storeError } from "../../../src/backend/errors.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
@@ -343,7 +344,7 @@ describe("waiting is no failure", () => {
 for (const where of ["item", "race"] as const)
   law(`an outage is no outcome of a queued item or a race: ${where}`, function* () {
     let outages = where === "item" ? 11 : 1
-    const away = StoreError.make(new StoreError.Unavailable({ message: "away" }))
+    const away = storeError(new StoreError.Unavailable({ message: "away" }))
     const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
     const item = yield* queueWith(() => flaky)
     const it = yield* scenario(() => (where === "item" ? item("a") : race(flaky)))

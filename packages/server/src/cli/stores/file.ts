@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import * as Command from "effect/cli/Command"
-import * as FileBackend from "@weft/backends/FileBackend"
+import * as FileMaintenance from "@weft/backends/internal/FileMaintenance"
 import { fileOf, refuse, showStoreError, target } from "../common.ts"
 import { printRows } from "../output.ts"
 
@@ -18,7 +18,7 @@ export const check = Command.make(
   "check",
   { store, json },
   Effect.fnUntraced(function* ({ json, store }) {
-    const { cells, corruptions } = yield* FileBackend.integrity(yield* settingsOf(store))
+    const { cells, corruptions } = yield* FileMaintenance.integrity(yield* settingsOf(store))
     if (corruptions.length > 0) return yield* refuse(`The store is corrupted:\n${corruptions.join("\n")}`)
     yield* printRows(json, [{ cells, corruptions: 0 }])
   }, showStoreError)
@@ -31,7 +31,7 @@ export const compact = Command.make(
     const settings = yield* settingsOf(store)
     const size = Effect.map((yield* FileSystem.FileSystem).stat(settings.path), (file) => Number(file.size))
     const before = yield* Effect.orElseSucceed(size, () => 0)
-    yield* FileBackend.compact(settings)
+    yield* FileMaintenance.compact(settings)
     const bytes = yield* size
     yield* printRows(json, [{ file: settings.path, bytes, freedBytes: before - bytes }])
   }, showStoreError)

@@ -14,7 +14,7 @@ export const postgresSql = Command.make(
     role: optional(Flag.String("role"), "Also grant this role all that a store needs")
   },
   Effect.fnUntraced(function* ({ role, schema }) {
-    const { migrationSql } = yield* Effect.promise(() => import("@weft/backends/PostgresBackend"))
+    const { migrationSql } = yield* Effect.promise(() => import("@weft/backends/internal/migrationSql"))
     const sql = Effect.try({
       try: () => migrationSql({ schema: Option.getOrUndefined(schema), role: Option.getOrUndefined(role) }),
       catch: (error) => (error instanceof RangeError ? error.message : String(error))

@@ -20,7 +20,8 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { make, type StoreError, Unauthenticated } from "@weft/domain/StoreError"
+import { storeError } from "@weft/domain/internal/errors"
+import { type StoreError, Unauthenticated } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
 import type { Server } from "../../protocol/connection/address.ts"
 import { isFinalRefusal } from "../../protocol/connection/introduction.ts"
@@ -164,7 +165,7 @@ class Failover<L extends Link> {
     const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
       if (Cause.isTimeoutError(cause)) this.#timedOut++
       this.#needsLogin = Schema.is(Unauthenticated)(cause)
-      if (isFinalRefusal(cause)) this.#denial = make(cause)
+      if (isFinalRefusal(cause)) this.#denial = storeError(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     })
     return Effect.andThen(this.backoff.wait(timeouts.backoffMillis, this.#needsLogin), dialed)

@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
+import { storeError } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import { Cluster } from "./AdminRpcs.ts"
 
@@ -17,7 +18,7 @@ export class MemberRpcs extends RpcGroup.make(
   Rpc.make("Members.snapshot", { error: StoreError.StoreError })
 ) {}
 
-export const refuse = (reason: StoreError.Reason) => Effect.fail(StoreError.make(reason))
+export const refuse = (reason: StoreError.Reason) => Effect.fail(storeError(reason))
 
 const noMember = (id: string, members: Cluster["members"]): string =>
   `${JSON.stringify(id)} is no member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`

@@ -2,7 +2,7 @@
  * Splits the reply to a large read into chunks, and joins them again. The server reads once, so all chunks have one
  * version. Between them, the connection carries the responses to other calls.
  */
-import type { CacheUpdate } from "@weft/domain/BackendKit"
+import type { CacheUpdate } from "@weft/domain/unstable"
 import type { Cell, Entry, ReadReply } from "@weft/domain/core/commits/Commit"
 import { sizeOf } from "../messageSize.ts"
 

@@ -4,7 +4,7 @@
  * A Schema could do that. But `SchemaBinary` then runs Schema's interpreter over the whole message, in addition to its own
  * pass. It skips that only for Schemas without transformations and checks.
  */
-import type { CacheUpdate } from "@weft/domain/BackendKit"
+import type { CacheUpdate } from "@weft/domain/unstable"
 import type { Cell, Change, CommitRequest, Entry, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 

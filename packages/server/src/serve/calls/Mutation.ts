@@ -9,7 +9,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import * as Tx from "@weft/domain/Tx"
 import { currentCaller } from "../../auth/Caller.ts"

@@ -6,7 +6,7 @@
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 
 export const countFailure = (store: StoreKey<any>, name: string, cause: Cause.Cause<unknown>): Effect.Effect<void> =>
   Effect.map(Effect.serviceOption(store), (found) =>

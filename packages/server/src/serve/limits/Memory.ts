@@ -11,7 +11,7 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { wholeOption } from "@weft/domain/extension"
+import { wholeOption } from "@weft/domain/unstable"
 
 export interface MemoryLimits {
   /**

@@ -5,7 +5,7 @@
  * Each run of the body has the whole time. `Tx.retry` ends a run, so a wait for data does not count.
  */
 import * as Effect from "effect/Effect"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 import { asOwnSide, outsideTransactions } from "@weft/domain/internal"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"

@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 import {
   defaultLifetimeMillis,
   despiteOutages,

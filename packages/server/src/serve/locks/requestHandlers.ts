@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 import { ClientLocks } from "@weft/domain/internal"
 import type * as Lock from "@weft/domain/Lock"
 import type { Grant, LockRequest } from "../../collections/locks/fields.ts"

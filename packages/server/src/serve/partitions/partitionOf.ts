@@ -1,7 +1,7 @@
 /** Finds the partition of a call, by the option `partition` of its function or query. */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type { StoreKey } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/unstable"
 import { indexOf } from "@weft/domain/Partitions"
 import type { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"

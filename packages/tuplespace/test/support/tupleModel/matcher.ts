@@ -5,7 +5,7 @@
  */
 import type { KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
-import type { TxView } from "@weft/domain/extension"
+import type { TxView } from "@weft/domain/unstable"
 import { markStale, type ModelStore, type Pending, runOperation } from "@weft/domain/test/internal/ModelStore"
 import type { Step } from "@weft/domain/test/internal/ModelChecker"
 import { isNewFor } from "../../../src/core/matchTakers.ts"

@@ -2,7 +2,7 @@
  * The types of the simulation in which a model checker explores a tuple space: the scenario (processes, clients, their
  * scripts and possible faults) and the state of the simulation.
  */
-import { type Codec, codecOf, Collection } from "@weft/domain/extension"
+import { type Codec, codecOf, Collection } from "@weft/domain/unstable"
 import type { Key } from "@weft/domain/core/keys/Key"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Janitor } from "@weft/domain/test/internal/ModelSessions"

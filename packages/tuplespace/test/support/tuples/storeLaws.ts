@@ -1,7 +1,8 @@
 /** Rules for spaces in a store, which several processes share. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schema, Stream } from "effect"
-import { Backend, Store } from "@weft/domain"
+import { Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { checkExpiry, type Hold, undone } from "@weft/domain/test/collections/expiryLaws"
 import { staysIdle } from "@weft/domain/test/internal/staysIdle"
 import { until } from "@weft/domain/test/until"

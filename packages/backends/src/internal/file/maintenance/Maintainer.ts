@@ -1,10 +1,11 @@
 /**
  * Checks or salvages a file store in a worker thread, so that this does not block the event loop.
- * `FileBackend.integrity` and `FileBackend.salvage` call it. `maintenanceTask.ts` does the work.
+ * `FileMaintenance.integrity` and `FileMaintenance.salvage` call it. `maintenanceTask.ts` does the work.
  */
 import { Worker } from "node:worker_threads"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import { storeError } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import { locate } from "../openFile.ts"
 import { type Integrity, removeDatabase } from "./maintenance.ts"
@@ -53,5 +54,5 @@ const decodeReason = Schema.decodeUnknownExit(StoreError.Reason)
 /** Messages between threads lose their classes, so the reason is built again. */
 const rebuildError = (reason: { readonly _tag: string; readonly message: string }): StoreError.StoreError => {
   const exit = decodeReason(reason)
-  return StoreError.make(exit._tag === "Success" ? exit.value : new StoreError.Unavailable({ message: reason.message }))
+  return storeError(exit._tag === "Success" ? exit.value : new StoreError.Unavailable({ message: reason.message }))
 }

@@ -1,5 +1,5 @@
 /**
- * Replaces the file of a store by a new one in one step, for `FileBackend.replace`. The old one may be corrupt, or
+ * Replaces the file of a store by a new one in one step, for `FileMaintenance.replace`. The old one may be corrupt, or
  * missing. The caller fills a new store at `tempFile`, raises its epoch above `lostVersion`, and calls `finish`.
  * Synchronous.
  */

@@ -19,7 +19,7 @@ const stepBytes = 1024 * 1024
 /** Each step is a transaction. If it throws SQLITE_BUSY, call it again. Call it until it returns false. */
 type Step = () => boolean
 
-/** Returns the steps that `FileBackend.compact` runs, in their order. */
+/** Returns the steps that `FileMaintenance.compact` runs, in their order. */
 export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
   const { database, log } = store
   /** The log is trimmed up to this row. Otherwise busy writers could keep that going for ever. */

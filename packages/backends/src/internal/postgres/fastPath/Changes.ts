@@ -5,7 +5,7 @@
  * In a simple batch, no request depends on another, so the server can check and store all of them at once.
  * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
  */
-import type { ReadCache } from "@weft/domain/BackendKit"
+import type { ReadCache } from "@weft/domain/unstable"
 import type { Add, CommitRequest, Count, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { totalOf } from "@weft/domain/core/commits/Writes"

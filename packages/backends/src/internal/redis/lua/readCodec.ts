@@ -2,7 +2,7 @@
  * Encodes reads of cells and of the log for the Lua scripts that run them in Redis, and decodes the responses.
  * `luaRead.ts` and `luaChanges.ts` have these scripts, and describe the layouts.
  */
-import type { CacheUpdate } from "@weft/domain/BackendKit"
+import type { CacheUpdate } from "@weft/domain/unstable"
 import type {
   Cell,
   CommitRecord,

@@ -18,7 +18,6 @@ import { makeQueue } from "./makeQueue.ts"
 import type { DPriorityQueue, MakeOptions as QueueOptions } from "./QueueTypes.ts"
 
 export type { DPriorityQueue, PriorityOptions } from "./QueueTypes.ts"
-export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 export interface MakeOptions<S extends Schema.Constraint, Id> extends Omit<QueueOptions<S, Id>, "strategy"> {
   /**

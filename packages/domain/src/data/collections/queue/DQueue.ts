@@ -25,7 +25,6 @@ import { makeQueue } from "./makeQueue.ts"
 import type { DQueue, MakeOptions } from "./QueueTypes.ts"
 
 export type { Delivery, DQueue, MakeOptions, OfferOptions, Undelivered } from "./QueueTypes.ts"
-export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 /**
  * Makes a queue called `name`. Nothing is read or written until its first operation. The store does not keep the options

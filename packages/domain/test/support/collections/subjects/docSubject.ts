@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as Archive from "../../../../src/admin/archive/Archive.ts"
+import * as Migrations from "../../../../src/admin/migrate/Migrations.ts"
 import * as DDoc from "../../../../src/data/collections/doc/DDoc.ts"
 import { exactText, isExactly } from "../../schemas/exactText.ts"
 import { ensure, type Law } from "../concurrentLaws.ts"
@@ -156,7 +157,10 @@ export const docLaws: ReadonlyArray<Law> = [
       const options = { value: Schema.Struct({ tags: Schema.optionalKey(tags) }), initial: {} }
       const { reason } = yield* Effect.flip(DDoc.make("law-doc-optional", options).get)
       ensure(reason._tag === "SchemaMismatch", reason._tag)
-      const doc = DDoc.make("law-doc-optional", { ...options, migrations: [DDoc.migration(before, (old) => old)] })
+      const doc = DDoc.make("law-doc-optional", {
+        ...options,
+        migrations: [Migrations.migration(before, (old) => old)]
+      })
       yield* ensureReads(doc, { tags: {} })
     })
   },
@@ -203,7 +207,7 @@ export const docLaws: ReadonlyArray<Law> = [
       const options = { value: Schema.Struct({ size }), initial: start }
       const { reason } = yield* Effect.flip(DDoc.make("law-doc-check", options).get)
       ensure(reason._tag === "SchemaMismatch", reason._tag)
-      const doc = DDoc.make("law-doc-check", { ...options, migrations: [DDoc.migration(checked, (old) => old)] })
+      const doc = DDoc.make("law-doc-check", { ...options, migrations: [Migrations.migration(checked, (old) => old)] })
       ensure((yield* doc.at("size").at("width").get) === 2, "it was not migrated")
       yield* doc.at("size").set({ width: 3 })
       ensure((yield* doc.at("size").at("width").get) === 3, "it was not replaced")

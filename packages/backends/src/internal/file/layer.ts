@@ -1,5 +1,0 @@
-/**
- * The module that the registry of stores imports when it opens a file store. A bundler keeps all exports of a module
- * that `import()` loads. So this exports only the layer, and a bundle can drop the rest of `FileBackend.ts`.
- */
-export { layer } from "../../FileBackend.ts"
