@@ -156,7 +156,7 @@ const laterThan = (path: string, allowed?: string): Ban => {
     other.replaceAll(/\w+\//g, (folder, at) => (path.startsWith(other.slice(0, at) + folder) ? `(${folder})?` : folder))
   const relative = later.filter((other) => other !== allowed).map(shorten)
   return {
-    regex: `^(\\.\\./)+(${[...relative, "(index|extension|internal\\w*)\\.ts"].join("|")})`,
+    regex: `^(\\.\\./)+(${[...relative, "(index|unstable|internal\\w*)\\.ts"].join("|")})`,
     message: "A folder imports only those before it in `domainOrder` of oxlint.config.ts."
   }
 }
@@ -232,7 +232,7 @@ const clientOnly = "The client loads nothing of the server: import only client/ 
 const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
-  layer("domain", ["index.ts", "extension.ts", "internalClient.ts"], attempt),
+  layer("domain", ["index.ts", "unstable.ts", "internalClient.ts"], attempt),
   // The rules after this one lift it for each place that has its order.
   layer("domain", ["*/**/*.ts"], unlisted),
   ...coreRules("packages/domain"),
