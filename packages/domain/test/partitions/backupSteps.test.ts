@@ -1,12 +1,13 @@
 /** Each step of a backup and of a restore, while one partition is late or fails there. In simulated time. */
 import { assert, describe, it } from "vitest"
 import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
+import { Backend } from "../../src/backend/Backend.ts"
 import type { ReadRequest } from "../../src/core/commits/Commit.ts"
 import * as InboxCells from "../../src/core/InboxCells.ts"
 import { fence } from "../../src/core/MoveCells.ts"
 import { partitionMarker, restoreMarker } from "../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
-import { Backend, Backup, DJobs, DRef, Tx } from "../../src/index.ts"
+import { Backup, DJobs, DRef, Tx } from "../../src/index.ts"
 import { pauses } from "../../src/partitions/ArrivalPause.ts"
 import { messageOf, Servers, simulate, writesTo } from "./support.ts"
 

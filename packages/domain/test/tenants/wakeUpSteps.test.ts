@@ -1,7 +1,8 @@
 /** The rules by which wake-ups are set, listed and taken, one at a time. */
 import { Effect, Exit, Layer, Option, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
-import { Backend, DJobs, DSet, Tx } from "../../src/index.ts"
+import { Backend } from "../../src/backend/Backend.ts"
+import { DJobs, DSet, Tx } from "../../src/index.ts"
 import { nextWork, putOff } from "../../src/tenants/nextWork.ts"
 import { turnMillis } from "../../src/tenants/WakeUps.ts"
 import { keysIn } from "../support/tenantSuite.ts"
