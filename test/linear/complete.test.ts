@@ -8,7 +8,7 @@ import { table } from "./table.ts"
 const otherOwners = `
   AnyLock Archive Backup Barrier BulkActions Catalog Changes Coordination DJobs Election Held Hold JobGroup Latch Lock
   Migrations ModeLock Move PartitionsClass QueueControls Run Semaphore StoreStatics Tenants Tree Tx View Workers
-  extension`
+  unstable`
   .trim()
   .split(/\s+/)
 
