@@ -13,7 +13,7 @@ import { away, busy, everywhere, type Fault, onStage, open, type Stage, unknown 
 
 const value = Schema.Int
 const shop = {
-  visits: DCounter.make("visits"),
+  visits: DCounter.make("visits", { partitionBy: "local" }),
   queue: DQueue.make("queue", { value }),
   jobs: DJobs.make("jobs", { value }),
   locks: Lock.make("locks", { maxWaiters: 1 }),

@@ -2,14 +2,13 @@
  * A year in which nobody looks. In each period, processes use new names of every kind, drop some old ones, and share a
  * lock, a queue, a job queue and a workflow. They also store new keys, and delete them. Some are killed at a random call. The rest of the period is skipped.
  */
-import { setFlagsFromString } from "node:v8"
-import { runInNewContext } from "node:vm"
 import { Effect, Layer, Logger, Option, Schema } from "effect"
 import { Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
 import { DJobs, DQueue, Lock, Migrations, type Store } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Description } from "@weft/domain/internal"
+import { collectGarbage } from "@weft/domain/test/collectGarbage"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { deletedPrefix, deletions } from "./deletions.ts"
@@ -40,9 +39,6 @@ const queue = DQueue.make("mails", { value: Schema.Int })
 const jobs = DJobs.make("invoices", { value: Schema.Int, keepCompleted: "1 day" })
 const nightly = Lock.write("/nightly")
 const Order = Workflow.make("Order", { payload: { period: Schema.Int }, idempotencyKey: ({ period }) => `${period}` })
-
-setFlagsFromString("--expose-gc")
-const collectGarbage: () => void = runInNewContext("gc")
 
 interface Name {
   readonly kind: string

@@ -1,6 +1,4 @@
 /** Schemas of collections: they are numbered, compared when a collection is opened, and migrated or rejected. */
-import { setFlagsFromString } from "node:v8"
-import { runInNewContext } from "node:vm"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -24,6 +22,7 @@ import { schemaNumberOf } from "../../../src/core/values/ValueCodec.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
+import { collectGarbage } from "../../support/collectGarbage.ts"
 
 const V1 = Schema.Struct({ name: Schema.String })
 const V2 = Schema.Struct({ name: Schema.String, nick: Schema.optionalKey(Schema.String) })
@@ -281,8 +280,6 @@ describe("schemas of a collection", () => {
   })
 
   it("leave memory with the last handle that uses them", async () => {
-    setFlagsFromString("--expose-gc")
-    const collectGarbage: () => void = runInNewContext("gc")
     const opened: Array<WeakRef<object>> = []
     // As a program does that makes a handle for each request.
     const request = Effect.suspend(() => {

@@ -1,5 +1,4 @@
 /** What an engine remembers of past transactions takes a limited amount of memory. */
-import { queryObjects } from "node:v8"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -15,6 +14,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import { EngineMetrics, makeStats } from "../../../src/stm/client/EngineMetrics.ts"
 import type { Engine } from "../../../src/stm/engine/Engine.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
+import { collectGarbage } from "../../support/collectGarbage.ts"
 import { later, raw, text } from "../support.ts"
 
 const run = (body: (engine: Engine) => Effect.Effect<void, StoreError, Store>) =>
@@ -83,14 +83,18 @@ it("an engine does not keep all that is written in a range that was read once", 
   ))
 
 it("the calls of a store do not keep their responses", async () => {
-  class Response {
-    readonly cells = []
+  const responses: Array<WeakRef<object>> = []
+  const respond = () => {
+    const response = { cells: [] }
+    responses.push(new WeakRef(response))
+    return response
   }
   const calls = new Calls(Context.empty())
-  const call = Effect.map(Effect.yieldNow, () => new Response())
+  const call = Effect.map(Effect.yieldNow, respond)
   await Promise.all([1, 2, 3].map(() => new Promise<void>((end) => calls.start(call).addObserver(() => end()))))
   await new Promise(setImmediate)
-  expect(queryObjects(Response, { format: "count" })).toBe(0)
+  collectGarbage()
+  expect(responses.map((response) => response.deref())).toEqual([undefined, undefined, undefined])
   await Effect.runPromise(calls.interruptAll)
 })
 
@@ -106,8 +110,7 @@ it("an engine remembers the name of a queue only while it has a handle", () =>
       const kept = open("kept")
       for (const name of ["kept", "gone"]) open(name)
       while (isKnown("gone")) {
-        // This collects the garbage.
-        queryObjects(Journal)
+        collectGarbage()
         yield* Effect.sleep(1)
       }
       expect(isKnown(kept.name)).toBe(true)
