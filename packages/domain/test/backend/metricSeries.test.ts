@@ -2,8 +2,10 @@
 import { Context, Effect, Exit, Layer, Metric, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
+import { storeError } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { maxLabelNames } from "../../src/backend/metricSeries.ts"
+import { maxLabelNames, removeSeriesIfDropped } from "../../src/backend/metricSeries.ts"
+import { SchemaMismatch } from "../../src/backend/StoreError.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import { DJobs, Migrations, Namespaces, Partitions, Store } from "../../src/index.ts"
 import { EngineMetrics, makeStats } from "../../src/stm/client/EngineMetrics.ts"
@@ -80,6 +82,17 @@ it("the longest unused collection goes, and the series of the application stay",
   expect(Object.keys(byCollection).length).toBeLessThanOrEqual(maxLabelNames.collection)
   expect([byCollection["stock"], byCollection["cart/0"], byCollection["cart/1199"]]).toEqual([12, undefined, 1])
   expect(seriesOf(context, "own", "collection")).toEqual({ "cart/0": 1 })
+})
+
+it.each([
+  ["Dropped", { stock: 1 }],
+  ["Outdated", { carts: 1, stock: 1 }]
+] as const)("after the error %s of a collection, the conflicts are %j", (code, left) => {
+  const { context, lose } = engine()
+  for (const name of ["carts", "stock"]) lose(name, "tea")
+  const error = storeError(new SchemaMismatch({ message: "No", collection: "carts", code }))
+  Effect.runSyncExit(removeSeriesIfDropped(Effect.fail(error), context))
+  expect(seriesOf(context, "weft_conflicts_total", "collection")).toEqual(left)
 })
 
 const mails = DJobs.make("mails", { value: Schema.Int })

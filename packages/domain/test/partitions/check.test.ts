@@ -75,6 +75,14 @@ it("names misplaced keys of maps, sets and counters, unless they have expired", 
     })
   ))
 
+it("names a misplaced counter that never expires", () =>
+  inPartition(() =>
+    Effect.gen(function* () {
+      yield* DCounter.byKey("counts", { key: Int, partitionBy: "local" }).add(foreign, 1)
+      assert.include(yield* errorsOf(DCounter.byKey("counts", { key: Int, partitionBy: byKey })), "belongs to")
+    })
+  ))
+
 it("names ten keys at most, and those for which partitionBy fails", () =>
   inPartition(() =>
     Effect.gen(function* () {

@@ -59,6 +59,25 @@ describe("a start", () => {
     yield* startOn(servers, "01")
   })
 
+  test("waits for a silent partition that a killed first start has not marked", function* (servers) {
+    const { view } = servers.holding((request, name) => name === "2" && writesTo(partitionMarker, request))
+    yield* Effect.timeoutOption(startOn(view, "012"), "1 second")
+    servers.silent.add("2")
+    const start = yield* Effect.forkChild(startOn(servers, "012"))
+    yield* Effect.sleep("10 seconds")
+    assert.isUndefined(start.pollUnsafe())
+    servers.silent.clear()
+    yield* Fiber.join(start)
+  })
+
+  test("waits as long as slow partitions keep answering, and so refuses a wrong one", function* (servers) {
+    yield* Effect.andThen(startOn(servers, "01234"), startOn(servers, "abcde"))
+    const backend = (index: number) =>
+      Layer.unwrap(Effect.as(Effect.sleep([0, 0, 0, 1500, 2300][index]!), servers.layer("0123e"[index]!)))
+    class Shards extends Partitions.Service<Shards>()("Shards", { count: 5, backend }) {}
+    assert.include(yield* messageOf(Layer.build(Shards.layer)), "another set")
+  })
+
   test("accepts a first partition that another has marked after it had found it empty", function* (servers) {
     const { goOn, hasStalled, view } = servers.holding((request) => writesTo(partitionMarker, request))
     const late = yield* Effect.forkChild(startOn(view, "01"))

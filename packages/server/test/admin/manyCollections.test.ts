@@ -4,6 +4,7 @@ import { expect, it } from "vitest"
 import * as Weft from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { generationsKey } from "@weft/domain/core/commits/Generations"
+import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { droppedNames } from "@weft/domain/core/SystemKeys"
@@ -144,7 +145,18 @@ const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<W
     "an active job": [jobs.add(1), begin(jobs.process(() => Effect.never))],
     "a dead job": [jobs.add(1, { maxAttempts: 1 }), Effect.ignore(jobs.process(fail))],
     "a schedule": [jobs.repeat("nightly", "1 day", 1)],
-    "a hold": [jobs.hold("1 day")]
+    "a hold": [jobs.hold("1 day")],
+    "a row of the inbox": [
+      jobs.pause,
+      jobs.resume,
+      setCell(InboxCells.rowKey("it", "waiting", encode([1])), InboxCells.idValue())
+    ],
+    "a count without jobs": [jobs.pause, jobs.resume, setCell(encode(["it", null, "dead"]), fromCounter(1))],
+    "a permit without a job": [
+      jobs.pause,
+      jobs.resume,
+      setCell(encode(["it", null, "permit", "ada", 0]), fromCounter(1))
+    ]
   },
   data: {
     "a list after an append": [list.append(1)],

@@ -1,6 +1,7 @@
 /** What a client remembers of its store, and which clients a server admits. `test/identity` tries real servers. */
 import { make as v } from "@weft/domain/core/commits/Version"
-import { lossKey, type Seen } from "@weft/domain/core/StoreIdentity"
+import { lossKey, predecessorsKey, type Seen } from "@weft/domain/core/StoreIdentity"
+import { jsonValue } from "@weft/domain/core/values/JsonValue"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Effect } from "effect"
 import { expect, it } from "vitest"
@@ -56,6 +57,18 @@ it("a raw client is refused by an older copy that has passed its version, until 
   expect([await ask("raw", ahead), store.sync!.version]).toEqual(["Denied", ahead.version])
   await Effect.runPromise(store.raiseEpoch!(ahead.version))
   expect([await ask("raw", ahead), await admits("raw", ahead)]).toEqual(["wentBack", true])
+})
+
+it("a copy admits only the clients of its source, and tells those that have seen more than it got", async () => {
+  const { ask, store } = serve()
+  const value = jsonValue([{ identity: "source", upTo: seen.version }])
+  const writes = [{ _tag: "Set", key: predecessorsKey, value }] as const
+  const id = { client: "copy", sequence: 1 }
+  const request = { id, resolvedBelow: 0, base: seen.version, atMillis: 0, reads: [], ranges: [], writes }
+  await Effect.runPromise(store.commit([request]))
+  const source = { identity: "source", place: "source" }
+  const verdicts = [source, { ...source, ...ahead }, foreign].map((changes) => ask("typed", changes))
+  expect(await Promise.all(verdicts)).toEqual(["same", "wentBack", "Denied"])
 })
 
 it("a server with local reads may be behind its client", async () => {

@@ -1,0 +1,57 @@
+/** A server that has lost its store asks `authenticate` whether a login still holds. In simulated time. */
+import type { IncomingMessage } from "node:http"
+import { Effect } from "effect"
+import { expect, it } from "vitest"
+import { Sim } from "@weft/domain/testing/Sim"
+import { logInBy } from "../../src/auth/logIn.ts"
+import type { LoginQueue } from "../../src/auth/LoginQueue.ts"
+import * as Login from "../../src/Login.ts"
+
+type Answer = Effect.Effect<Login.Identity | undefined, string>
+
+const ada: Login.Identity = { user: "ada", roles: ["clerk"], expiresAtMillis: Number.POSITIVE_INFINITY }
+// The cast is right, because a login uses only `run`.
+const noQueue = { run: (_: string, check: Answer) => Effect.asSome(check) } as unknown as LoginQueue
+
+/** Logs Ada in. `state.answer` is what `authenticate` does from then on. */
+const setUp = Effect.gen(function* () {
+  const state = { answer: Effect.succeed(ada) as Answer, asked: -1 }
+  const authenticate = () => {
+    state.asked++
+    return state.answer
+  }
+  const login = Login.make({ authenticate, rights: { default: {} } })["~login"]
+  const logIn = logInBy(
+    login,
+    () => Effect.void,
+    noQueue,
+    () => () => {}
+  )
+  const caller = yield* logIn({ address: "", request: { headers: {} } as IncomingMessage }, {})
+  return { state, holds: caller._tag === "EndUser" ? caller.confirm! : Effect.die(caller) }
+})
+
+const test = (name: string, body: (given: Effect.Success<typeof setUp>) => Effect.fn.Return<void>) =>
+  it(name, () => new Sim().run(Effect.flatMap(setUp, (given) => Effect.gen(() => body(given)))))
+
+const endings: Record<string, Answer> = {
+  "refuses it": Effect.undefined,
+  "refuses it after a while": Effect.delay(Effect.undefined, 100),
+  "gives other roles": Effect.succeed({ ...ada, roles: [] }),
+  "gives another user": Effect.succeed({ ...ada, user: "bob" }),
+  fails: Effect.fail("down"),
+  "is silent": Effect.never
+}
+
+for (const [what, answer] of Object.entries(endings))
+  test(`a confirmed login ends after a second, if authenticate ${what}`, function* ({ holds, state }) {
+    expect(yield* holds).toBe(true)
+    state.answer = answer
+    expect([yield* Effect.delay(holds, 900), yield* Effect.delay(holds, 200)]).toEqual([true, false])
+  })
+
+test("a slow authenticate runs once, and its answer holds for a second", function* ({ holds, state }) {
+  state.answer = Effect.delay(Effect.succeed(ada), 2500)
+  const answers = yield* Effect.forEach([0, 500, 1500], (millis) => Effect.delay(holds, millis))
+  expect([answers, state.asked]).toEqual([[false, false, true], 1])
+})
