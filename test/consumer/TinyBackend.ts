@@ -6,15 +6,13 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { Backend, type ChangesRequest } from "@weft/domain/Backend"
+import { Backend, type Change, type ChangesRequest, type Outcome } from "@weft/domain/Backend"
 import {
   Apply,
   type Cell,
-  type Change,
   type CommitRecord,
   type Entry,
   Limits,
-  type Outcome,
   type Range,
   sealRequest,
   select

@@ -10,24 +10,23 @@
 // Stores: the types of commits, the rules that decide a commit, and the parts that most stores need.
 export * as Apply from "./core/commits/Apply.ts"
 export type {
+  AskedId,
   Cell,
-  Change,
-  CommitId,
   CommitRecord,
-  CommitRequest,
   Durability,
   Entry,
   KeyChange,
-  Outcome,
   Range,
   RangeCheck,
   ReadCheck,
   RecentKeys,
-  Reply,
   Write
 } from "./core/commits/Commit.ts"
 export * as Limits from "./core/commits/Limits.ts"
 export * as Version from "./core/commits/Version.ts"
+export type { Channel } from "./core/keys/Channels.ts"
+export type { Key, KeySpan } from "./core/keys/Key.ts"
+export type { Place } from "./core/StoreIdentity.ts"
 export { outcomeOf, sealRequest } from "./core/machine/Machine.ts"
 export { select } from "./core/machine/MachineReads.ts"
 export { Value } from "./core/values/Value.ts"
@@ -41,7 +40,7 @@ export { StoreClock } from "./backend/time/StoreClock.ts"
 // Operations: read and write cells, wait for a change, and name the store that they run on.
 export * as Operation from "./stm/operations/Operation.ts"
 export { type Item, retry, type TxView } from "./stm/kernel/TxView.ts"
-export type { StoreKey, StoreShape } from "./stm/engine/StoreKey.ts"
+export type { StoreKey } from "./stm/engine/StoreKey.ts"
 export { versionedOf } from "./stm/operations/withVersion.ts"
 
 // Values with a Schema, which the store records, and with an expiry time.

@@ -1,7 +1,7 @@
 /** Guards what exists only in the server's own `Store`, while a function runs on the `Store` of a partition. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type { StoreShape } from "@weft/domain/unstable"
+import type { StoreShape } from "@weft/domain/Store"
 import { attemptOf, Description } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"

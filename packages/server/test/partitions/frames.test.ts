@@ -2,7 +2,7 @@
 import { Context, Effect } from "effect"
 import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
-import type { StoreShape } from "@weft/domain/unstable"
+import type { StoreShape } from "@weft/domain/Store"
 import { storeIsSilent, valuePrefix } from "../../src/protocol/live/liveFrames.ts"
 import type { Agreement } from "../../src/serve/live/agreement.ts"
 import { PartitionVersions } from "../../src/serve/live/PartitionVersions.ts"

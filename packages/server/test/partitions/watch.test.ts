@@ -2,7 +2,7 @@
 import { Context, Effect, Exit, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import type { StoreShape } from "@weft/domain/unstable"
+import type { StoreShape } from "@weft/domain/Store"
 import { closed, commitUnknown, denied, invalidInput, overloaded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Sim } from "@weft/domain/testing/Sim"

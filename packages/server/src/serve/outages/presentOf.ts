@@ -1,6 +1,6 @@
 /** Reads the present version of a store, for the frames of live queries and for probes. */
 import * as Effect from "effect/Effect"
-import type { StoreShape } from "@weft/domain/unstable"
+import type { StoreShape } from "@weft/domain/Store"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
