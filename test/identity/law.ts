@@ -58,7 +58,7 @@ const table = {
   ]
 } satisfies Record<string, ReadonlyArray<Row>>
 
-export const invoices = DCounter.make("invoices")
+export const invoices = DCounter.make("invoices", { partitionBy: "local" })
 const remote = Collections.remote({ invoices }).invoices
 
 /** Builds a Layer as a process of its own, and collects what that logs about losses. */
