@@ -7,7 +7,7 @@ import { expect, it, onTestFinished } from "vitest"
 
 const program = `
   Object.assign(globalThis, { Uint8Array: (await import("node:vm")).runInNewContext("Uint8Array") })
-  const { openInline } = await import(${JSON.stringify(new URL("../../src/SqliteLogStorage.ts", import.meta.url))})
+  const { openInline } = await import(${JSON.stringify(new URL("../../src/storage/openSqliteLog.ts", import.meta.url))})
   for (const state of ["new", "existing"]) {
     await new Promise((resolve) => openInline({ path: "log" }).close(resolve))
     console.log(state)
