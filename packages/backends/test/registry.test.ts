@@ -62,6 +62,7 @@ describe("Backends", () => {
 
   it.effect.each([
     "postgres://ada:why?not@host/shop?sslmode=require&namespace=a",
+    "raft://:why?not@a=host:7000?id=a",
     "postgres://ada:a%3Fb=c@host/shop?namespace=a",
     "postgres://host/shop?password=why?not&namespace=a",
     "postgres://host/shop?password=a%3Fb=c",

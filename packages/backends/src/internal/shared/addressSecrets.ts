@@ -55,7 +55,7 @@ const howToEncode = "In a password, a token or a setting, write @ as %40, ? as %
  * Whether the value of a parameter contains `?name=`. That comes from appending `?namespace=a` to an address that has
  * parameters already. The setting would be lost, and so all such addresses could lead to one store.
  */
-const hasSecondQuery = (address: string): boolean => /\?.*=.*\?[\w.-]+=/s.test(address)
+const hasSecondQuery = (address: string): boolean => /=.*\?[\w.-]+=/s.test(splitAddress(address).query ?? "")
 
 /** Checks the settings that were read from an address. Fails with a message that has no part of a secret. */
 export const decodeAddress = <A>(
