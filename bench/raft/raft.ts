@@ -201,7 +201,8 @@ const small = { valueBytes: 10 }
 export const throughput: ReadonlyArray<Workload> = [
   besidePySyncObj("10 bytes, 10,000 in flight", { ...small, outstanding: 10_000 }, 3),
   besidePySyncObj("10 bytes, 10,000 in flight, encrypted", { ...small, outstanding: 10_000 }, 3, { secured: true }),
-  besidePySyncObj("10 bytes, 64 in flight", { ...small, outstanding: 64 }, 20),
+  // PySyncObj waits for its timers here, and Weft for the processor. So the ratio is 7 to 27, by the machine.
+  besidePySyncObj("10 bytes, 64 in flight", { ...small, outstanding: 64 }, 5),
   besidePySyncObj("20,000 random bytes, 1,000 in flight", { outstanding: 1000, valueBytes: 20_000 }, 1)
 ]
 
