@@ -11,6 +11,7 @@ import * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
 import type { ArrivedChunk, IndexRange, Index, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
 import * as LogStorage from "./LogStorage.ts"
+import { LogStorageError } from "./LogStorageError.ts"
 import { LogExtent, chunkRefusal, chunkTooLarge, affectedIndexes, addRange, workRefusal } from "./storage/logExtent.ts"
 import type { FailureReason } from "./storage/FailureReason.ts"
 import * as Images from "./storage/memoryImage.ts"
@@ -55,7 +56,7 @@ export class MemoryDisk {
   /** Opens the disk. Only one handle may be open at a time. Throws `LogStorageError`. Cost: O(entries). */
   open(): LogStorage.LogStorage {
     const fail = (reason: LogStorage.LogStorageReason) =>
-      new LogStorage.LogStorageError({ storage: this.name, operation: "open", reason })
+      new LogStorageError({ storage: this.name, operation: "open", reason })
     if (this.handle !== undefined) throw fail(new LogStorage.AlreadyOpen({}))
     if (this.currentImage.hardStateCorrupted)
       throw fail(new LogStorage.HardStateCorrupted({ detail: "marked as corrupted" }))
@@ -303,7 +304,7 @@ class Handle implements LogStorage.LogStorage {
         endedBefore ?? (this.ended instanceof LogStorage.Ended ? this.ended : (access(image) ?? undefined)),
       answer: (reason) => {
         if (reason === undefined) return done(LogStorage.succeeded)
-        const error = new LogStorage.LogStorageError({
+        const error = new LogStorageError({
           storage: this.name,
           operation,
           reason: LogStorage.reasonOf(reason)
@@ -346,7 +347,7 @@ const chunksMismatch = (
 export const layer = (disk: MemoryDisk): Layer.Layer<LogStorage.LogStorageFactory> =>
   Layer.succeed(LogStorage.LogStorageFactory, {
     open: Effect.acquireRelease(
-      Effect.try({ try: () => disk.open(), catch: (error) => error as LogStorage.LogStorageError }),
+      Effect.try({ try: () => disk.open(), catch: (error) => error as LogStorageError }),
       (storage) => Effect.callback<void>((resume) => storage.close(() => resume(Effect.void)))
     )
   })

@@ -40,7 +40,8 @@ import {
   type StateMachine
 } from "./core/Types.ts"
 import { type Driver, type DriverOptions, type Probe, startDriver } from "./driver/Driver.ts"
-import { type LogStorage, LogStorageError, LogStorageFactory } from "./LogStorage.ts"
+import { type LogStorage, LogStorageFactory } from "./LogStorage.ts"
+import { LogStorageError } from "./LogStorageError.ts"
 import { type ClockObserver, LeaderClock } from "./node/LeaderClock.ts"
 import { answerRequest, join } from "./node/Membership.ts"
 import { type NodeEvent, NodeEvents } from "./node/NodeEvents.ts"

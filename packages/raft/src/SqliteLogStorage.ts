@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { inRealTime } from "./node/NodeRequests.ts"
 import * as LogStorage from "./LogStorage.ts"
+import type { LogStorageError } from "./LogStorageError.ts"
 import { openWorker, type SqliteLogOptions } from "./storage/openSqliteLog.ts"
 
 export type { SqliteLogOptions }
@@ -38,7 +39,7 @@ const closeInTime = (
 export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStorageFactory> =>
   Layer.succeed(LogStorage.LogStorageFactory, {
     open: Effect.acquireRelease(
-      Effect.tryPromise({ try: () => openWorker(options), catch: (error) => error as LogStorage.LogStorageError }),
+      Effect.tryPromise({ try: () => openWorker(options), catch: (error) => error as LogStorageError }),
       (storage) => closeInTime(storage, options)
     )
   })

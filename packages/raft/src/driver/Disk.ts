@@ -9,7 +9,8 @@
 import * as Result from "effect/Result"
 import type { ArrivedChunk, Index, Install, PersistWork, ChunkRestore, SnapshotMeta } from "../core/Types.ts"
 import type { Replica } from "../core/clients/Replica.ts"
-import { isFinal, type LogStorage, LogStorageError } from "../LogStorage.ts"
+import { isFinal, type LogStorage } from "../LogStorage.ts"
+import { LogStorageError } from "../LogStorageError.ts"
 import type { DeferPort } from "./Ports.ts"
 
 /** Callbacks for the results of disk operations. */

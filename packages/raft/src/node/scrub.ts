@@ -4,7 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import type { Driver } from "../driver/Driver.ts"
-import type { Done, EntriesRead, LogStorage, LogStorageError } from "../LogStorage.ts"
+import type { Done, EntriesRead, LogStorage } from "../LogStorage.ts"
+import type { LogStorageError } from "../LogStorageError.ts"
 import { withoutSession } from "./NodeRequests.ts"
 
 /** Entries to read at a time. */

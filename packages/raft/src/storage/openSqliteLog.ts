@@ -13,6 +13,7 @@ import { failureOf } from "./sqliteFile.ts"
 import { openOnThisThread, type LogThread, openInWorker } from "./sqliteThreads.ts"
 import { type FilePorts, nodePorts } from "./sqlitePorts.ts"
 import * as LogStorage from "../LogStorage.ts"
+import { LogStorageError } from "../LogStorageError.ts"
 
 export interface SqliteLogOptions {
   /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
@@ -22,8 +23,8 @@ export interface SqliteLogOptions {
   readonly maxCloseMillis?: number
 }
 
-const errorOf = (storage: string, operation: LogStorage.Operation, reason: FailureReason): LogStorage.LogStorageError =>
-  new LogStorage.LogStorageError({ storage, operation, reason: LogStorage.reasonOf(reason) })
+const errorOf = (storage: string, operation: LogStorage.Operation, reason: FailureReason): LogStorageError =>
+  new LogStorageError({ storage, operation, reason: LogStorage.reasonOf(reason) })
 
 const limitsOf = (options: SqliteLogOptions): LogStorage.StorageLimits => ({
   ...LogStorage.defaultStorageLimits,

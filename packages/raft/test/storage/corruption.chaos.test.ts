@@ -14,7 +14,8 @@ import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
 import { afterEach, beforeEach, expect, it } from "vitest"
 import type { Entry, PersistWork, Restored } from "../../src/core/Types.ts"
-import { isFinal, LogStorageError } from "../../src/LogStorage.ts"
+import { isFinal } from "../../src/LogStorage.ts"
+import { LogStorageError } from "../../src/LogStorageError.ts"
 import { openInline } from "../../src/storage/openSqliteLog.ts"
 import {
   entries,

@@ -1,7 +1,7 @@
 /** Real nodes in one process: with their own timers, on a `LocalNetwork` or on TCP. */
 import { Effect, Schedule, type Scope, Stream } from "effect"
 import type { NodeId, StateMachine } from "../../src/core/Types.ts"
-import type { LogStorageError } from "../../src/LogStorage.ts"
+import type { LogStorageError } from "../../src/LogStorageError.ts"
 import * as MemoryLogStorage from "../../src/MemoryLogStorage.ts"
 import type { RaftError } from "../../src/RaftError.ts"
 import * as RaftNode from "../../src/RaftNode.ts"

@@ -1,7 +1,8 @@
 /** Random scripts of log storage calls, and the expected contents of the log after each call. */
 import { Result } from "effect"
 import type { PersistWork, Restored, SnapshotMeta } from "../../src/core/Types.ts"
-import type { Done, LogStorage, LogStorageError } from "../../src/LogStorage.ts"
+import type { Done, LogStorage } from "../../src/LogStorage.ts"
+import type { LogStorageError } from "../../src/LogStorageError.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import { entry, hardState, snapshot, persistWork } from "../../testing/logStorage/support.ts"
 import type { SeededRandom } from "./sim/Random.ts"

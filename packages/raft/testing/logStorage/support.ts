@@ -18,10 +18,10 @@ import {
   type IoFailed,
   isFinal,
   type LogStorage,
-  LogStorageError,
   type LogStorageReason,
   type Stage
 } from "../../src/LogStorage.ts"
+import { LogStorageError } from "../../src/LogStorageError.ts"
 
 /** Faults that an implementation can simulate for the suite. Tests that need a missing one are reported as skipped. */
 export interface Faults {
