@@ -73,6 +73,7 @@ const takingLong = [
   "packages/server/test/auth/security.test.ts",
   "packages/server/test/cli/query.test.ts",
   "packages/server/test/cli/tenants.test.ts",
+  "packages/server/test/client/inbox.test.ts",
   "packages/server/test/collections/collections.test.ts",
   "packages/server/test/collections/leases.test.ts",
   "packages/server/test/collections/paging.test.ts",

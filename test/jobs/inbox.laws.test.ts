@@ -3,6 +3,9 @@ import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Layer, Schema } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import { DJobs, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/test/until"
 import { patientStore } from "@weft/domain/test/patience"
 import * as Client from "@weft/server/Client"
@@ -12,6 +15,7 @@ import * as StoreServer from "@weft/server/StoreServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { query } from "../../packages/backends/test/services/postgres.ts"
+import { maxRows } from "../../packages/domain/src/work/jobs/inbox/Inbox.ts"
 import { client, served } from "../../packages/server/test/admin/servedPage.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 
@@ -51,25 +55,44 @@ onPostgres("the inbox", ({ url }) => {
     }).pipe(Effect.scoped, Effect.provide(served({}, storeAt("default"))))
   )
 
-  it.live("the workers of a server's clients relay, too", () =>
-    Effect.gen(function* () {
+  it.live("the workers of a server's clients relay, too", () => {
+    // Each kind of client has a queue of its own. The scheduler of one would otherwise keep the other from resting.
+    const [typed, raw] = [DJobs.make("typed", { value: Schema.String }), DJobs.make("raw", { value: Schema.String })]
+    const [followed, relayed] = [new Set<string>(), new Set<string>()]
+    const observed = (backend: Backend["Service"]): Backend["Service"] => ({
+      ...backend,
+      read: (request) => {
+        const ofRelays = request.ranges.filter(({ limit }) => limit === maxRows)
+        return Effect.tap(backend.read(request), () =>
+          Effect.sync(() => ofRelays.map(({ start }) => relayed.add(start)))
+        )
+      },
+      changes: (request) => {
+        for (const { start } of request.ranges ?? []) followed.add(start)
+        return backend.changes(request)
+      }
+    })
+    /** Whether a worker has found neither a job nor a row, and waits for changes of its queue. */
+    const isResting = (queue: string) =>
+      followed.has(encodePart(queue)) && relayed.has(InboxCells.rangeOf(queue, "waiting").start)
+    const gets = Effect.fnUntraced(function* <R>(jobs: DJobs.DJobs<string, unknown, R>, queue: string) {
+      const id = Object((yield* add("served", queue, '"early"'))[0]).add_job
+      assert.deepStrictEqual([(yield* jobs.counts).waiting, yield* jobs.remove(id)], [1, true])
+      relayed.clear()
+      followed.clear()
+      const got = yield* Deferred.make<string>()
+      yield* Effect.forkScoped(jobs.worker((job) => Deferred.succeed(got, job)))
+      yield* until(() => isResting(queue))
+      yield* add("served", queue, '"late"')
+      assert.strictEqual(yield* Deferred.await(got), "late")
+      yield* until(jobs.counts, ({ active }) => active === 0)
+    }, Effect.scoped)
+    const store = Store.layer(Layer.provide(Layer.effect(Backend, Effect.map(Backend, observed)), storeAt("served")))
+    return Effect.gen(function* () {
       const { address } = yield* SocketServer
       const server = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-      const gets = Effect.fnUntraced(function* <R>(jobs: DJobs.DJobs<string, unknown, R>, value: string) {
-        const id = Object((yield* add("served", "mails", '"early"'))[0]).add_job
-        assert.deepStrictEqual([(yield* jobs.counts).waiting, yield* jobs.remove(id)], [1, true])
-        const got = yield* Deferred.make<string>()
-        yield* Effect.forkScoped(jobs.worker((job) => Deferred.succeed(got, job)))
-        yield* add("served", "mails", `"${value}"`)
-        assert.strictEqual(yield* Deferred.await(got), value)
-        yield* until(jobs.counts, ({ active }) => active === 0)
-      }, Effect.scoped)
-      yield* Effect.provide(gets(Collections.remote({ mails }).mails, "typed"), Client.layer({ mails }, server))
-      yield* Effect.provide(gets(mails, "raw"), patientStore(RemoteStore.layer({ url: server })))
-    }).pipe(
-      Effect.provide(
-        Layer.provide(StoreServer.layerWith({ mails }, { port: 0, rawStore: true }), Store.layer(storeAt("served")))
-      )
-    )
-  )
+      yield* Effect.provide(gets(Collections.remote({ typed }).typed, "typed"), Client.layer({ typed }, server))
+      yield* Effect.provide(gets(raw, "raw"), patientStore(RemoteStore.layer({ url: server })))
+    }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith({ typed }, { port: 0, rawStore: true }), store)))
+  })
 })

@@ -2,9 +2,9 @@
  * A client of the raw store finds the jobs that SQL has added, of which no stream of changes tells. In simulated time.
  * `test/jobs/inbox.laws.test.ts` does the same on PostgreSQL.
  */
-import { Clock, Context, Deferred, Effect, Layer, Logger, Schema, type Scope, Stream } from "effect"
+import { Clock, Context, Deferred, Effect, Fiber, Layer, Logger, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
-import { DJobs, Store } from "@weft/domain"
+import { DJobs, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { Change } from "@weft/domain/core/commits/Commit"
 import * as InboxCells from "@weft/domain/core/InboxCells"
@@ -21,6 +21,7 @@ import { Network } from "./simulation/Network.ts"
 import { World } from "./simulation/World.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
+const newer = DJobs.make("mails", { value: Schema.Int, migrations: [Migrations.migration(Schema.String, Number)] })
 const rowKey = InboxCells.rowKey("mails", "waiting", encodePart(1))
 
 const insertRow = Operation.make(Store, "insertRow", (tx) => {
@@ -51,6 +52,7 @@ const connect = Effect.fnUntraced(function* (sim: Sim, hasInbox: boolean) {
   return {
     calls,
     client,
+    sql,
     handler: () => Effect.flatMap(Clock.currentTimeMillis, (now) => Effect.asVoid(Deferred.succeed(started, now))),
     /** Adds a row, and returns after how many milliseconds its handler has started. */
     delayOfRow: Effect.gen(function* () {
@@ -111,4 +113,51 @@ test("a resting worker reads only while the store of its server has an inbox", f
 
   yield* Effect.andThen(moveTo({ hasInbox: false }), untilRest)
   expect(yield* callsIn30Seconds(calls)).toBe(0)
+})
+
+test("a resting worker finds a row after a move of which a commit has told first", false, function* (site) {
+  const { client, delayOfRow, handler, moveTo } = site
+  const write = Operation.make(Store, "write", (tx) => tx.set(encodePart("other"), InboxCells.idValue()))
+  yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
+  yield* Effect.andThen(untilRest, Effect.provideContext(write, client))
+  yield* Effect.andThen(moveTo({ hasInbox: true }), Effect.provideContext(write, client))
+  yield* untilRest
+  expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
+})
+
+test("a `process` that has lost its first job to another one finds a row", true, function* (site) {
+  const { client, delayOfRow, handler, moveTo, sql } = site
+  yield* Effect.provideContext(mails.add("first"), sql)
+  const process = mails.process((mail) => (mail === "first" ? Effect.never : handler()))
+  yield* Effect.andThen(Effect.forkScoped(Effect.provideContext(process, client)), Effect.sleep("1 second"))
+  // A new epoch ends the lease.
+  yield* moveTo({ hasInbox: true })
+  yield* Effect.provideContext(mails.process(Effect.succeed), sql)
+  yield* untilRest
+  expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
+})
+
+/** Lets a call of the old release wait, migrates its queue, and adds a row. */
+const rowAfterMigration = Effect.fnUntraced(function* <E>({ client, sql }: Site, wait: Effect.Effect<void, E, Store>) {
+  yield* Effect.provideContext(Effect.flatMap(mails.add("1"), mails.remove), client)
+  const waiting = yield* Effect.forkScoped(Effect.provideContext(wait, client))
+  yield* Effect.andThen(untilRest, Effect.provideContext(Migrations.migrate(newer), sql))
+  yield* Effect.andThen(untilRest, Effect.provideContext(insertRow, sql))
+  return waiting
+})
+
+test("a resting worker that may no longer relay fails, as it does for another job", true, function* (site) {
+  const worker = yield* rowAfterMigration(site, mails.worker(site.handler))
+  const error = yield* Effect.timeout(Effect.flip(Fiber.join(worker)), "1 minute")
+  expect(error.reason._tag).toBe("SchemaMismatch")
+})
+
+test("a waiting `process` that may no longer relay warns, and tries once a minute", true, function* (site) {
+  const logs: Array<string> = []
+  const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
+  yield* rowAfterMigration(site, Effect.provide(mails.process(site.handler), logger))
+  yield* Effect.sleep("10 seconds")
+  expect(yield* callsIn30Seconds(site.calls)).toBe(0)
+  yield* Effect.sleep("1 minute")
+  expect(logs).toEqual(Array(2).fill(expect.stringContaining("can't add the jobs from SQL")))
 })

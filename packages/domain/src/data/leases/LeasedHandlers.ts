@@ -11,6 +11,7 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { identity } from "effect/Function"
 import { isNoSuchTenant } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
@@ -98,6 +99,8 @@ interface HandleOptions<H> {
    * instead. `handle` then fails with that error.
    */
   readonly refusalOf?: (held: H) => StoreError | undefined
+  /** Wraps each take. Only the take itself is interruptible, so the wrapper can't lose an item. */
+  readonly aroundTake?: (take: Effect.Effect<H, StoreError, any>) => typeof take
 }
 
 /** Nothing was taken, because this session has ended. */
@@ -235,10 +238,10 @@ export class LeasedHandlers<H extends LeasedItem> {
   handle<B, E, R>(
     handler: (held: H) => Effect.Effect<B, E, R>,
     end: EndDelivery<H, B, E>,
-    { graceMillis, refusalOf }: HandleOptions<H>
+    { aroundTake = identity, graceMillis, refusalOf }: HandleOptions<H>
   ): Effect.Effect<B, E | StoreError, any> {
     return Effect.uninterruptibleMask((restore) => {
-      const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
+      const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(aroundTake(restore(this.take)), (held) =>
         Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
             Effect.flatMap(this.finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
