@@ -5,7 +5,7 @@
 import { fencesOf } from "../fences/LockFences.ts"
 import { engineIn } from "../engine/Engine.ts"
 import { asAttempt } from "../kernel/Attempt.ts"
-import { retry, type TxView } from "../kernel/TxView.ts"
+import type { TxView } from "../kernel/TxView.ts"
 import { QueuedWait } from "../waiting/WaitQueues.ts"
 
 /** Whether the attempt before this one waited for a change (`retry`). */
@@ -15,11 +15,11 @@ export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.la
 export const mayWait = (tx: TxView): boolean => !asAttempt(tx).transaction.isOneOperation
 
 /**
- * Waits like `retry`, in a queue of all operations with the same `waitsFor`, such as all takers of one collection.
- * Waking them all for a single item would only make them conflict. So if the operation is a transaction of its own, a
- * change wakes only the first operation in the queue. The next is woken when the first has succeeded.
+ * Call this before `retry`, to wait in a queue of all operations with the same `waitsFor`, such as all takers of one
+ * collection. Waking them all for a single item would only make them conflict. So if the operation is a transaction of
+ * its own, a change wakes only the first operation in the queue. The next is woken when the first has succeeded.
  */
-export const waitInQueue = (tx: TxView, waitsFor: object): never => {
+export const joinWaitQueue = (tx: TxView, waitsFor: object): void => {
   const { transaction } = asAttempt(tx)
   const engine = engineIn(tx)
   // In a wait queue, a transaction sees no change until it is the first. A body of several operations may also wait for
@@ -27,5 +27,4 @@ export const waitInQueue = (tx: TxView, waitsFor: object): never => {
   const mayQueue = transaction.isOneOperation && fencesOf(transaction.context, engine).length === 0
   if (mayQueue && transaction.find(QueuedWait.is) === undefined)
     transaction.join(new QueuedWait(engine.waitQueues, waitsFor))
-  throw retry
 }

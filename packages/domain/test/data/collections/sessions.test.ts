@@ -9,8 +9,10 @@ import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
+import * as PubSub from "effect/PubSub"
 import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
@@ -18,6 +20,7 @@ import { storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { Unavailable } from "../../../src/backend/StoreError.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
+import type { Change } from "../../../src/core/commits/Commit.ts"
 import * as Version from "../../../src/core/commits/Version.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { HeartbeatObserver } from "../../../src/core/sessions/HeartbeatObserver.ts"
@@ -37,7 +40,13 @@ const world = () => {
   const backend = MemoryBackend.make()
   const count = (prefix: string) => backend.sync!.range({ start: prefix, end: prefixEnd(prefix) }).length
   const process = () => {
-    const state = { down: false, frozen: false }
+    const state = { down: false, frozen: false, isDeaf: false }
+    const gaps = Effect.runSync(PubSub.unbounded<Change>())
+    /** Tells the streams of this process, which were silent while it was deaf, that they have missed changes. */
+    const hearAgain = Effect.suspend(() => {
+      state.isDeaf = false
+      return PubSub.publish(gaps, { _tag: "Gap", from: 0, to: backend.sync!.version, reason: "trimmed" })
+    })
     const guarded = <A, E>(effect: Effect.Effect<A, E>) =>
       Effect.suspend(() => {
         if (state.frozen) return Effect.andThen(Deferred.await(thaw), effect)
@@ -48,10 +57,15 @@ const world = () => {
         ...backend,
         sync: undefined,
         read: (request) => guarded(backend.read(request)),
-        commit: (requests) => guarded(backend.commit(requests))
+        commit: (requests) => guarded(backend.commit(requests)),
+        changes: (request) =>
+          Stream.merge(
+            Stream.filter(backend.changes(request), () => !state.isDeaf),
+            Stream.fromPubSub(gaps)
+          )
       })
     )
-    return { state, layer: Store.layer(layer) }
+    return { state, hearAgain, layer: Store.layer(layer) }
   }
   return {
     backend,
@@ -299,6 +313,33 @@ describe("acknowledged takes", () => {
       })
     )
   )
+
+  it("reach a waiting taker that has missed their lease in a gap of its stream", () =>
+    virtual(
+      Effect.gen(function* () {
+        const w = world()
+        const [dying, deaf] = [w.process(), w.process()]
+        const [a, b] = [yield* start(dying.layer), yield* start(deaf.layer)]
+        yield* b.run(Effect.andThen(queue.offer("first"), queue.take))
+        const taker = yield* Effect.forkChild(b.run(queue.take))
+        yield* pass(2_000)
+        deaf.state.isDeaf = true
+        yield* Effect.forkChild(
+          a.run(
+            Effect.andThen(
+              queue.offer("x"),
+              queue.process(() => Effect.never)
+            )
+          )
+        )
+        yield* pass(1_000)
+        yield* deaf.hearAgain
+        yield* pass(5_000)
+        dying.state.frozen = true
+        yield* pass(20_000)
+        expect(taker.pollUnsafe()).toEqual(Exit.succeed("x"))
+      })
+    ))
 
   it("are ignored if they are acknowledged after the end of the session", () =>
     virtual(

@@ -29,7 +29,7 @@ import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyOutside, takeInstead } from "../../../stm/context/onlyOutside.ts"
 import { patiently } from "../../../stm/context/patiently.ts"
-import { mayWait, waitInQueue } from "../../../stm/operations/waits.ts"
+import { joinWaitQueue, mayWait } from "../../../stm/operations/waits.ts"
 import * as Changes from "../base/Changes.ts"
 import type { Collection } from "../base/Collection.ts"
 import { forPages } from "../base/inPages.ts"
@@ -120,7 +120,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       if (encoded.length > cells.capacity.max) throw this.#neverFits(encoded.length)
       // Offers of one item share a wait queue, so that only the first of them waits in the store. `this.offer` only
       // serves as the identity of that queue.
-      if (encoded.length === 1) waitInQueue(tx, this.offer)
+      if (encoded.length === 1) joinWaitQueue(tx, this.offer)
       throw retry
     }
     let first = 0
