@@ -1,7 +1,10 @@
 /** Backups that are corrupt, too large or too slow, and restores that meet each other. `backupLaws.ts` has the rest. */
-import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
+import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, FileSystem, Latch, Layer, Schema, Stream } from "effect"
 import * as Backup from "../../src/admin/backup/Backup.ts"
+import { pageReader } from "../../src/admin/backup/copyStore.ts"
+import { staged } from "../../src/admin/backup/Restorer.ts"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -10,11 +13,17 @@ import * as DRef from "../../src/data/collections/DRef.ts"
 import * as DMap from "../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../src/data/collections/queue/DQueue.ts"
 import * as Version from "../../src/core/commits/Version.ts"
+import { type KeySpan, keysWithin } from "../../src/core/keys/Key.ts"
+import { prefixes } from "../../src/core/sessions/SessionCells.ts"
+import { originKey } from "../../src/core/StoreIdentity.ts"
 import { moves } from "../../src/core/SystemKeys.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import * as Tx from "../../src/stm/Tx.ts"
 import { withoutSyncMethods } from "../support/CollectionSuite.ts"
+import { beforeEachCall } from "../support/FarStore.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 
@@ -250,3 +259,144 @@ it.live("a slow reader of changes does not take a value from before a restore fo
     }
   }).pipe(Effect.provide(Store.layerMemory))
 )
+
+const keysIn = (range: KeySpan) => Operation.make(Store, "look", (tx) => tx.range(range).map(({ key }) => key))
+
+/** Kills a restore when it has written all records. */
+const killedRestore = Effect.fnUntraced(function* (chunks: ReadonlyArray<Uint8Array>) {
+  const end = Buffer.concat(chunks).length
+  const onProgress = ({ bytes, phase }: Backup.Progress) =>
+    phase === "write" && bytes === end ? Effect.interrupt : Effect.void
+  yield* Fiber.await(yield* Effect.forkChild(restore(chunks, { onProgress })))
+})
+
+it.live("a restore without `replace` keeps what is written while it verifies the backup", () =>
+  Effect.gen(function* () {
+    const chunks = yield* onNewStore(Effect.andThen(fill(3), backup))
+    const write = Effect.provideService(Effect.orDie(notes.set(7, "new")), Store, yield* Store)
+    const onProgress = ({ phase }: Backup.Progress) => (phase === "verify" ? write : Effect.void)
+    assert.deepInclude(yield* reasonOf(restore(chunks, { onProgress })), { code: "NotEmpty" })
+    assert.deepStrictEqual(yield* notes.keys(), [7])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live("a restore that gets no epoch leaves the identity of the store, and the marker of a killed restore", () =>
+  Effect.gen(function* () {
+    const last = yield* onNewStore(backup, { version: Version.make(Version.maxEpoch, 0) })
+    const origin = Operation.make(Store, "look", (tx) => tx.get(originKey)?.bytes)
+    for (const prepare of [Effect.void, killedRestore(yield* onNewStore(backup))]) {
+      const before = yield* Effect.andThen(prepare, origin)
+      assert.deepInclude(yield* reasonOf(restore(last)), { limit: "maxEpoch" })
+      assert.deepStrictEqual(yield* origin, before)
+    }
+    assert.match((yield* reasonOf(notes.size)).message, /being restored/)
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live("no process finds the cleanup actions of a killed restore, and the next restore does not run them", () =>
+  Effect.gen(function* () {
+    const queue = DQueue.make("orders", { value: Schema.Int })
+    const held = yield* onNewStore(Effect.scoped(Effect.all([queue.offer(1), queue.takeLeased, backup])))
+    yield* killedRestore(held[2])
+    assert.isEmpty(yield* keysIn(keysWithin(prefixes.cleanup)))
+    assert.isNotEmpty(yield* keysIn(staged))
+    yield* killedRestore(yield* onNewStore(backup))
+    assert.isEmpty(yield* keysIn(staged))
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it("a backup has exactly the commits up to its version, whichever of its reads they overtake", () =>
+  beforeEachCall("read", ({ fast, overtaken }) =>
+    Effect.gen(function* () {
+      const versions: Array<number> = []
+      const next = Effect.suspend(() => Tx.versioned(notes.set(versions.length, "new")))
+      const writeOne = Effect.map(next, ({ version }) => versions.push(version))
+      // The writer goes on while the answer to that read is on its way.
+      const act = Effect.forkDetach(Effect.replicateEffect(Effect.delay(writeOne, 1), 3))
+      let chunks: ReadonlyArray<Uint8Array> = []
+      yield* fast(writeOne)
+      yield* overtaken(
+        Effect.map(backup, (all) => (chunks = all)),
+        act
+      )
+      yield* Effect.sleep(5)
+      const [{ version }, size] = yield* onNewStore(Effect.all([restore(chunks), notes.size]))
+      assert.strictEqual(size, versions.filter((each) => each <= version).length)
+    })
+  ).pipe((test) => new Sim().run(test)))
+
+it.live("a page from a replica that is behind the change stream is read again", () =>
+  Effect.gen(function* () {
+    const [behind, ahead] = [MemoryBackend.make(), MemoryBackend.make({ version: 5 })]
+    const replicas = [ahead, behind]
+    const readPage = pageReader({ read: (request) => replicas.pop()!.read(request) })
+    assert.strictEqual((yield* readPage({ from: "", version: 5 })).version, 5)
+  })
+)
+
+describe("a backup to a file", () => {
+  const inFolder = <E>(
+    test: (fs: FileSystem.FileSystem, folder: string) => Effect.Effect<void, E, Store | FileSystem.FileSystem>
+  ) =>
+    FileSystem.FileSystem.use((fs) => Effect.flatMap(fs.makeTempDirectoryScoped(), (folder) => test(fs, folder))).pipe(
+      Effect.scoped,
+      Effect.provide([Store.layerMemory, NodeFileSystem.layer])
+    )
+
+  /** Changes methods of each file that is opened. */
+  const withFiles = (fs: FileSystem.FileSystem, change: (file: FileSystem.File) => Partial<FileSystem.File>) =>
+    Effect.provideService(FileSystem.FileSystem, {
+      ...fs,
+      open: (path, options) =>
+        Effect.map(fs.open(path, options), (file) => ({
+          ...file,
+          writeAll: (bytes: Uint8Array) => file.writeAll(bytes),
+          sync: file.sync,
+          ...change(file)
+        }))
+    })
+
+  it.live("is private, and removes only what a killed backup to its path has left", () =>
+    inFolder(
+      Effect.fnUntraced(function* (fs, folder) {
+        const others = ["shop.old", "site.0123456789abcdef.part"]
+        for (const name of [...others, "shop.0123456789abcdef.part"]) yield* fs.writeFileString(`${folder}/${name}`, "")
+        yield* Backup.toFile(`${folder}/shop`)
+        assert.sameMembers(yield* fs.readDirectory(folder), ["shop", ...others])
+        assert.strictEqual((yield* fs.stat(`${folder}/shop`)).mode & 0o777, 0o600)
+      })
+    )
+  )
+
+  it.live("replaces no file, also none that appears meanwhile", () =>
+    inFolder(
+      Effect.fnUntraced(function* (fs, folder) {
+        const onProgress = () => Effect.orDie(fs.writeFileString(`${folder}/shop`, "mine"))
+        assert.match((yield* Effect.flip(Backup.toFile(`${folder}/shop`, { onProgress }))).message, /exists already/)
+        assert.strictEqual(yield* fs.readFileString(`${folder}/shop`), "mine")
+        assert.deepStrictEqual(yield* fs.readDirectory(folder), ["shop"])
+      })
+    )
+  )
+
+  it.live("is on the disk before it gets its name, and its name before the call returns", () =>
+    inFolder(
+      Effect.fnUntraced(function* (fs, folder) {
+        const hasName: Array<boolean> = []
+        const sync = Effect.map(fs.exists(`${folder}/shop`), (exists) => void hasName.push(exists))
+        yield* Backup.toFile(`${folder}/shop`).pipe(withFiles(fs, () => ({ sync })))
+        assert.deepStrictEqual(hasName, [false, true])
+      })
+    )
+  )
+
+  it.live("gets no name if the disk has changed its bytes", () =>
+    inFolder(
+      Effect.fnUntraced(function* (fs, folder) {
+        const lossy = withFiles(fs, (file) => ({ writeAll: (bytes) => file.writeAll(bytes.subarray(0, -1)) }))
+        assert.match((yield* Effect.flip(lossy(Backup.toFile(`${folder}/shop`)))).message, /corrupt|not complete/)
+        assert.isEmpty(yield* fs.readDirectory(folder))
+      })
+    )
+  )
+})

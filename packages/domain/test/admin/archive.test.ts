@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import * as Archive from "../../src/admin/archive/Archive.ts"
 import * as Catalog from "../../src/admin/Catalog.ts"
@@ -10,9 +11,14 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { presenceMarker } from "../../src/data/collections/base/Collection.ts"
 import * as DMap from "../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../src/data/collections/queue/DQueue.ts"
+import * as InboxCells from "../../src/core/InboxCells.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { restoreMarker } from "../../src/core/SystemKeys.ts"
+import { DJobs, DSet, DTopic, Tx } from "../../src/index.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
+import { exportText, importText } from "../support/collections/archiveLaws.ts"
+import { fails } from "../support/collections/migrationLaws.ts"
 import { checkGeneratedExports } from "../support/collections/exactExportLaws.ts"
 import { isFullScale } from "../../testing/scale.ts"
 
@@ -74,6 +80,7 @@ describe("an import refuses", () => {
     ["a misspelt option", (all) => all.replace('{"value":"hello"', '{"dueMilis":5,"value":"hello"'), 3, "dueMilis"],
     ["a line of no collection", (all) => all.replace('{"collection":"inbox"}\n', ""), 2, "belongs to no collection"],
     ["an unknown collection", (all) => all.replace('{"collection":"users"}', '{"collection":"x"}'), 4, "does not name"],
+    ["a collection twice", (all) => all.replace('{"key":"bob"', '{"collection":"users"}\n$&'), 6, "there already"],
     ["another format", (all) => all.replace('"weft":1', '"weft":2'), 1, "is not the first line of an export"],
     ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1, "has a DList"],
     ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1, "nick"],
@@ -158,6 +165,14 @@ describe("an import refuses", () => {
     expect(error.message).toContain("is a DQueue in the store")
   })
 
+  it("a store that has other keys under the name, and removes nothing", async () => {
+    const content = await run(text)
+    const other = DMap.make("users", { key: Schema.Int, value: User })
+    const refused = Effect.flip(load(content, { replace: true }))
+    const [, error, keys] = await run(Effect.all([other.set(1, { name: "Eve" }), refused, other.keys()]))
+    expect([error.message, keys]).toEqual([expect.stringContaining("has other keys in the store"), [1]])
+  })
+
   it("a collection that was not given", async () => {
     const content = await run(text)
     expect((await run(Effect.flip(load(content, {}, [inbox] as never)))).message).toContain("which you have not given")
@@ -187,3 +202,66 @@ it("an import keeps values of an old Schema for the migrations of the collection
 it("values of many generated Schemas come back the same", { timeout: 3_600_000 }, () =>
   run(checkGeneratedExports(isFullScale ? 1_000 : 10))
 )
+
+it("neither an export nor an import takes a collection that is half dropped", async () => {
+  const dropped = Effect.flip(Migrations.drop(users, { onProgress: () => Effect.fail("stop") }))
+  await run(
+    Effect.gen(function* () {
+      const content = yield* text
+      yield* users.setMany(Array.from({ length: 520 }, (_, i) => [`${i}`, { name: "" }]))
+      yield* dropped
+      yield* fails(Stream.runDrain(Archive.export([users])), "SchemaMismatch", /being dropped/)
+      expect((yield* Effect.flip(load(content, { replace: true }))).message).toContain("being dropped")
+    })
+  )
+})
+
+it("an export refuses a handle of another kind, and collections of two stores", async () => {
+  class Other extends Store.named<Other>()("Other") {}
+  const exported = Stream.runDrain(Archive.export([DSet.make("users", { value: Schema.String })]))
+  await run(Effect.andThen(text, fails(exported, "SchemaMismatch", /another kind/)))
+  const both = Archive.export([users, DQueue.make("inbox", { value: Schema.String, store: Other })])
+  await expect(run(Effect.provide(Stream.runDrain(both), Other.layerMemory))).rejects.toThrow("different stores")
+})
+
+it("an import keeps the jobs that SQL has added, unless it replaces them", () =>
+  run(
+    Effect.gen(function* () {
+      const jobs = DJobs.make("jobs", { value: Schema.Int })
+      const content = yield* exportText([jobs])
+      const row = InboxCells.rowKey(jobs.name, "waiting", encodePart("1"))
+      yield* Operation.make(Store, "sql", (tx) => tx.set(row, InboxCells.rowValue('{"id":"a","value":1}')))
+      expect(String(yield* Effect.flip(importText([jobs], content)))).toContain("is not empty")
+      yield* importText([jobs], content, true)
+      expect(yield* exportText([jobs])).toBe(content)
+    })
+  ))
+
+it("a subscription reads no message again after an import, although a later one had expired", () =>
+  run(
+    Effect.gen(function* () {
+      const topic = DTopic.make("news", { value: Schema.Int })
+      const reader = yield* topic.subscribe("reader")
+      yield* Effect.andThen(topic.publish(1), Tx.transact(reader.take))
+      const expired = DTopic.make("news", { value: Schema.Int, timeToLive: 0 })
+      yield* Tx.transact(Effect.andThen(expired.publish(2), topic.publish(3)))
+      yield* importText([topic], yield* exportText([topic]), true)
+      expect((yield* Tx.transact(reader.take)).value).toBe(3)
+    }).pipe(Effect.provide(TestClock.layer()))
+  ))
+
+it("after an import, migrate finds the results that a parent in another queue keeps", () =>
+  run(
+    Effect.gen(function* () {
+      const options = { value: Schema.Int, keepCompleted: 0 }
+      const [parts, sums] = [DJobs.make("parts", { ...options, result: Schema.Int }), DJobs.make("sums", options)]
+      yield* sums.add(0, { id: "sum", children: [parts.ref(yield* parts.add(7))] })
+      yield* parts.process(Effect.succeed)
+      yield* importText([parts, sums], yield* exportText([parts, sums]), true)
+      const next = { ...options, result: Schema.String }
+      const resultMigrations = [Migrations.migration(Schema.Int, String)]
+      yield* Migrations.migrate(DJobs.make("parts", { ...next, resultMigrations }))
+      const [child] = yield* DJobs.make("parts", next).childrenOf(sums.ref("sum"))
+      expect(child!.result).toMatchObject({ value: "7" })
+    })
+  ))

@@ -1,13 +1,19 @@
 /** Migrations there and back, with Schemas that wait, and new optional fields in generated Schemas. */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Option, Schema, SchemaGetter } from "effect"
+import { encode } from "../../src/core/keys/KeyCodec.ts"
+import { fromCounter } from "../../src/core/values/Value.ts"
 import { Catalog, DDoc, DMap, DQueue, Migrations, Store } from "../../src/index.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
+import { exportText, importText } from "../support/collections/archiveLaws.ts"
+import { beforeEachCall } from "../support/FarStore.ts"
 import { fails, gives } from "../support/collections/migrationLaws.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { drawAllowedChange } from "../support/schemas/changes.ts"
 import { exactText } from "../support/schemas/exactText.ts"
 import { build, drawStruct } from "../support/schemas/Plan.ts"
 import { isFullScale } from "../../testing/scale.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 const key = Schema.String
 
@@ -101,4 +107,108 @@ it.live("an older version reads every value with a new optional field, and write
       }
     }
   }).pipe(Effect.provide(Store.layerMemory))
+)
+
+const inMemory = Effect.provide(Store.layerMemory)
+const Euros = Schema.Struct({ price: Schema.Int.check(Schema.isLessThan(1e9)) })
+/** Every value of `Euros` fits, but means something else. */
+const Cents = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(key) })
+const toCents = Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))
+
+const prices = (value: Schema.Codec<any>, ...migrations: Array<Migrations.Migration<any, any>>) =>
+  DMap.make("prices", { key, value, migrations })
+
+/** Returns an `onProgress` that runs `first` at its first call, and `later` at the others. */
+const atFirst = <E, R>(first: Effect.Effect<unknown, E, R>, later: Effect.Effect<void, string> = Effect.void) => {
+  let calls = 0
+  return (): Effect.Effect<unknown, E | string, R> => (calls++ === 0 ? first : later)
+}
+
+for (const isFencedByAnother of [false, true])
+  it.live(
+    `migrate converts a value that is written after its first look, fenced by another: ${isFencedByAnother}`,
+    () =>
+      Effect.gen(function* () {
+        const [old, next] = [prices(Euros), prices(Cents, toCents)]
+        yield* Effect.andThen(old.set("cake", { price: 4 }), next.set("cake", { price: 400 }))
+        const write = old.set("tea", { price: 3 })
+        const stopped = Effect.flip(Migrations.migrate(next, { onProgress: atFirst(write, Effect.fail("stop")) }))
+        yield* Migrations.migrate(next, { onProgress: atFirst<unknown, Store>(isFencedByAnother ? stopped : write) })
+        yield* gives(prices(Cents).values(), [{ price: 400 }, { price: 300 }])
+      }).pipe(inMemory)
+  )
+
+it.live("migrate of the old release does not forget that its values need a migration", () =>
+  Effect.gen(function* () {
+    yield* prices(Euros).set("tea", { price: 3 })
+    yield* gives(prices(Cents, toCents).values(), [{ price: 300 }])
+    yield* Migrations.migrate(prices(Euros))
+    yield* fails(prices(Cents).values(), "SchemaMismatch", /another process has a migration/)
+  }).pipe(inMemory)
+)
+
+it.live("migrate with `ahead` leaves an empty collection to the running release", () =>
+  Effect.gen(function* () {
+    const running = prices(Euros)
+    yield* Effect.andThen(running.set("tea", { price: 3 }), running.clear)
+    yield* Migrations.migrate(prices(key), { ahead: true })
+    yield* running.set("tea", { price: 3 })
+  }).pipe(inMemory)
+)
+
+it.live("migrate takes no map for empty whose entries come after more than 10,000 index cells", () =>
+  Effect.gen(function* () {
+    const indexes = { many: { key: Schema.Int, of: () => Array.from({ length: 1_000 }, (_, i) => i) } }
+    const map = DMap.indexed("prices", { key, value: Euros, indexes })
+    for (let price = 0; price < 11; price++) yield* map.set(`${price}`, { price })
+    yield* fails(Migrations.migrate(prices(key)), "SchemaMismatch")
+  }).pipe(inMemory)
+)
+
+it("migrate retires no Schema under which a value is written meanwhile, or imported", () =>
+  Effect.forEach(["write", "import"], (how) =>
+    beforeEachCall("commit", ({ fast, overtaken }) =>
+      Effect.gen(function* () {
+        const [noted, numbered] = [key, Schema.Int].map((note) =>
+          Schema.Struct({ name: key, note: Schema.optionalKey(note) })
+        )
+        const [running, next] = [prices(noted!), prices(Schema.Struct({ name: key }))]
+        const write = running.set("tea", { name: "Tea", note: "hot" })
+        const text = yield* fast(Effect.andThen(write, exportText([running])))
+        yield* fast(running.set("tea", { name: "Tea" }))
+        yield* overtaken(Migrations.migrate(next), how === "write" ? write : importText([running], text, true))
+        const [value] = yield* fast(running.values())
+        if (value.note !== undefined) yield* fast(fails(prices(numbered!).size, "SchemaMismatch"))
+      })
+    )
+  ).pipe(Effect.asVoid, (test) => new Sim().run(test)))
+
+const fillForTwoSteps = prices(Euros).setMany(Array.from({ length: 520 }, (_, price) => [`${price}`, { price }]))
+
+it.live("a drop that another has overtaken leaves the successor alone", () =>
+  Effect.gen(function* () {
+    const successor = Effect.andThen(Migrations.drop("prices"), prices(key).set("tea", "new"))
+    yield* Effect.andThen(fillForTwoSteps, Migrations.drop("prices", { onProgress: atFirst(successor) }))
+    yield* gives(prices(key).values(), ["new"])
+  }).pipe(inMemory)
+)
+
+it.live("a drop removes a cell that a cleanup writes behind it", () =>
+  Effect.gen(function* () {
+    const cell = encode(["prices", false])
+    const write = Operation.make(Store, "cleanup", (tx) => tx.set(cell, fromCounter(1)))
+    yield* Effect.andThen(fillForTwoSteps, Migrations.drop("prices", { onProgress: atFirst(write) }))
+    yield* gives(
+      Operation.make(Store, "look", (tx) => tx.get(cell)),
+      undefined
+    )
+  }).pipe(inMemory)
+)
+
+it.live("a reset keeps a server's own collections", () =>
+  Effect.gen(function* () {
+    const rights = DMap.make("weft.rights", { key, value: key })
+    yield* rights.set("ada", "all")
+    yield* Effect.andThen(Migrations.reset(), gives(rights.values(), ["all"]))
+  }).pipe(inMemory)
 )

@@ -1,10 +1,13 @@
 /** What a read of an index costs, and that the savings return no wrong row. */
 import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
 import * as FarStore from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 
@@ -76,3 +79,38 @@ it.each<readonly [string, Schema.Codec<any, any>, (n: number) => unknown]>([
     })
   )
 )
+
+const plain = DMap.make("map", options)
+const at = { key: Schema.Int, of: (all: ReadonlyArray<number>) => all }
+
+it("a count trusts no index cell if there are more stale flags than it reads", () =>
+  inMemory(
+    Effect.gen(function* () {
+      const map = DMap.indexed("map", { ...options, indexes: { at } })
+      yield* map.setMany(numbers(300).map((id) => [id, [1]]))
+      const emptied = plain.setMany(numbers(300).map((id) => [id, []]))
+      expect(yield* Tx.transact(Effect.andThen(emptied, map.by.at.count({ equals: 1 })))).toBe(0)
+    })
+  ))
+
+it("a unique key stays taken by a duplicate that comes after many stale cells", () =>
+  inMemory(
+    Effect.gen(function* () {
+      const map = DMap.indexed("map", { ...options, indexes: { at: { ...at, unique: true } } })
+      yield* Effect.andThen(map.set(0, [1]), plain.setMany(numbers(7).map((id) => [id, [1]])))
+      expect(yield* map.by.at.count({ equals: 1 })).toBe(7)
+      const emptied = plain.setMany(numbers(6).map((id) => [id, []]))
+      const error = yield* Effect.flip(Tx.transact(Effect.andThen(emptied, map.set(9, [1]))))
+      expect(error.message).toContain("as entry 6")
+    }).pipe(Effect.provide(Logger.layer([])))
+  ))
+
+it("the removal of stale cells keeps a flag that a writer sets again meanwhile", () =>
+  FarStore.beforeEachCall("commit", ({ fast, overtaken }) =>
+    Effect.gen(function* () {
+      const map = DMap.indexed("map", { ...options, indexes: { at } })
+      yield* fast(Effect.andThen(map.set(1, [1]), plain.set(1, [2])))
+      yield* overtaken(Migrations.migrate(map), plain.set(1, [3]))
+      expect(yield* fast(map.by.at.count())).toBe(1)
+    })
+  ).pipe((test) => new Sim().run(test)))

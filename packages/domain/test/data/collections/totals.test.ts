@@ -1,6 +1,7 @@
 /** What totals cost on a store across a network, and what `DMap.indexed` refuses. Their laws are in `totalLaws.ts`. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
@@ -111,3 +112,12 @@ it("a process that ends right after a read in a transaction counts the pending e
   expect(await inProcess(Tx.transact(amounts.totals.all.get(null)))).toEqual({ count: 1, sum: 2 })
   expect(await inProcess(cellsOf("amounts"))).toHaveLength(length)
 })
+
+it("a total whose `sum` takes the key does not count an entry whose key only a newer release can read", () =>
+  Effect.gen(function* () {
+    const signed = { ...all, of: (_: number) => [null], sum: (n: number, key: string) => (key === "in" ? n : -n) }
+    const old = DMap.indexed("flows", { key: Schema.Literals(["in", "out"]), value: Schema.Int, totals: { signed } })
+    yield* old.set("in", 1)
+    yield* DMap.make("flows", { key: Schema.Literals(["in", "out", "gift"]), value: Schema.Int }).set("gift", 5)
+    expect((yield* Effect.flip(old.totals.signed.get(null))).reason._tag).toBe("Undecodable")
+  }).pipe(Effect.provide([Store.layerMemory, Logger.layer([])]), Effect.runPromise))

@@ -5,8 +5,11 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
-import { DJobs, type Store } from "../../../src/index.ts"
-import { drain, expectStates } from "../../support/jobs/support.ts"
+import { Value } from "../../../src/core/values/Value.ts"
+import { DJobs, Store } from "../../../src/index.ts"
+import * as Operation from "../../../src/stm/operations/Operation.ts"
+import { retentionKey, storeRetention, sweepJobs } from "../../../src/work/jobs/stored/states/retention.ts"
+import { drain, expectRefusal, expectStates } from "../../support/jobs/support.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { makeProcesses } from "./model/processes.ts"
 
@@ -119,4 +122,47 @@ simulate("`retryAll` finds the children of a dead parent in another state, if th
   yield* drain(jobs)
   expect(yield* jobs.retryAll({ state: ["dead", "cancelled"], where: (id) => id !== "aba" })).toBe(3)
   yield* expectStates(jobs, { aaa: "waiting", aa: "blocked", aba: "cancelled", ab: "waiting", a: "blocked" })
+})
+
+simulate("a schedule is neither a child nor a flow", function* () {
+  yield* jobs.repeat("daily", "1 day", "report")
+  yield* expectRefusal(jobs.add("parent", { children: [jobs.ref("daily")] }), "InvalidInput", /to wait for/)
+  yield* expectRefusal(jobs.cancelAll({ flow: "daily" }), "InvalidInput", /belongs to a schedule/)
+})
+
+const parents = DJobs.make("parents", { value: Schema.String })
+
+simulate("the child of a removed parent does not stand in for one with its id in another queue", function* () {
+  const others = DJobs.make("others", { value: Schema.String })
+  for (const queue of [jobs, others]) {
+    yield* Effect.andThen(parents.remove("parent"), queue.add("child", { id: "child" }))
+    yield* parents.add("parent", { id: "parent", children: [queue.ref("child")] })
+  }
+  yield* drain(jobs)
+  yield* expectStates(parents, { parent: "blocked" })
+})
+
+simulate("the running child of a removed parent does not stand in for the next job with its id", function* () {
+  const addFlow = Effect.andThen(
+    jobs.add("child", { id: "child" }),
+    parents.add("parent", { id: "parent", children: [jobs.ref("child")] })
+  )
+  yield* addFlow
+  yield* jobs.process(() => Effect.asVoid(Effect.andThen(parents.remove("parent"), addFlow)))
+  yield* expectStates(parents, { parent: "blocked" })
+  yield* drain(jobs)
+  yield* expectStates(parents, { parent: "waiting" })
+})
+
+simulate("a sweep removes no job that is kept for ever", function* () {
+  const sweep = (keepMillis: number) =>
+    Operation.make(Store, "sweep", (tx) => {
+      storeRetention(tx, jobs.name, [["cancelled", keepMillis]])
+      // Another process has only the bytes, and JSON has no infinity.
+      tx.set(retentionKey(jobs.name), new Value(tx.get(retentionKey(jobs.name))!.bytes))
+      sweepJobs(tx, jobs.name, 10)
+    })
+  yield* Effect.all([jobs.add("job", { id: "job" }), jobs.cancel("job"), Effect.sleep("1 second")])
+  yield* Effect.andThen(sweep(Infinity), expectStates(jobs, { job: "cancelled" }))
+  yield* Effect.andThen(sweep(0), expectStates(jobs, { job: undefined }))
 })

@@ -5,7 +5,7 @@ import { PersistedQueue } from "effect/persistence"
 import { SqlError } from "effect/sql"
 import { TestClock } from "effect/testing"
 import { Activity, DurableQueue, Workflow } from "effect/workflow"
-import { storeError } from "../../../src/backend/errors.ts"
+import { limitExceeded, storeError } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
@@ -44,6 +44,7 @@ describe("what is no outcome", () => {
     ["a lost SQL connection", sqlError(new SqlError.ConnectionError(withCode("08006"))), true],
     ["a PostgreSQL that shuts down", sqlError(new SqlError.UnknownError(withCode("57P01"))), true],
     ["a division by zero in SQL", sqlError(new SqlError.UnknownError(withCode("22012"))), false],
+    ["a value that is too large", limitExceeded("large", { limit: "valueBytes", max: 1, actual: 2 }), false],
     ["a duplicate", storeError(new StoreError.NotUnique({ message: "twice", index: "i", key: "k" })), false]
   ] as const
   for (const [what, error, stalls] of failures)

@@ -1,8 +1,12 @@
-/** Several processes delete the executions that have expired, in simulated time. */
+/** What stays of an execution when it expires, is removed, or starts again. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Latch } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import { now } from "../../../src/work/workflows/stored/Executions.ts"
 import { expireSome, startExpiry } from "../../../src/work/workflows/stored/expiry.ts"
+import { removeExecution } from "../../../src/work/workflows/stored/remove.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { executions } from "../../support/workflows/support.ts"
@@ -46,3 +50,57 @@ it("a process that has found no ended execution for long still deletes that of a
       assert.strictEqual(yield* other.run(Effect.delay(ended.size, "10 seconds")), 0)
     }
   }).pipe(Effect.scoped, (test) => new Sim().run(test)))
+
+const { inbox } = executions
+const [ref, parent] = [["Order", "a"] as const, ["Shop", "a"] as const]
+const names = (length: number) => Array.from({ length }, (_, i) => `${i}`)
+const entry = { at: 1, value: null }
+const end = Effect.all([
+  journal.set(start, entry),
+  results.set(ref, { at: 2, value: { cause: [{ error: "no" }] } }),
+  ended.set(["Order", 2, "a"], "failure")
+])
+const inMemory = Effect.provide(Store.layerMemory)
+
+it.live("only the executions expire that are old enough, of each workflow", () =>
+  Effect.gen(function* () {
+    const recent = yield* now
+    for (const workflow of ["A", "B", "C"])
+      for (const at of workflow === "A" ? [recent] : [2, recent]) yield* ended.set([workflow, at, `${at}`], "success")
+    yield* expireSome(executions, recent / 2)
+    assert.deepStrictEqual(
+      (yield* ended.keys()).map(([, at]) => at),
+      [recent, recent, recent]
+    )
+  }).pipe(inMemory)
+)
+
+it.live("a half deleted execution has ended and knows its parents, but can't start again", () =>
+  Effect.gen(function* () {
+    yield* Effect.andThen(end, executions.setParents(ref, [parent], parent))
+    yield* journal.setMany(names(499).map((name) => [[...ref, "clock", name], entry]))
+    assert.isTrue(yield* Tx.transact(executions.deleteSome(["Order", 2, "a"])))
+    assert.deepStrictEqual(yield* journal.keys(), [[...ref, "parents", ""]])
+    assert.isTrue(yield* results.has(ref))
+  }).pipe(inMemory)
+)
+
+it.live("a removal leaves no signal for the next execution, however many there are", () =>
+  Effect.gen(function* () {
+    yield* Effect.andThen(end, inbox.setMany(names(501).map((name) => [[...ref, "signal", name], entry])))
+    yield* removeExecution(executions, ref)
+    assert.deepStrictEqual(yield* Effect.all([inbox.size, results.size]), [0, 0])
+  }).pipe(inMemory)
+)
+
+it.live("a child that starts again does not expire, and has its late signals, but no interrupt", () =>
+  Effect.gen(function* () {
+    const send = (name: string) => Tx.transact(executions.signal(ref, name, null, 60_000))
+    yield* Effect.all([end, send("to no child"), executions.setParents(ref, [parent], parent), send("late")])
+    yield* inbox.set([...ref, "interrupt", ""], entry)
+    yield* Tx.transact(executions.startChild(ref, null, parent, { state: "stopped", child: ref }))
+    yield* expireSome(executions, keepMillis)
+    assert.isTrue(yield* journal.has(start))
+    assert.deepStrictEqual(yield* inbox.keys(), [[...ref, "signal", "late"]])
+  }).pipe(inMemory)
+)

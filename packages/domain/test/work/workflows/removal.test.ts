@@ -119,3 +119,10 @@ law("a failed grandchild that was removed starts anew, and its parent repeats no
   yield* all(it.remove("bob"), it.anew, it.result)
   assert.deepStrictEqual(log, ["fee", "check", "check"])
 })
+
+law("the removal of a parent leaves a child that another parent owns", function* ({ does }) {
+  const it = yield* family({ a: () => child("ada"), b: () => child("ada"), ada: () => does("pay") })
+  const parents = executions.parents(["Law", yield* Law.executionId({ key: "ada" })])
+  yield* all(it.result, it.call(child("b")), it.remove("b"))
+  assert.deepStrictEqual(yield* parents, { all: [["Law", it.id]], owner: ["Law", it.id] })
+})

@@ -125,3 +125,15 @@ law("a transactional step starts a child anew that is still stopping", function*
   yield* Effect.all([it.work, child.work, it.result])
   assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
 })
+
+law("a race with a compensation stalls if its replay has another result", function* ({ does, undone }) {
+  let result = "first"
+  const branch = Effect.map(undone(does("book"), "cancel"), () => result)
+  const it = yield* scenario(() => Effect.tap(race(branch), signal("go")))
+  yield* all(it.work, it.start, aWhile)
+  result = "second"
+  yield* all(it.send("go"), aWhile)
+  assert.include((yield* it.job)?.failure ?? "", "another result than before")
+  result = "first"
+  assert.strictEqual(yield* it.result, "first")
+})
