@@ -36,7 +36,8 @@ import { define, type Handle } from "./Replicated.ts"
 
 const Lock = Schema.Struct({ holder: Schema.String, token: Schema.Number })
 
-interface Table {
+/** The state of `table`. */
+export interface Table {
   readonly locks: PersistentMap<string, typeof Lock.Type>
   /** Each holder with the number of its last renewal. */
   readonly holders: PersistentMap<string, number>

@@ -16,11 +16,11 @@ import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import * as Order from "effect/Order"
 import * as Schema from "effect/Schema"
-import type { Codec, SnapshotCodec } from "./replicated/Definition.ts"
+import type { Codec, Commands, Definition, SnapshotCodec } from "./replicated/Definition.ts"
 import { PersistentMap } from "./replicated/PersistentMap.ts"
 import { inChunks } from "./replicated/snapshots.ts"
 import { withoutChecks } from "./replicated/withoutChecks.ts"
-import { define } from "./Replicated.ts"
+import { define, type Options } from "./Replicated.ts"
 
 /** There is no such element. Nothing was changed. */
 export class NotFound extends Schema.TaggedError<NotFound>()("NotFound", {}) {
@@ -73,11 +73,16 @@ const arrayOf = <A>(item: Codec<A>): SnapshotCodec<ReadonlyArray<A>> =>
 /** Whether an array is still being restored from a snapshot. A complete state is always frozen. */
 const isIncomplete = <A>(array: ReadonlyArray<A>): array is Array<A> => !Object.isFrozen(array)
 
+/** Like `define`, but users see the state as a `ReadonlyMap`. Their declarations could not name our own class. */
+const defineMap: <K, V, const C extends Commands>(
+  options: Options<PersistentMap<K, V>, C>
+) => Definition<ReadonlyMap<K, V>, C> = define
+
 /** A map, in the order in which its keys were added. */
 export const dict = <K, V>(key: Codec<K>, value: Codec<V>) => {
   const entry = Schema.Struct({ key, value })
   const entries = Schema.Array(Schema.Tuple([key, value]))
-  return define({
+  return defineMap({
     state: mapOf(key, value),
     initial: PersistentMap.from<K, V>([]),
     trusted: true,
@@ -114,7 +119,7 @@ export const dict = <K, V>(key: Codec<K>, value: Codec<V>) => {
 export const set = <A>(item: Codec<A>) => {
   const items = Schema.Array(item)
   const from = (items: ReadonlyArray<A>) => PersistentMap.from(items.map((item) => [item, true] as const))
-  return define({
+  return defineMap({
     state: mapOf(item, Schema.Literal(true)),
     initial: from([]),
     trusted: true,
@@ -206,7 +211,7 @@ export const list = <A>(item: Codec<A>, order: Order.Order<A> = ascending) => {
 
 /** First in, first out. */
 export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxSize?: number } = {}) =>
-  define({
+  defineMap({
     state: mapOf(Schema.Number, item),
     initial: PersistentMap.from<number, A>([]),
     trusted: true,
