@@ -155,3 +155,41 @@ scenario("the index cells that an old release leaves go in one search, and the o
   expect(cellsWith(world, "1@example.org")).toEqual([])
   expect(yield* world.once(() => indexed.by.customer.keys())).toEqual([0])
 })
+
+scenario("a duplicate stays one if it is written again", function* (world) {
+  const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
+  const steps = [
+    unique.set(1, "ada"),
+    old.set(2, "ada"),
+    unique.by.customer.keys(),
+    unique.set(2, "ada"),
+    unique.remove(1)
+  ]
+  const error = yield* world.once(() => Effect.andThen(Effect.all(steps), Effect.flip(unique.set(3, "ada"))))
+  expect(error?.reason._tag).toBe("NotUnique")
+})
+
+scenario("the index cells of an entry go, although the release that removes it can't read it", function* (world) {
+  const releaseWith = <S extends Schema.Codec<any>>(state: S) =>
+    DMap.indexed("orders", {
+      key: Schema.Int,
+      value: Schema.Struct({ customer: Schema.String, state }),
+      indexes: { customer: { fields: ["customer"] } }
+    })
+  const [before, after] = [releaseWith(Schema.Literal("open")), releaseWith(Schema.Literals(["open", "paid"]))]
+  yield* world.once(() => before.set(1, { customer: "bob", state: "open" }))
+  yield* world.once(() => after.set(2, { customer: "ada", state: "paid" }))
+  yield* world.once(({ die }) => Effect.andThen(before.removeMany([2]), die))
+  expect(world.tracesOf("ada")).not.toEqual([])
+  yield* Effect.replicateEffect(strangerAfter(world, 2 * dayMillis), 3)
+  expect(world.tracesOf("ada")).toEqual([])
+})
+
+scenario("an entry with the longest key that a total accepts can be removed", function* (world) {
+  const { close, run } = yield* world.start()
+  let length = world.server.capabilities.limits.keyBytes
+  while (!(yield* run(Effect.isSuccess(orders.set(1, "a".repeat(length)))))) length--
+  yield* run(orders.remove(1))
+  expect(yield* run(orders.totals.sales.entries())).toEqual([])
+  yield* close
+})

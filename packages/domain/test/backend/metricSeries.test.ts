@@ -129,6 +129,16 @@ it("a dropped queue leaves no series, and other tenants keep theirs", () => {
   }).pipe(Effect.provide(Shops.layer), run)
 })
 
+it("a queue that one partition drops keeps its series in the others, also of another set", () => {
+  class Bank extends Partitions.Service<Bank>()("Bank", { count: 2, backend }) {}
+  class Shop extends Partitions.Service<Shop>()("Shop", { count: 1, backend }) {}
+  return Effect.gen(function* () {
+    yield* Effect.all([Bank.all(DJobs.reportMetrics(mails)), Shop.all(DJobs.reportMetrics(mails))])
+    yield* Effect.provide(Migrations.drop("mails"), Bank.at(0))
+    expect(yield* series("weft_jobs", "partitions", "partition")).toEqual({ "Bank 1": 0, "Shop 0": 0 })
+  }).pipe(Effect.provide([Bank.layer, Shop.layer]), run)
+})
+
 it.each(["idle", "busy"])("a queue that another process drops leaves no series in a worker that is %s", (state) =>
   Effect.gen(function* () {
     const shared = yield* Backend

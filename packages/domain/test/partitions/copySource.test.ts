@@ -179,3 +179,19 @@ it("gives each partition the latest of the outcomes that meet, with its chunks a
       for (const entries of yield* all) assert.lengthOf(entries, 2)
     })
   ))
+
+it("takes the outcome of the last call among three sources, although an earlier one would stay longer", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { Bank, Other } = yield* setUp
+      const calls = DMap.make("weft.calls", { key: Text, value: Text, partitionBy: "local" })
+      const store = (sequence: number, index: number) =>
+        Effect.provide(
+          calls.set("series", `${sequence} done`, { timeToLive: `${9 - sequence} hours` }),
+          Other.at(index)
+        )
+      yield* Effect.provide(Effect.forEach([1, 3, 2], store), Other.layer)
+      yield* Bank.copyFrom(Other, {})
+      assert.deepStrictEqual(yield* Effect.provide(Bank.all(calls.values()), Bank.layer), [["3 done"], ["3 done"]])
+    })
+  ))

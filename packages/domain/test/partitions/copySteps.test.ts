@@ -361,6 +361,13 @@ describe("the survey", () => {
     assert.deepStrictEqual(yield* listed(copy(servers, { collections: [], byName })), ["balances a"])
   })
 
+  test("places entries by their `partitionBy` although `at` names their map", function* (servers) {
+    yield* copy(servers, { at: { balances: 0 } })
+    const Shards = servers.partitions(2)
+    const has = (account: number) => Effect.provide(balances.has(account), Shards.get(account))
+    assert.notInclude(yield* Effect.provide(Effect.forEach(accounts, has), Shards.layer), false)
+  })
+
   test("lists latches and barriers, in any partition of the source", function* (servers) {
     yield* copy(servers, {}, "ab")
     yield* servers.cells("b", (tx) => {

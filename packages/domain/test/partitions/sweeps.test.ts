@@ -3,6 +3,7 @@ import { assert, describe, it } from "vitest"
 import { Clock, Effect, Exit, Fiber, Layer, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { Backend } from "../../src/backend/Backend.ts"
+import { denied } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs, Migrations, Partitions, Store } from "../../src/index.ts"
 import { withoutInbox } from "../../src/work/jobs/inbox/handles.ts"
@@ -88,6 +89,37 @@ describe("a job that its sender has left arrives", () => {
     })
     return simulate(Effect.provide(Effect.scoped(test), Shards.layer))
   })
+})
+
+it("each queue has a sweep of its own, in all partitions, which outlives a source that denies its reads", () => {
+  const { servers, waitingIn } = setUp()
+  let [isDenied, denials] = [false, 0]
+  const view = servers.through((store, name) => ({
+    read: (request) =>
+      name === "2" && isDenied
+        ? Effect.delay(
+            Effect.andThen(
+              Effect.sync(() => denials++),
+              denied("Not now")
+            ),
+            100
+          )
+        : store.read(request)
+  }))
+  const [Shards, Cut] = [view.partitions(3), servers.partitions(3, (index) => (index === 1 ? "cut" : String(index)))]
+  const test = Effect.gen(function* () {
+    servers.down.add("cut")
+    yield* Effect.provide(Cut.send(jobs, keys[1]!, 1), Layer.provideMerge(Cut.at(2), Cut.layer), { local: true })
+    isDenied = true
+    for (const queue of [jobs, DJobs.make("other", { value: Schema.Int })])
+      yield* Effect.forkScoped(Effect.provide(queue.worker(idle), Shards.at(0)))
+    yield* Effect.sleep("12 seconds")
+    assert.isAtMost(denials, 12)
+    isDenied = false
+    yield* Effect.sleep("6 seconds")
+    assert.strictEqual(yield* waitingIn(1), 1)
+  })
+  return simulate(Effect.provide(Effect.scoped(test), Shards.layer))
 })
 
 it("the workers of Weft's own queues don't sweep", () => {

@@ -11,7 +11,7 @@ import { droppedNames } from "@weft/domain/core/SystemKeys"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { encodeString } from "@weft/domain/core/values/ValueCodec"
 import { Operation } from "@weft/domain/unstable"
-import { InspectCollections } from "@weft/domain/internal"
+import { InspectCollections, InspectInbox } from "@weft/domain/internal"
 import { storeError } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
@@ -22,7 +22,7 @@ import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { survey } from "../../src/admin/manyCollections.ts"
 import { manyNames } from "../../src/admin/problems/names.ts"
 import { lookAt, statusOf } from "../../src/admin/status.ts"
-import { administrator } from "../../src/admin/Viewer.ts"
+import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
 import { scrape } from "../support/scrape.ts"
@@ -139,7 +139,11 @@ const states: Record<"work" | "data" | "nothing", Record<string, ReadonlyArray<W
     "an item with a priority": [DPriorityQueue.make("it", { value }).offer(1)],
     "a delayed item": [queue.offer(1, { delay: "1 day" })],
     "a message": [DTopic.make("it", { value }).publish(1)],
+    "an item in flight": [queue.offer(1), begin(queue.process(() => Effect.never))],
+    "a dead letter": [queue.offer(1), Effect.ignore(DQueue.make("it", { value, maxDeliveries: 1 }).process(fail))],
     "a tuple": [space.out([1])],
+    "a tuple in flight": [space.out([1]), begin(Effect.scoped(Effect.andThen(space.takeLeased([1]), Effect.never)))],
+    "a sent job": [jobs.pause, jobs.resume, setCell(encode(["it", null, "outbox", "to-1"]), fromCounter(1))],
     "a waiting job": [jobs.add(1)],
     "a delayed job": [jobs.add(1, { delay: "1 day" })],
     "an active job": [jobs.add(1), begin(jobs.process(() => Effect.never))],
@@ -248,9 +252,48 @@ simulate("very many dropped names are a warning, which an export leaves behind",
   expect(yield* on(MemoryBackend.make(), imported)).toEqual([undefined, [], 1])
 })
 
-simulate("very many collections are a warning", function* (server) {
-  const { problems: found } = yield* on(server, lookAt(administrator, carts(manyNames), [], noneLost))
+simulate("very many collections are a warning, and no call reads them all", function* (server) {
+  const sizes: Array<number> = []
+  const read: Server["read"] = (request) => {
+    sizes.push(request.ranges.length)
+    return server.read(request)
+  }
+  const { problems: found } = yield* on({ ...server, read }, lookAt(administrator, carts(manyNames), [], noneLost))
   expect(found.map(({ message }) => message)).toEqual(["The store has 10,000 collections"])
+  expect(Math.max(...sizes)).toBe(4_000)
+})
+
+const reader: Viewer = { user: { name: "ada", rights: { read: ["*"] } }, isReadOnly: false }
+
+simulate("a queue's refused jobs are found behind very many other inboxes", function* (server) {
+  const addRow = (name: string, state: InboxCells.State) =>
+    setCell(InboxCells.rowKey(name, state, encode([1])), InboxCells.rowValue("{}"))
+  yield* on(server, Effect.all([emptied["job queues"]("it"), addRow("it", "refused")]))
+  yield* on(
+    server,
+    Effect.forEach(carts(InspectInbox.maxQueues), (name) => addRow(name, "waiting"))
+  )
+  const linesFor = (viewer: Viewer) =>
+    Effect.map(on(server, lookAt(viewer, ["it"], [], noneLost)), (found) =>
+      found.problems.map(problemLine).filter((line) => !line.includes("cart/"))
+    )
+  const refused = expect.stringContaining("it: has refused 1 job")
+  expect(yield* linesFor(administrator)).toEqual([refused, expect.stringContaining("at least 200 queues")])
+  expect(yield* linesFor(reader)).toEqual([refused])
+})
+
+simulate("only an administrator is told of a nearly full server, and of dropped names", function* (server) {
+  const levelsAt = (viewer: Viewer, usedBytes: number, mayEvict = false) => {
+    const memory = Effect.succeed({ usedBytes, maxBytes: 100, mayEvict })
+    const limited = { ...server, capabilities: { ...server.capabilities, memory } }
+    return Effect.map(on(limited, lookAt(viewer, [], [], noneLost)), (found) =>
+      found.problems.map(({ level }) => level)
+    )
+  }
+  const levels = [levelsAt(administrator, 89), levelsAt(administrator, 90), levelsAt(administrator, 90, true)]
+  expect(yield* Effect.all(levels)).toEqual([[], ["error"], ["warning"]])
+  yield* on(server, setCell(droppedNames, fromCounter(manyNames)))
+  expect(yield* levelsAt(reader, 90)).toEqual([])
 })
 
 simulate("a dropped name keeps its history in a backup, and takes it back when it is used again", function* (server) {

@@ -14,6 +14,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import { DJobs, DMap, Store, type StoreError } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Rights from "../../src/auth/Rights.ts"
@@ -45,8 +46,11 @@ const offered = {
 }
 const remote = Collections.remote(offered)
 
-const serve = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections = {}) {
-  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+const serve = Effect.fnUntraced(function* (
+  options: StoreServer.OptionsWithCollections = {},
+  store = MemoryBackend.layer()
+) {
+  const backend = Layer.succeedContext(yield* Layer.build(store))
   const server = yield* Layer.build(
     Layer.provide(StoreServer.layerWith(offered, { port: 0, ...options }), Store.layer(backend))
   )
@@ -153,6 +157,21 @@ it("an administrator reaches the raw store, and others do with the option", () =
       expect(yield* reads({ tls }, { tls: { ca: authority, ...ofAda } })).toBe(false)
       expect(yield* reads({ tls, admin: "ada" }, { tls: { ca: authority, ...ofAda } })).toBe(true)
       expect(yield* reads({ tls, admin: "ada" }, { tls: { ca: authority, ...ofBob } })).toBe(false)
+    })
+  ))
+
+it("only an administrator learns how full the server of the store is", () =>
+  run(
+    Effect.gen(function* () {
+      const [store, memory] = [MemoryBackend.make(), { usedBytes: 1, maxBytes: 2, mayEvict: false }]
+      const limited = { ...store, capabilities: { ...store.capabilities, memory: Effect.succeed(memory) } }
+      const { at } = yield* serve({ rawStore: true, token, users: { ada } }, Layer.succeed(Backend, limited))
+      const seenWith = (own: Redacted.Redacted) =>
+        Effect.provide(
+          Backend.use(({ capabilities }) => capabilities.memory!),
+          RemoteStore.layer({ url: `weft://${at}`, token: own })
+        )
+      expect([yield* seenWith(token), yield* seenWith(ada)]).toEqual([memory, undefined])
     })
   ))
 

@@ -9,6 +9,7 @@ import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { storeError } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
+import { Sim } from "@weft/domain/testing/Sim"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
 import { untilAnswered } from "../../src/client/calls/retry.ts"
@@ -77,4 +78,37 @@ it("a response is missing: it may have been written", async () => {
   const unknown = Exit.fail(retries(Schedule.forever).unknown(refusal.message))
   expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(unknown)
   expect(await ask([Effect.interrupt])).toEqual(unknown)
+})
+
+it.each([
+  // is a mutation, the pause from `setAside`, the copies in a second
+  [false, 200, 4],
+  [false, undefined, 1],
+  [true, undefined, 10]
+])(
+  "for a partition that is down (mutation: %s, pause: %s), a client sends %i copies",
+  async (isMutation, pause, count) => {
+    const down = storeError(new StoreError.Unavailable({ message: "down", code: "PartitionDown" }))
+    let copies = 0
+    const sent = Effect.andThen(
+      Effect.sync(() => copies++),
+      Effect.fail(down)
+    )
+    const given = {
+      ...retries(Schedule.spaced(100), Effect.die("left")),
+      millis: 950,
+      isMutation,
+      setAside: () => pause
+    }
+    await new Sim().run(Effect.flip(untilAnswered(sent, given)))
+    expect(copies).toBe(count)
+  }
+)
+
+it("a call that finds its partition down does not say that nothing was changed, if it has lost a copy", async () => {
+  const down = storeError(new StoreError.Unavailable({ message: "down", code: "PartitionDown" }))
+  const results = [Effect.interrupt, Effect.fail(down)]
+  const sent = Effect.suspend(() => results.shift()!)
+  const asked = untilAnswered(sent, { ...retries(Schedule.spaced(100)), setAside: () => undefined })
+  expect((await new Sim().run(Effect.flip(asked))).reason._tag).toBe("CommitUnknown")
 })

@@ -1,4 +1,4 @@
-/** When a client concludes that a call waits on the server, and sends its further copies outside of its pipeline. */
+/** When a client concludes that a call waits on the server or for its partition, and sends its further copies outside of its pipeline. */
 import { expect, it } from "vitest"
 import { SendQueue, type QueuedCall } from "../../src/client/calls/SendQueue.ts"
 
@@ -6,7 +6,7 @@ const twoCalls = () => {
   const sendQueue = new SendQueue({
     isConnected: () => true,
     randomName: () => "name",
-    maxAside: 0,
+    maxAside: 1,
     later: () => {},
     probe: () => {}
   })
@@ -22,7 +22,7 @@ const twoCalls = () => {
     sendQueue.hold(first)
     return send(first)
   }
-  return { retryFirst, succeedSecond: () => sendQueue.remove(second, "succeeded") }
+  return { first, second, sendQueue, retryFirst, succeedSecond: () => sendQueue.remove(second, "succeeded") }
 }
 
 it("a call leaves its pipeline if one that was sent after it succeeds", () => {
@@ -36,4 +36,21 @@ it("a call stays in its pipeline if the one that succeeds was sent before its la
   retryFirst()
   succeedSecond()
   expect(retryFirst()).toBe(true)
+})
+
+it("a call that is set aside holds up no later one, and leaves its pipeline", () => {
+  const { first, retryFirst, sendQueue } = twoCalls()
+  sendQueue.hold(first)
+  const later = sendQueue.add(100, "pay")
+  expect(sendQueue.mayStart(later)).toBe(false)
+  sendQueue.setAside(first)
+  expect([sendQueue.mayStart(later), retryFirst()]).toEqual([true, false])
+})
+
+it("a call keeps its place among those that are set aside, until it ends", () => {
+  const { first, second, sendQueue } = twoCalls()
+  const mayRetry = (call: QueuedCall) => sendQueue.setAside(call) !== undefined
+  expect([first, second, first].map(mayRetry)).toEqual([true, false, true])
+  sendQueue.remove(first, "succeeded")
+  expect([sendQueue.countAside, mayRetry(second)]).toEqual([0, true])
 })

@@ -69,10 +69,10 @@ it("a client gets no result of a partition that is down, and none from before a 
     () => {}
   )
   Object.assign(subscription, { query, watch })
-  const update = (version: number, until: number) => {
+  const update = (version: number, until: number, hasAnswered = true) => {
     const agreement: Agreement = {
       version,
-      partitions: new Map([[watch, version]]),
+      partitions: new Map(hasAnswered ? [[watch, version]] : []),
       results: new Map([[query, new Result(new ResultText(valuePrefix, until), until)]]),
       behind: until < version ? [query] : [],
       isOutdated: false
@@ -84,4 +84,6 @@ it("a client gets no result of a partition that is down, and none from before a 
   expect(update(6, 6)).toEqual([1, storeIsSilent])
   state.isDown = false
   expect(update(9, 7)).toEqual([1, 0])
+  // The watch has not noticed this outage yet.
+  expect(update(10, 10, false)).toEqual([1, storeIsSilent])
 })

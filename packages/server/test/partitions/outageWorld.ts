@@ -72,6 +72,7 @@ const makeApi = (login: Login.Login<Login.Identity>) => {
     visit: ServerFunction.make("visit", { ...plain, run: () => Effect.as(visits.set(1, 1), 1) }),
     visits: ServerQuery.make("visits", { ...plain, run: () => visits.size }),
     filed,
+    files: ServerQuery.make("files", { ...plain, store: Archive, run: () => filed.get }),
     file: ServerFunction.make("file", { ...plain, store: Archive, run: () => filed.addAndGet(1) })
   }
 }
@@ -80,9 +81,10 @@ const makeApi = (login: Login.Login<Login.Identity>) => {
 const stoppable = () => {
   const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()
   const isUp = Latch.makeUnsafe(true)
-  const state = { fault: "hangs" as Fault, calls: 0, refusesCommits: false }
+  const state = { fault: "hangs" as Fault, calls: 0, refusesCommits: false, failingCalls: 0 }
   const gate = Effect.suspend(() => {
     state.calls++
+    if (state.failingCalls-- > 0) return Effect.fail(unavailable("The connection was reset"))
     return !isUp.isOpen() && state.fault === "fails" ? Effect.fail(unavailable("No connection")) : isUp.await
   })
   const gated = <A, E>(call: () => Effect.Effect<A, E>) => Effect.flatMap(Effect.delay(gate, 2), call)
@@ -107,7 +109,9 @@ const bankOf = Effect.fnUntraced(function* (sim: Sim, own: number, options: Stor
   const revoked = new Set<string>()
   const login = Login.make({
     authenticate: ({ token }) => Effect.sync(() => (revoked.has(token!) ? undefined : forEver(token!))),
-    rights: { default: { read: ["filed"], functions: ["deposit", "balance", "myDeposit", "visit", "visits", "file"] } }
+    rights: {
+      default: { read: ["filed"], functions: ["deposit", "balance", "myDeposit", "visit", "visits", "file", "files"] }
+    }
   })
   const api = makeApi(login)
   const backends = stores.map(({ backend }) => backend)
@@ -117,9 +121,11 @@ const bankOf = Effect.fnUntraced(function* (sim: Sim, own: number, options: Stor
     Archive.layer(backendAt(archived))
   )
   const all = Layer.provideMerge(services, Layer.provide(Bank.layer, Layer.succeed(Backends, backends)))
-  const serve = Effect.fnUntraced(function* (name: string) {
+  const serve = Effect.fnUntraced(function* (name: string, members: Partial<typeof api> = api) {
     const host = world.addHost(name)
-    const server = Layer.fresh(Layer.provideMerge(StoreServer.layerWith(api, { ...options, login }), all))
+    const server = Layer.fresh(
+      Layer.provideMerge(StoreServer.layerWith(members as typeof api, { ...options, login }), all)
+    )
     const context = yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
     yield* Effect.sleep(1)
     return Effect.provideContext(context)

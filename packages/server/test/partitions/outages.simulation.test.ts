@@ -265,3 +265,91 @@ it("streams nothing of a named store to a user whose login has ended while the s
     yield* Effect.sleep(1000)
     expect(seen).toEqual({ ada: before.ada + 1, bob: before.bob })
   }))
+
+it("sends no result of a named store to a user whose login has ended, also on a server without partitions", () =>
+  inBank(apart, function* ({ api, local, page, remote, revoked, serve, stores }) {
+    yield* serve("two", { files: api.files })
+    const files = remote.files.with({})
+    const pages = [yield* page("ada", { servers: ["two"] }), yield* page("bob", { servers: ["two"] })]
+    for (const { live } of pages) live.subscribe(files)
+    yield* Effect.sleep(1000)
+    stores[apart]!.stop("hangs")
+    revoked.add("bob")
+    yield* Effect.delay(local(api.file({})), 2000)
+    yield* Effect.sleep(2000)
+    expect(pages.map(({ live }) => live.snapshot().latest(files))).toEqual([Exit.succeed(1), Exit.succeed(0)])
+  }))
+
+it.each(["is followed", "is new"])("a query that %s, and whose right hangs in its store, holds up no other", (when) =>
+  inBank(apart, function* ({ api, local, page, remote, stores }) {
+    yield* local(Rights.rights.set("login:ada", { functions: ["audit"] }))
+    const { live, valueOf } = yield* page("ada")
+    const [balance, audit] = [remote.balance.with(at(1)), remote.audit.with(at(1))]
+    live.subscribe(balance)
+    if (when === "is followed") live.subscribe(audit)
+    yield* Effect.sleep(1000)
+    stores[apart]!.stop("hangs")
+    live.subscribe(audit)
+    yield* Effect.delay(local(api.deposit(at(1))), 10)
+    yield* Effect.sleep(2 * noticeMillis)
+    expect([valueOf(balance), valueOf(audit)]).toEqual([1, undefined])
+    stores[apart]!.start()
+    yield* Effect.sleep(3000)
+    expect(valueOf(audit)).toBe(1)
+  })
+)
+
+it("takes a further query on an open stream while the server's own store is down", () =>
+  inBank(apart, function* ({ page, remote, stores }) {
+    const { live, valueOf } = yield* page("ada")
+    const queries = [1, 2].map((index) => remote.balance.with(at(index)))
+    live.subscribe(queries[0]!)
+    yield* Effect.sleep(1000)
+    stores[apart]!.stop("fails")
+    yield* Effect.sleep(2000)
+    live.subscribe(queries[1]!)
+    yield* Effect.sleep(usualMillis)
+    expect(queries.map(valueOf)).toEqual([0, 0])
+  }))
+
+it("brings a result whose frame has lost a read, although its partition was never down", () =>
+  inBank(0, function* ({ page, remote, stores }) {
+    const { live, use, valueOf } = yield* page("ada")
+    const balance = remote.balance.with(at(1))
+    live.subscribe(balance)
+    yield* Effect.sleep(1000)
+    stores[1]!.state.failingCalls = 1
+    // The frame that reports this write reads the version of each followed partition.
+    yield* use(remote.deposit(at(2)))
+    expect(valueOf(balance)).toBeUndefined()
+    yield* Effect.sleep(noticeMillis)
+    expect(valueOf(balance)).toBe(0)
+  }))
+
+it("delays a frame only once for stores that hang together", () =>
+  inBank(apart, function* ({ page, remote, stores }) {
+    const { live, use } = yield* page("ada")
+    for (const index of indexes) live.subscribe(remote.balance.with(at(index)))
+    yield* Effect.sleep(1000)
+    for (const down of [0, 1]) stores[down]!.stop("hangs")
+    expect(yield* millisOf(use(remote.deposit(at(2))))).toBeLessThan(noticeMillis + usualMillis)
+  }))
+
+it("names the partition that is down also for a call with an idempotency key", () =>
+  inBank(0, function* ({ page, remote, stores }) {
+    const { use } = yield* page("service", { timeout: 3000 })
+    stores[1]!.stop("fails")
+    expect(yield* codeOf(use(remote.deposit(at(1), { idempotencyKey: "once" })))).toBe("PartitionDown")
+  }))
+
+it("stops probing a partition when the last follower of a shared query has left", () =>
+  inBank(0, function* ({ page, remote, stores }) {
+    const pages = [yield* page("ada"), yield* page("bob")]
+    const ends = pages.map(({ live }) => live.subscribe(remote.balance.with(at(1))))
+    yield* Effect.sleep(1000)
+    for (const end of ends) end()
+    yield* Effect.sleep(6000)
+    const { calls } = stores[1]!.state
+    yield* Effect.sleep(6000)
+    expect(stores[1]!.state.calls).toBe(calls)
+  }))

@@ -1,6 +1,8 @@
-/** How the stores of one server share its limits of bytes. */
+/** How the stores of one server share its limits. */
 import { Effect } from "effect"
 import { expect, it } from "vitest"
+import { administrator, Caller } from "../../src/auth/Caller.ts"
+import { type Call, guards } from "../../src/serve/calls/middleware.ts"
 import { InFlight, type Work, Workload } from "../../src/serve/limits/Workload.ts"
 
 /** With what any call takes beside its payload, each call counts as 100,000 bytes. */
@@ -30,4 +32,30 @@ it("a user's busy lane is not forgotten with its idle ones", () => {
   for (let i = 0; i < 1024; i++) pass({ user: `user ${i}` })
   expect(workload.users).toBeLessThan(10)
   expect(fill(workload, { connection, store: "a" })).toBe(0)
+})
+
+it.each(["read", "write", "wait", "upkeep"] as const)(
+  "a call in the lane %s still counts after another has ended",
+  (lane) => {
+    const [workload, connection] = [new Workload({}), new InFlight()]
+    const call = (self: Effect.Effect<void>) => workload.call({ ...work, lane, connection, store: "a" }, () => self)
+    const open = Effect.runFork(call(Effect.never))
+    Effect.runSync(call(Effect.void))
+    expect(connection.of("a").calls[lane]).toBe(1)
+    open.interruptUnsafe()
+    expect(connection.byStore.size).toBe(0)
+  }
+)
+
+it("a call counts while the application finds its partition", () => {
+  const target = { name: "pay", call: "pay", isWrite: true, store: undefined, waits: true, watchOf: () => Effect.never }
+  const pay = guards({ maxCalls: 2 }).call("pay", target, () => Effect.void)
+  // The limits use a client only as a key.
+  const call = { client: {}, headers: {} } as Call
+  const start = () => Effect.runFork(Effect.provideService(pay({}, call), Caller, administrator) as Effect.Effect<void>)
+  expect([start(), start(), start()].map((fiber) => fiber.pollUnsafe()?._tag)).toEqual([
+    undefined,
+    undefined,
+    "Failure"
+  ])
 })

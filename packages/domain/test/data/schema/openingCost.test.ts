@@ -4,7 +4,7 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { DRef, Migrations, Store } from "../../../src/index.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
-import { counts } from "../../../src/core/values/ShapeOrder.ts"
+import { counts, fits, isSame, ShapeMap } from "../../../src/core/values/ShapeOrder.ts"
 import { Comparison } from "../../../src/data/schema/Comparison.ts"
 import { formatHistory, parseHistory } from "../../../src/data/schema/historyText.ts"
 import type { PreparedMigration } from "../../../src/data/schema/Migration.ts"
@@ -50,10 +50,13 @@ const aged = (change: (n: number) => Schema.Top, inCode: InCode) => {
     number: n + 1,
     text: JSON.stringify(descriptionOf(n))
   }))
-  const compare = (n: number, froms: ReadonlyArray<number>) => {
+  const compare = (n: number, froms: ReadonlyArray<number>, firstWritten = 0) => {
     const migrations = froms.map((from) => ({ shape: shapes[from] }) as PreparedMigration)
     const declared = { name: "c", description: descriptionOf(n), text: JSON.stringify(descriptionOf(n)), migrations }
-    return new Comparison(declared, { registered, history: { ...history, ...parseHistory(text) } })
+    return new Comparison(declared, {
+      registered: registered.slice(firstWritten),
+      history: { ...history, ...parseHistory(text) }
+    })
   }
   return { compare, history, text }
 }
@@ -81,6 +84,29 @@ describe.for(Object.entries(changes))("after many migrations for %s", ([, change
 it("a retired Schema still stops a migration from it to an earlier one", () => {
   const comparison = aged(changes["a required field"]!, last).compare(1, [2])
   expect(comparison.verdictOn(comparison.stored.registered[2]!).mismatch?.message).toContain("has had before")
+})
+
+it("a retired Schema also stops a migration to an earlier one that only the history knows", () => {
+  const comparison = aged(changes["a required field"]!, last).compare(0, [1], 1)
+  expect(comparison.verdictOn(comparison.stored.registered[0]!).mismatch?.message).toContain("has had before")
+})
+
+it("a comparison is not used for another store that has the same history, but other Schemas", () => {
+  const comparison = aged(changes["a version"]!, last).compare(releases, [])
+  const { history, registered } = comparison.stored
+  const withLast = (change: object) => registered.with(-1, { ...registered.at(-1)!, ...change })
+  const stores = [withLast({}), withLast({ text: "{}" }), withLast({ key: "other" }), registered.slice(0, -1)]
+  expect(stores.map((each) => comparison.isWith({ history, registered: each }))).toEqual([true, false, false, false])
+})
+
+it("shapes that differ only beyond their outlines are not the same, and the narrower fits the wider", () => {
+  const deep = (leaf: Schema.Top) => Shape.of(upTo(9).reduce<Schema.Top>((inner) => Schema.Struct({ inner }), leaf))
+  const [narrow, wide] = [deep(Schema.Literal("a")), deep(Schema.Literals(["a", "b"]))]
+  expect([fits(narrow, wide), isSame(narrow, wide), isSame(wide, narrow)]).toEqual([true, false, false])
+  expect(new ShapeMap([[narrow, "narrow"]]).get(wide)).toBeUndefined()
+  // The outline of the second ends a level earlier.
+  const withFlags = (count: number) => Shape.of(flags(count, Schema.optionalKey(Schema.Boolean)))
+  expect(fits(withFlags(1), withFlags(501))).toBe(true)
 })
 
 it("a handle notices a new Schema that has not changed the history", async () => {
