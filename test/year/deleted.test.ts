@@ -170,7 +170,7 @@ scenario("a duplicate stays one if it is written again", function* (world) {
 })
 
 scenario("the index cells of an entry go, although the release that removes it can't read it", function* (world) {
-  const releaseWith = <S extends Schema.Codec<any>>(state: S) =>
+  const releaseWith = (state: Schema.Codec<string>) =>
     DMap.indexed("orders", {
       key: Schema.Int,
       value: Schema.Struct({ customer: Schema.String, state }),

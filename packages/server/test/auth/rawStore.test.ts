@@ -48,7 +48,7 @@ const remote = Collections.remote(offered)
 
 const serve = Effect.fnUntraced(function* (
   options: StoreServer.OptionsWithCollections = {},
-  store = MemoryBackend.layer()
+  store: Layer.Layer<Backend> = MemoryBackend.layer()
 ) {
   const backend = Layer.succeedContext(yield* Layer.build(store))
   const server = yield* Layer.build(

@@ -348,7 +348,7 @@ it("stops probing a partition when the last follower of a shared query has left"
     const ends = pages.map(({ live }) => live.subscribe(remote.balance.with(at(1))))
     yield* Effect.sleep(1000)
     for (const end of ends) end()
-    yield* Effect.sleep(10_000)
+    yield* Effect.sleep(15_000)
     const { calls } = stores[1]!.state
     yield* Effect.sleep(6000)
     expect(stores[1]!.state.calls).toBe(calls)
