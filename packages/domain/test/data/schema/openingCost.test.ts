@@ -94,7 +94,7 @@ it("a retired Schema also stops a migration to an earlier one that only the hist
 it("a comparison is not used for another store that has the same history, but other Schemas", () => {
   const comparison = aged(changes["a version"]!, last).compare(releases, [])
   const { history, registered } = comparison.stored
-  const withLast = (change: object) => registered.with(-1, { ...registered.at(-1)!, ...change })
+  const withLast = (change: object) => registered.with(releases, { ...registered.at(-1)!, ...change })
   const stores = [withLast({}), withLast({ text: "{}" }), withLast({ key: "other" }), registered.slice(0, -1)]
   expect(stores.map((each) => comparison.isWith({ history, registered: each }))).toEqual([true, false, false, false])
 })
