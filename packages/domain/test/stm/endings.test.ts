@@ -47,20 +47,37 @@ it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
 
 it("an outdated cache is no conflict while the process commits other keys", () =>
   simulate(function* () {
-    const { other, own } = yield* twoProcesses
+    const { note, other, own, reasons } = yield* twoProcesses
     yield* other.run(deposit)
-    yield* own.run(
-      Effect.all([Tx.transactWith(accounts.get("ada"), never), accounts.set("bob", 1)], { concurrency: 2 })
-    )
+    const read = Tx.transact(Effect.andThen(note, accounts.get("ada")))
+    yield* own.run(Effect.all([read, accounts.set("bob", 1)], { concurrency: 2 }))
+    expect(reasons).toEqual(["first", "restart"])
+    expect(own.stats).toMatchObject({ localConflicts: 0, foreignConflicts: 0 })
   }))
 
 it("an outdated view is no conflict", () =>
   simulate(function* () {
-    const { own } = yield* twoProcesses
+    const { note, other, own, reasons } = yield* twoProcesses
     const view = yield* own.run(View.make(accounts.get("ada")))
-    const seen = yield* own.run(Effect.andThen(deposit, Tx.transactWith(view.get, never)))
-    expect(seen).toEqual(Option.some(1))
+    yield* other.run(deposit)
+    // The body writes, because the conflicts of a reader never count for a Schedule.
+    const [, seen] = yield* own.run(Tx.transactWith(Effect.all([note, view.get, accounts.set("bob", 1)]), never))
+    expect([seen, reasons]).toEqual([Option.some(1), ["first", "restart"]])
   }))
+
+it.each<readonly [string, Effect.Effect<unknown, unknown, Store>]>([
+  ["a key", accounts.get("ada")],
+  ["a range", accounts.entries()]
+])("a view of %s shows a transaction what its process has just committed", (_, read) =>
+  simulate(function* () {
+    const { own } = yield* twoProcesses
+    yield* own.run(accounts.get("bob"))
+    const view = yield* own.run(View.make(Effect.orDie(read)))
+    // The second read moves the snapshot over the deposit.
+    const [seen] = yield* own.run(Effect.andThen(deposit, Tx.transact(Effect.all([view.get, accounts.get("bob")]))))
+    expect(seen).toEqual(yield* own.run(read))
+  })
+)
 
 it("a new epoch and a new index are no conflicts", () =>
   simulate(function* () {

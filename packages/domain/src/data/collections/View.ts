@@ -187,7 +187,7 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * the view's version, or have read nothing yet.
  *
  * The attempt reads from the store instead if one of these holds:
- * - It has written something, or a pending local request has written to what the view covers.
+ * - It has written something, or a commit of this process has overwritten the copy or is about to.
  * - It is a retry. The copy may have caused the conflict.
  * - One of its fibers waits for the store.
  * - It is nested. Then it reads through the outer transaction.
@@ -205,10 +205,10 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   const { speculativeReads } = engineIn(attempt).groupCommit!
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
-  if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
-  if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
+  // The snapshot gets the present position, so no later move compares it with the commits that are known by now.
+  const copied = { version: computed.version, position: -1 }
+  if (speculativeReads.findOverwritten(computed.attempt.journal, copied) !== undefined) return false
   if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)
-  snapshot.hasAssumptions = true
   noteLiveRead(attempt, computed.untilMillis)
   for (const { cell, key } of computed.cells) journal.addRead(key, cell)
   for (const range of computed.ranges) journal.addRange(range)
