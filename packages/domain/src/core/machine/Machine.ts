@@ -257,18 +257,15 @@ export class Machine implements Apply.View {
     return new RecentCommits(this.version, recentCommits, batchRequests, this.recentBytes)
   }
 
-  /** Forgets what exceeds the limits, and reports the batch's commits to the listeners. */
+  /** Reports the batch's commits to the listeners, and forgets what exceeds the limits. */
   private endBatch(): void {
     this.outcomes.trim(this.version)
     this.cells.removeAbsentKeys()
     // This batch was committed by a listener, in the middle of a report. Other listeners still need the commit that is
     // being reported, so nothing is trimmed now. The running report will also cover this batch.
     if (this.isReporting) return
-    if (this.listeners.length === 0) this.recent.trim()
-    else {
-      this.reportCommits()
-      this.recent.trim(this.lastReported)
-    }
+    this.reportCommits()
+    this.recent.trim()
   }
 }
 

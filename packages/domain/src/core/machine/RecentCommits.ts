@@ -173,11 +173,11 @@ export class RecentCommits {
     this.deletedAt.push(this.version)
   }
 
-  /** Forgets commits beyond the limits, but none after `until`. Call it at the end of a batch. */
-  trim(until: Version = this.version): void {
+  /** Forgets commits beyond the limits. Call it at the end of a batch. */
+  trim(): void {
     while (
       (this.version - this.lowWatermark > this.maxCommits || this.bytes > this.maxBytes) &&
-      this.lowWatermark < until
+      this.lowWatermark < this.version
     )
       this.forgetOldest()
     if (this.deletedAt.length > this.maxDeletions) this.trimDeletions()
