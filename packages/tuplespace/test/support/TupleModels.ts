@@ -127,6 +127,7 @@ export const short = (): ReadonlyArray<Group> => [
   { name: "tuples: takers, cancel", models: takers({ cancels: 1 }).slice(0, 1) },
   { name: "tuples: takers, crash", models: takers({ crashes: 1 }).slice(3, 4) },
   { name: "tuples: readers, cancel", models: readers({ cancels: 1 }) },
+  { name: "tuples: leases, cancel", models: leases({ cancels: 1 }).slice(0, 1) },
   { name: "tuples: leases, crash", models: leases({ crashes: 1 }).slice(0, 1) },
   { name: "tuples: leases", models: leases({}) },
   { name: "tuples: time to live", models: timeToLive({}) },

@@ -71,6 +71,11 @@ class Town {
       lockOps.ticketsAhead(tx, actionKey, tree, this.nodesOf(tx, actionKey))
     )
     if (ahead?.isGranted === false) this.waiting.set(actionKey, { watch: { request, isStale: false }, ahead })
+    // Upgrades and `status` decide by `latestBlocker`, so it must agree.
+    const { value: blocker } = runOperation(this.store, (tx) =>
+      lockOps.latestBlocker(tx, tree, this.nodesOf(tx, actionKey), Cells.stampOf(actionKey))
+    )
+    assert.strictEqual(blocker === undefined, ahead?.isGranted)
     return ahead?.isGranted === true
   }
 

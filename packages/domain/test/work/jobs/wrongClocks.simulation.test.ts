@@ -155,7 +155,7 @@ describe("a store with a clock", () => {
   it.each([
     ["its machine has slept", hour, 0],
     ["it has been idle for long", 0, 11 * minute]
-  ])("a process asks for the time before it adds a job, if %s", (_, sleptMillis, idleMillis) => {
+  ])("a process asks for the time before it uses it, if %s", (_, sleptMillis, idleMillis) => {
     const store = { aheadMillis: 0 }
     return simulate(store, ({ open }) =>
       Effect.gen(function* () {
@@ -166,6 +166,9 @@ describe("a store with a clock", () => {
         state.aheadMillis = sleptMillis
         store.aheadMillis = hour
         const now = (yield* trueMillis) + hour
+        // This operation reads nothing, because the response to a read would bring the time anyway.
+        const seen = yield* run(Operation.make(Store, "now", (tx) => tx.nowMillis()))
+        expect((seen - now) / second).toBeCloseTo(0, 1)
         const { id } = yield* run(jobs.submit(2, { delay: "1 minute" }))
         expect((Option.getOrThrow(yield* run(jobs.get(id))).readyMillis - now) / second).toBeCloseTo(60, 1)
       })

@@ -34,11 +34,12 @@ law("a list ends, although each of its executions fails again, and has a success
 })
 
 law("a resume during a run does not repeat the failure of that run", function* ({ log, note }) {
-  const it = yield* scenario(() => step("charge", all(note("charge"), aWhile, Effect.fail("no"))), { halts: true })
+  const charge = step("charge", all(note("charge"), aWhile, Effect.fail("no")))
+  const it = yield* scenario(() => all(note("run"), charge), { halts: true })
   yield* all(it.work, it.start, Effect.sleep("1 second"))
   assert.isFalse(yield* resumeWith(it))
   yield* all(it.resume, aWhile, aWhile, aWhile)
-  assert.deepStrictEqual([yield* it.state, log], ["failed", ["charge"]])
+  assert.deepStrictEqual([yield* it.state, log], ["failed", ["run", "charge"]])
 })
 
 law("a resume does not repeat a later failure than its caller has seen", function* ({ log, note }) {
