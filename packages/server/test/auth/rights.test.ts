@@ -9,7 +9,7 @@ import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DMap, DQueue, DRef, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
-import type { CommitRecord, Write } from "@weft/domain/core/commits/Commit"
+import type { Change, CommitRecord, Write } from "@weft/domain/core/commits/Commit"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { cleanupPrefix, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
@@ -171,9 +171,10 @@ describe("a user", () => {
             yield* total.increment
             yield* Effect.gen(function* () {
               const { changes, commit, outcome } = yield* Backend
-              const seen = yield* Stream.runHead(
-                Stream.filter(changes({ from: 0, values: false }), ({ _tag }) => _tag === "Commit")
-              )
+              // The user also sees commits of other clients than the one that counts.
+              const isIncrement = (change: Change) =>
+                change._tag === "Commit" && change.changes.some(({ key }) => key.startsWith(encode([total.name])))
+              const seen = yield* Stream.runHead(Stream.filter(changes({ from: 0, values: false }), isIncrement))
               const { id, version } = Option.getOrThrow(seen) as CommitRecord
               const next = (n: number) => ({ ...id, sequence: id.sequence + n })
               const empty = { resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }

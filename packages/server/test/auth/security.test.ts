@@ -4,6 +4,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
+import * as RpcClient from "effect/rpc/RpcClient"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
@@ -12,6 +13,7 @@ import { describe, expect, it } from "vitest"
 import { DCounter, DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
+import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { ada, authority, bob, eve, nameless, server } from "../support/certificates.ts"
 import { attack, memory, prng, random } from "../support/hostile.ts"
@@ -203,20 +205,26 @@ it("a client that does not read its responses takes little memory, and gets them
     Effect.gen(function* () {
       const port = yield* serve({})
       const { hold, port: slowPort } = yield* slowLink(port)
-      const { commit, read } = yield* Effect.provide(
-        Backend,
-        yield* Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${slowPort}` }))
+      const url = `weft://127.0.0.1:${port}`
+      const { commit } = yield* Effect.provide(Backend, yield* Layer.build(RemoteStore.layer({ url })))
+      // `RemoteStore` would join the reads into a few calls, each with one copy of the value.
+      const client = yield* Effect.provide(
+        RpcClient.make(StoreRpcs, { flatten: true }),
+        yield* Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${slowPort}` }))
       )
-      const write = { _tag: "Set", key: "k", value: new Value(new Uint8Array(1_000_000)) } as const
+      const read = client("Store.read", { request: { keys: ["k"], ranges: [] } })
+      // For a value above 64 KiB, the response would be only a ticket (`ChunkPace`).
+      const write = { _tag: "Set", key: "k", value: new Value(new Uint8Array(60_000)) } as const
       const id = { client: "s", sequence: 1 }
       yield* commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }])
+      expect(yield* read).toHaveProperty("cells")
       const before = memory()
       hold(true)
       const reads = yield* Effect.forkChild(
-        Effect.forEach(Array(60), () => read({ keys: ["k"], ranges: [] }), { concurrency: "unbounded", discard: true })
+        Effect.replicateEffect(read, 1000, { concurrency: "unbounded", discard: true })
       )
       // The server answers another client after it has seen these calls.
-      yield* Effect.repeat(version({ url: `weft://127.0.0.1:${port}` }), { times: 5 })
+      yield* Effect.repeat(version({ url }), { times: 5 })
       expect(memory() - before).toBeLessThan(40_000_000)
       hold(false)
       yield* Fiber.join(reads)

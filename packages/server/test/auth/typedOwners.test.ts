@@ -17,7 +17,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation } from "@weft/domain/unstable"
-import { ClientSessions, sessionOps } from "@weft/domain/internal"
+import { ClientSessions, IsYielding, sessionOps } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
@@ -55,15 +55,15 @@ const collections = { secrets, space, both, tree: Lock.make("default") }
 const served = Effect.fnUntraced(function* (backend: Backend["Service"] = MemoryBackend.make()) {
   const { admin: token, ...users } = tokens
   const server = StoreServer.layerWith(collections, { port: 0, token, users, rawStore: true })
-  const { address } = Context.get(
-    yield* Layer.build(Layer.provide(server, Store.layer(Layer.succeed(Backend, backend)))),
-    SocketServer
-  )
+  const context = yield* Layer.build(Layer.provideMerge(server, Store.layer(Layer.succeed(Backend, backend))))
+  const { address } = Context.get(context, SocketServer)
   const as = (who: keyof typeof tokens) => ({
     url: `weft://127.0.0.1:${"port" in address ? address.port : 0}`,
     token: tokens[who]
   })
   return {
+    engine: Context.get(context, Store).engine,
+    inServer: Effect.provideContext(context),
     direct: Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))),
     raw: (who: keyof typeof tokens) => Effect.provide(Store.layer(RemoteStore.layer(as(who)))),
     typed: (who: keyof typeof tokens) =>
@@ -97,12 +97,12 @@ describe("a user of typed RPCs", () => {
       })
     ))
 
-  it("takes no priority in the server by a query, whatever its rights", () =>
+  it("takes no priority in the server by a query, and holds no key that writers queue for", () =>
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
         let marks = 0
-        const { direct, typed } = yield* served({
+        const { direct, engine, inServer, typed } = yield* served({
           capabilities: { ...store.capabilities },
           read: (request) =>
             Effect.map(store.read({ ...request, at: undefined }), (reply) => ({
@@ -120,20 +120,33 @@ describe("a user of typed RPCs", () => {
         yield* direct(
           Effect.andThen(secrets.set("a", ""), rights.set("ada", { read: [], write: [], functions: ["both"] }))
         )
-        const marksOf = Effect.fnUntraced(function* (who: "ada" | "admin") {
-          let attempts = 0
+        const wouldWriterWait = () => {
+          const writer = { startNumber: 0, isWriter: true, heldKeys: [] }
+          const wait = engine.keyQueues.take(encode([secrets.name, true, "a"]), writer)
+          engine.keyQueues.release(writer)
+          return wait !== undefined
+        }
+        const holdsKey = Effect.fnUntraced(function* (query: Effect.Effect<unknown, unknown>) {
+          const waits: Array<boolean> = []
           const change = () =>
             direct(
               secrets.setMany([
-                ["a", `${attempts}`],
+                ["a", `${reads}`],
                 [`${reads}`, ""]
               ])
             )
-          between = Effect.promise(async () => ++attempts < 14 && marks === 0 && Effect.runPromise(change()))
-          yield* (yield* typed(who))["both.call"]({ args: {} })
-          return marks
+          between = Effect.promise(
+            async () => waits.push(wouldWriterWait()) < 14 && marks === 0 && Effect.runPromise(change())
+          )
+          yield* query
+          expect(waits.length).toBeGreaterThan(1)
+          return waits.includes(true)
         })
-        expect([yield* marksOf("ada"), yield* marksOf("admin")]).toEqual([0, 0])
+        expect(yield* holdsKey((yield* typed("ada"))["both.call"]({ args: {} }))).toBe(false)
+        expect(yield* holdsKey((yield* typed("admin"))["both.call"]({ args: {} }))).toBe(true)
+        // The key has a queue now. A user's live query runs like this, and its first read is not that of the rights.
+        expect(yield* holdsKey(inServer(Effect.provideService(both({}), IsYielding, true)))).toBe(false)
+        expect(marks).toBe(0)
       })
     ))
 

@@ -1,16 +1,17 @@
 /** Live queries and mutations in partitions, whose versions can't be compared. */
-import { Cause, Effect, Equal, Exit, Fiber, Stream } from "effect"
+import { Cause, Effect, Equal, Exit, Fiber, Latch, Schema, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { until } from "@weft/domain/test/until"
 import * as Live from "../../src/Live.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
 import { login, reasonOf, sign } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
-import { Bank, balances, bank, nameIn, remote, runs, TooMuch, world } from "./world.ts"
+import { Bank, balances, bank, nameIn, remote, runs, type Setting, TooMuch, world } from "./world.ts"
 
 const [ada, amy, bob] = [nameIn(1), nameIn(1, 1), nameIn(2)]
 
-const pagesOf = Effect.fnUntraced(function* (isOwnStoreApart = false) {
-  const { client, ...rest } = yield* world({ login }, { isOwnStoreApart })
+const pagesOf = Effect.fnUntraced(function* (setting: Setting = {}) {
+  const { client, ...rest } = yield* world({ login }, setting)
   const page = Effect.fnUntraced(function* (user: string, queries: ReadonlyArray<Live.LiveQuery<unknown, unknown>>) {
     const connection = yield* client({ credentials: sign(user) }, "ws")
     const live = yield* connection.use(Live.client)
@@ -99,7 +100,7 @@ describe("mutations in the user's partition", () => {
   it("take effect once and in order, and end in the snapshot that has their change", () =>
     run(
       Effect.gen(function* () {
-        const { page, stored } = yield* pagesOf(true)
+        const { page, stored } = yield* pagesOf({ isOwnStoreApart: true })
         const { failOver, live, loseResponses, shown, use } = yield* page(ada, [
           remote.myBalance.with({}),
           remote.visited.with({})
@@ -135,7 +136,7 @@ describe("mutations in the user's partition", () => {
   it("have their progress there, so a page never shows a change before its mutation has ended", () =>
     run(
       Effect.gen(function* () {
-        const { page } = yield* pagesOf(true)
+        const { page } = yield* pagesOf({ isOwnStoreApart: true })
         const { live, shown, use } = yield* page(ada, [remote.myBalance.with({})])
         let ended = 0
         const doubled: Array<unknown> = []
@@ -143,6 +144,32 @@ describe("mutations in the user's partition", () => {
         const deposit = live.mutate(remote.myDeposit({ amount: 1 }), () => ended++)
         yield* use(Effect.replicateEffect(deposit, 30, { concurrency: 10 }))
         expect([ended, doubled]).toEqual([30, []])
+      })
+    ))
+
+  it("end by their progress there, at a server that has not answered them", () =>
+    run(
+      Effect.gen(function* () {
+        // The second server holds up the copy of the mutation, but serves the queries.
+        const gate = Latch.makeUnsafe()
+        const myDouble = ServerFunction.make("myDouble", {
+          payload: {},
+          success: Schema.Int,
+          error: TooMuch,
+          partition: { of: Bank, by: Effect.as(gate.await, ada) },
+          run: () => Effect.die("The mutation has run twice")
+        })
+        const { page, stored } = yield* pagesOf({ isOwnStoreApart: true, changedOnSecond: { myDouble } })
+        const { failOver, live, loseResponses, shown, use } = yield* page(ada, [remote.myBalance.with({})])
+        yield* Effect.andThen(use(live.mutate(remote.myDeposit({ amount: 1 }))), loseResponses)
+        let hasEnded = false
+        const doubled = yield* Effect.forkChild(use(live.mutate(remote.myDouble({}), () => (hasEnded = true))))
+        yield* until(stored(ada), (balance) => balance === 2)
+        yield* failOver
+        yield* until(() => shown()[0] === 2)
+        expect(hasEnded).toBe(true)
+        yield* gate.open
+        expect(yield* Fiber.join(doubled)).toBe(2)
       })
     ))
 

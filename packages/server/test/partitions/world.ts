@@ -148,7 +148,7 @@ export const bank = {
 
 export const remote = Collections.remote(bank)
 
-interface Setting {
+export interface Setting {
   /** By default, the servers' own store is partition 0. */
   readonly isOwnStoreApart?: boolean
   /** Whether the stores tell no server of the other one's commits. */

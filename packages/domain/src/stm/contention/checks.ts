@@ -4,11 +4,13 @@
  *
  * Most transactions meet no other. So these functions return early in that case, and create no `Contender`.
  */
+import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import { WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { IsYielding } from "../client/Policy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { LineUp } from "../kernel/Ending.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
@@ -35,7 +37,7 @@ export const beforeFirstRead = (
   if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
   const first = reads ?? { keys: [key], ranges: [] }
   const spots = line.hotSpots.isEmpty || !obeysTurns(engine, transaction) ? [] : line.spotsAmong(first)
-  if (spots.length === 0 && !keyQueues.has(key)) return undefined
+  if (spots.length === 0 && (!keyQueues.has(key) || Context.get(transaction.context, IsYielding))) return undefined
   return engine.contenderOf(transaction).beforeFirstRead(key, spots, first)
 }
 
