@@ -193,32 +193,41 @@ describe.each(["in memory", "far away"])("%s", (where) => {
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const set = () => DSet.make("name", { value: key })
       const map = () => DMap.make("name", older)
-      const reads: ReadonlyArray<Write> = [
-        set().has("a"),
-        set().values(),
-        set().first(),
-        set().size,
-        set().isEmpty,
-        set().add("a"),
-        Stream.runCollect(map().stream()),
-        Stream.runHead(set().follow()),
-        map().keys(),
-        DCounter.make("name").get,
-        DBytes.make("name").size,
-        DBytes.make("name").read(),
-        DList.make("name", older).size,
-        DQueue.make("name", older).size,
-        DJobs.make("name", { value: Old }).counts
+      const [counter, bytes] = [() => DCounter.make("name"), () => DBytes.make("name")]
+      const [list, queue] = [() => DList.make("name", older), () => DQueue.make("name", older)]
+      const jobs = () => DJobs.make("name", { value: Old })
+      /** For each kind a write, and then reads. Each has a handle of its own. */
+      const uses = (): ReadonlyArray<readonly [Write, ...ReadonlyArray<Write>]> => [
+        [
+          set().add("b"),
+          set().has("a"),
+          set().values(),
+          set().first(),
+          set().size,
+          set().isEmpty,
+          set().add("a"),
+          Stream.runHead(set().follow())
+        ],
+        [map().set("b", one), Stream.runCollect(map().stream()), map().keys()],
+        [counter().add(1), counter().get],
+        [bytes().append(Uint8Array.of(1)), bytes().size, bytes().read()],
+        [list().append(one), list().size],
+        [queue().offer(one), queue().size],
+        [jobs().add(one), jobs().counts]
       ]
       const successor = DMap.make("name", { key, value: New })
-      for (const read of reads) {
-        // A drop needs something to remove.
-        yield* inOld(read)
-        yield* inNew(Effect.ignore(successor.set("a", initial)))
-        yield* inNew(Effect.andThen(Migrations.drop("name"), successor.set("a", initial)))
-        yield* inOld(fails(read, "SchemaMismatch", /was dropped/))
-        yield* inNew(Migrations.drop("name"))
-      }
+      // A process that has opened a free name notices the successor's Schema. Otherwise only the revision tells it.
+      for (const isFree of [true, false])
+        for (const [write, ...reads] of uses())
+          for (const read of reads) {
+            if (!isFree) yield* inNew(write)
+            yield* inOld(read)
+            // A drop needs something to remove.
+            if (isFree) yield* inNew(Effect.ignore(successor.set("a", initial)))
+            yield* inNew(Effect.andThen(Migrations.drop("name"), successor.set("a", initial)))
+            yield* inOld(fails(read, "SchemaMismatch", /was dropped/))
+            yield* inNew(Migrations.drop("name"))
+          }
     })
   )
 
