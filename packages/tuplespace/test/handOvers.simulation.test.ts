@@ -10,7 +10,7 @@ import * as FarStore from "@weft/domain/test/FarStore"
 import * as Sim from "@weft/domain/testing/Sim"
 import { orphanMillis } from "../src/internal/SpaceWatcher.ts"
 import { maskPrefix, takesPrefix } from "../src/internal/SpaceKeys.ts"
-import { ticketContent } from "../src/internal/TakerTickets.ts"
+import { ticketContent, toValue } from "../src/internal/TakerTickets.ts"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 import { makeCells } from "./support/tupleModel/state.ts"
@@ -123,6 +123,25 @@ it("a ticket that no session would remove holds back a tuple only briefly", () =
         cells.appendTicket(tx, cells.keys.tickets + maskPrefix(2, 0), ticketContent("lost", "n", [any, any]))
       )
       yield* write("salvage", (tx) => tx.deleteRange(takesPrefix("lost"), prefixEnd(takesPrefix("lost"))))
+      const taker = yield* Effect.forkScoped(run(take))
+      yield* Effect.delay(run(space.out(["token", 1])), 100)
+      expect(yield* Effect.timeout(Fiber.join(taker), 2 * orphanMillis)).toEqual(["token", 1])
+      expect(yield* run(space.interests)).toEqual([])
+    })
+  ))
+
+it("a made-up ticket with the stamp of a take in another space holds back a tuple only briefly", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { run } = yield* makeCluster().start()
+      const cells = makeCells(0)
+      yield* run(space.count([any, any]))
+      const forge = Operation.make(Store, "forge", (tx) => {
+        const content = ticketContent("victim", "n", [any, any])
+        const index = cells.appendTicket(tx, "another space", content)
+        tx.append(cells.keys.tickets + maskPrefix(2, 0), index, "", toValue(content))
+      })
+      yield* run(forge)
       const taker = yield* Effect.forkScoped(run(take))
       yield* Effect.delay(run(space.out(["token", 1])), 100)
       expect(yield* Effect.timeout(Fiber.join(taker), 2 * orphanMillis)).toEqual(["token", 1])
