@@ -182,6 +182,26 @@ const runHistory = (random: Prng.Prng): void => {
   expect(dueIn(store.at(-1)!).size).toBe(0)
 }
 
+it("a take gets the second tuple if the first comes and goes during its look", () => {
+  const store: Array<Version> = [{ tickets: [], tuples: [] }]
+  const process = new Process(store)
+  const deliver = () => process.pending.shift()?.()
+  const [first, second] = [2, 3].map((version): Found<Tuple> => {
+    const stamp = stampBytes(version, 0)
+    return { stamp, key: `t${stamp}`, value: lasting, tuple: ["a"] }
+  })
+  process.wait(["a"])
+  deliver()
+  process.hear()
+  expect(process.look()).toBe(true)
+  for (const tuples of [[first!], [first!, second!], [second!]]) {
+    store.push({ ...store.at(-1)!, tuples })
+    process.hear()
+  }
+  while (process.pending.length > 0) deliver()
+  expect(store.at(-1)).toEqual({ tickets: [], tuples: [] })
+})
+
 const seed = Prng.chooseSeed()
 
 it(`offers follow Linda's rule, and every take gets the tuple that it is due (WEFT_SEED=${seed})`, () => {
