@@ -16,6 +16,7 @@ import type { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
 import * as Coordination from "@weft/domain/Coordination"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as LocalLock from "@weft/domain/LocalLock"
 import { Holding } from "@weft/domain/internal/client"
 import * as Lock from "@weft/domain/Lock"
@@ -33,6 +34,7 @@ import { sessionId } from "../../src/serve/locks/sessionHandlers.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import * as Clients from "../support/clients.ts"
 import { protocol, proxy, serve, throughCuts } from "../support/connection.ts"
 import { clientOf, locks, remote, Traffic } from "../support/lockModule.ts"
 import { run } from "../support/served.ts"
@@ -307,6 +309,27 @@ describe("a client's session", () => {
         }),
       {},
       1500
+    ))
+
+  it("ends a write of its holder that no interruption ends", () =>
+    Clients.simulated(
+      Effect.gen(function* () {
+        const link = yield* Clients.linkTo(yield* Clients.serveDesk())
+        const typed = Clients.clients.find(({ name }) => name === "typed, weft")!
+        const { handles, use } = yield* typed.open([link], { timeout: "1 hour" })
+        const write = Effect.suspend(() => {
+          link.isSilent = true
+          return Effect.uninterruptible(Effect.ignore(handles.total.add(1)))
+        })
+        const holder = yield* Effect.forkChild(use(reasonOf(handles.locks.write("/a").withLock(write))))
+        yield* Clients.when(() => link.isSilent)
+        const early = yield* Effect.timeoutOption(Fiber.join(holder), 2 * timeoutsOf().leaseMillis)
+        link.isSilent = false
+        link.cut()
+        yield* Fiber.await(holder)
+        expect(early).toEqual(Option.some("LockLost"))
+      }),
+      100
     ))
 
   it("ends in a new epoch: the holder is interrupted, and the waiter queues again", () =>
