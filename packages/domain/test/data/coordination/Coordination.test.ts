@@ -5,6 +5,7 @@ import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
+import { type QueuedRequest, reasonNeverGranted } from "../../../src/core/locks/ModeRules.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as CoordinationSuite from "../../support/CoordinationSuite.ts"
 import { provideCoordinationStore } from "../../support/internal/provideStore.ts"
@@ -44,6 +45,21 @@ for (const isSync of [true, false]) {
     }
   )
 }
+
+it("of two nested requests that wait for each other, only the younger must fail", () => {
+  const request = (id: number, ...holding: Array<number>): QueuedRequest<number> => ({
+    id,
+    mode: "permit",
+    weight: 1,
+    compatible: ({ total }) => total < 2,
+    granted: holding.length === 0,
+    holding
+  })
+  const queue = [request(1), request(2), request(3, 1), request(4, 2)]
+  assert.strictEqual(reasonNeverGranted(queue, 3), undefined)
+  assert.strictEqual(reasonNeverGranted(queue, 4), "deadlock")
+  assert.strictEqual(reasonNeverGranted(queue.slice(0, 3), 3), undefined)
+})
 
 it.live("a party that is interrupted while its arrival commits leaves nothing, even if the others pass then", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
