@@ -6,6 +6,7 @@ import { Effect, Fiber, References, Stream } from "effect"
 import { deepStrictEqual, ok } from "node:assert"
 import { it } from "vitest"
 import { limitExceeded } from "../../../src/backend/errors.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import type { Entry, Range, ReadReply } from "../../../src/core/commits/Commit.ts"
 import { sizeOf } from "../../../src/core/commits/Reads.ts"
@@ -17,6 +18,7 @@ import type { HeldVersion, Source } from "../../../src/stm/past/HeldVersion.ts"
 import { attemptOf } from "../../../src/stm/context/currentAttempt.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import * as FarStore from "../../support/FarStore.ts"
 import { Situations } from "../../support/Situations.ts"
 import { raw, toNumber } from "../support.ts"
 import { scale } from "../verify/support/scale.ts"
@@ -266,3 +268,26 @@ it("readers that overlap each see one state of the store", async () => {
   }
   situations.assertAllReached()
 })
+
+it("a first reply that is newer than that of another fiber is undone, and not read again", () =>
+  new Sim({ seed: 1 }).run(
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const writer = yield* FarStore.openProcess(server)
+      const write = (n: number) => Effect.orDie(writer.run(Tx.transact(Effect.all([raw.set("a", n), raw.set("b", n)]))))
+      const far = FarStore.remote(server)
+      const asked: Array<string> = []
+      const { run } = yield* FarStore.openProcess({
+        ...far,
+        read: (request) => {
+          asked.push(...request.keys.filter((key) => key === "a" || key === "b"))
+          const before = request.keys.includes("b") ? Effect.delay(write(2), 10) : Effect.void
+          return Effect.andThen(before, far.read(request))
+        }
+      })
+      yield* write(1)
+      const both = Effect.all([raw.get("a"), raw.get("b")], { concurrency: 2 })
+      deepStrictEqual(yield* run(Tx.transactWith(both, { readOnly: true })), [1, 1])
+      deepStrictEqual(asked, ["a", "b"])
+    }).pipe(Effect.scoped, Effect.orDie)
+  ))
