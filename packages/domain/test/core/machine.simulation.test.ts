@@ -8,7 +8,7 @@ import * as Apply from "../../src/core/commits/Apply.ts"
 import type { Cell, CommitRecord, Range, CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
 import type { Key } from "../../src/core/keys/Key.ts"
 import { Machine } from "../../src/core/machine/Machine.ts"
-import { Value } from "../../src/core/values/Value.ts"
+import { toCounter, Value } from "../../src/core/values/Value.ts"
 import { MachineSnapshot } from "../../src/core/machine/MachineSnapshot.ts"
 import * as Reads from "../../src/core/machine/MachineReads.ts"
 import * as Version from "../../src/core/commits/Version.ts"
@@ -215,6 +215,16 @@ describe("Machine", () => {
     const deletion = request(1, [{ _tag: "DeleteRange", start: "k", end: "l" }])
     const [reply] = Apply.apply(view, [deletion]).replies
     assert.deepEqual([reply?._tag, seen], ["Refused", 11])
+  })
+
+  it("adds up the additions to one key, however many writes the request has", () => {
+    for (let count = 2; count <= 40; count++) {
+      const machine = new Machine({})
+      const writes = Array.from({ length: count }, () => ({ _tag: "Add", key: "n", delta: 1 }) as const)
+      const id = { client: "one", sequence: 0 }
+      machine.commitOne({ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes })
+      assert.equal(toCounter(machine.cell("n")!.value), count)
+    }
   })
 
   it(`is apply and install, by ${histories} random histories`, () => {
