@@ -365,6 +365,38 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
+  it.live("learns no front from a request whose id is known", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      for (const key of ["q1", "q2", "r1"]) yield* client.set(key, "")
+      const read = (limit: number) => other.store.read({ keys: [], ranges: [{ start: "q", end: "r", limit }] })
+      // Only a front that has moved is sent to the server.
+      yield* read(1)
+      const [request] = batchOf(client, [{ writes: [takeOf("r", undefined)] }])
+      yield* client.store.commit([request!])
+      yield* other.store.commit([{ ...request!, writes: [takeOf("q", undefined)] }])
+      assert.lengthOf((yield* read(2)).ranges[0]!, 2)
+    })
+  )
+
+  it.live("commits no copy of a resolved request, also after a late request that had not resolved it", () =>
+    Effect.gen(function* () {
+      const probe = probed()
+      const client = yield* probe.open(url(), { schema: fresh().schema })
+      const resolved = batchOf(client, [increment])
+      yield* client.store.commit(resolved)
+      const late = batchOf(client, [{ ...increment, resolvedBelow: resolved[0]!.id!.sequence }])
+      probe.keepOpen()
+      yield* client.store.commit(batchOf(client, [{ ...increment, resolvedBelow: late[0]!.id!.sequence }]))
+      yield* client.store.commit(late)
+      assert.deepStrictEqual(probe.tries(), { succeeded: 2, failed: 0 })
+      const version = yield* client.version
+      yield* client.store.commit(resolved)
+      assert.strictEqual(yield* client.version, version)
+    })
+  )
+
   it.live("commits nothing that has read a lost value, also after a restore that has begun no epoch", () =>
     Effect.gen(function* () {
       const probe = probed()
