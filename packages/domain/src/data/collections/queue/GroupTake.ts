@@ -35,7 +35,8 @@ const maxGroupFibers = 1_024
 
 /** What this module needs of a `Collection`. */
 interface Base {
-  readonly mayNeedEffect: boolean
+  readonly hasCodecWaited: boolean
+  readonly waitsForCodec: boolean
   readonly store: StoreKey<any>
 }
 
@@ -220,7 +221,12 @@ export class GroupTakes<A> {
 
   constructor(base: Base, source: Source<A>) {
     this.base = base
-    this.source = source
+    this.source = {
+      ...source,
+      // A codec may wait for the first time when a group has formed already. It would decode the items of all fibers
+      // with the services of the first, so that one takes only its own.
+      take: (wanted, found) => source.take((tx) => Math.min(wanted(tx), base.waitsForCodec ? 1 : maxGroupFibers), found)
+    }
   }
 
   /** Takes one item. Waits until there is one. */
@@ -247,14 +253,17 @@ export class GroupTakes<A> {
  *   tied to that.
  * - An audit log must name the user for whom the fiber takes.
  * - Another version of Weft has opened the store.
- * - Values are decoded by effects, or the fiber has another clock than the store. The first fiber would use its own
+ * - The codec has needed an effect, or the fiber has another clock than the store. The first fiber would use its own
  *   services for all.
  */
-export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, store }: Base): StoreShape | undefined => {
+export const shapeOf = (
+  { context }: Fiber.Fiber<any, any>,
+  { hasCodecWaited, store }: Omit<Base, "waitsForCodec">
+): StoreShape | undefined => {
   const shape: StoreShape = Context.getUnsafe(context, store)
   const { engine } = shape
   if (engine.weftVersion !== weftVersion) return undefined
-  if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
+  if (engine.sync !== undefined || hasCodecWaited || engine.isClosed) return undefined
   if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
   if (Context.get(context, InWorkflow) !== undefined || engine.audit?.names(context) === true) return undefined
   if (isInEffectTx(context) || engine.backend.external?.refuseWrite(context) !== undefined) return undefined

@@ -159,7 +159,7 @@ export class QueueAllotments {
         return Effect.succeed(taken)
       }
       // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed
-      // items that are due, and report an item that this process can't decode.
+      // items that are due, wait for a codec, and report an item that this process can't decode.
       this.allotmentsLeft.set(engine, 0)
       return this.byRead(engine, request, false)
     })
@@ -226,7 +226,8 @@ export class QueueAllotments {
           if (isExpired) cells.remove(tx, item)
           return !isExpired
         })
-        const taken = request.collect(tx, live)
+        // The items may be for several fibers, and nothing interrupts this one. So a codec must not wait here.
+        const taken = request.collect(tx, base.waitsForCodec ? [] : live)
         end(tx)
         return taken
       })
