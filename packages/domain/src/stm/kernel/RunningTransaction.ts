@@ -85,7 +85,7 @@ export class RunningTransaction {
   }
 
   get isOneOperation(): boolean {
-    return this.operation !== undefined
+    return this.operation !== undefined || this.options.isOneOperation === true
   }
 
   /**

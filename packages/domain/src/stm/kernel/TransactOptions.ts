@@ -20,6 +20,8 @@ export interface TransactOptions {
   readonly readOnly?: boolean | undefined
   /** The label is Weft's own, not the user's. */
   readonly isOwn?: boolean | undefined
+  /** The body only repeats one operation, until that has its result. */
+  readonly isOneOperation?: true | undefined
   /** The transaction has priority over all keys, from its first attempt on. */
   readonly isExclusive?: true | undefined
   /** With `readOnly`: the transaction sees this earlier state. The caller keeps that readable, and closes it. */
