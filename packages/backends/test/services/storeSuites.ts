@@ -8,6 +8,7 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import * as CollectionSuite from "@weft/domain/test/CollectionSuite"
+import { kindNames, lostUpdateLaw } from "@weft/domain/test/collections/lostUpdateLaw"
 import * as Tx from "@weft/domain/Tx"
 import * as CoordinationSuite from "@weft/domain/test/CoordinationSuite"
 import * as HistorySuite from "@weft/domain/test/HistorySuite"
@@ -57,6 +58,15 @@ export const storeSuites = (
         yield* Fiber.join(waiter)
         assert.strictEqual(runs, before + 1)
       })
+    )
+  )
+
+  it.live.each(kindNames)("no update is lost with %s", (kind) =>
+    Effect.flatMap(processes, (both) =>
+      lostUpdateLaw(
+        kind,
+        both.map((store) => Effect.provideContext(store))
+      )
     )
   )
 

@@ -60,6 +60,7 @@ import { versionLaws } from "./collections/versionLaws.ts"
 import { allJobLaws } from "./jobs/allJobLaws.ts"
 import { chooseSeed } from "../../testing/Prng.ts"
 import { isFullScale } from "../../testing/scale.ts"
+import { CurrentKind, schemaKinds } from "./schemas/schemaKinds.ts"
 import { checkHistories } from "./SchemaHistories.ts"
 import { workflowLaws } from "./workflows/workflowLaws.ts"
 
@@ -92,6 +93,34 @@ export const withoutSyncMethods = <E>(layer: Layer.Layer<Backend, E>): Layer.Lay
     )
   ).pipe(Layer.provide(layer))
 
+/** The laws whose collections take their Schemas from `ofKind`. */
+const lawsOfAnySchema = {
+  onRealClock: [
+    ...bulkLaws,
+    ...concurrentLaws,
+    ...interruptionLaws,
+    ...topicLaws,
+    ...followLaws,
+    ...streamLaws,
+    ...longCallLaws,
+    ...liveLaws
+  ],
+  onTestClock: [...liveTimeLaws, ...timeLaws, ...topicTimeLaws, ...deliveryLaws, ...allJobLaws]
+}
+
+/** Registers the models and these laws again for each kind of Schema that has transformations. */
+export const suiteOfSchemaKinds = <E>(name: string, options: Options<E>): void => {
+  describe.for(Object.entries(schemaKinds))(`${name} > collections with %s`, ([, kind]) => {
+    const test = (title: string, body: () => Effect.Effect<void, unknown>) =>
+      it(title, () => Effect.runPromise(Effect.provideService(body(), CurrentKind, kind)))
+    const store = () => Store.layer(options.layer())
+    for (const subject of subjects) test(subject.name, () => run(subject, options))
+    for (const law of lawsOfAnySchema.onRealClock) test(law.name, () => Effect.provide(law.run, store()))
+    for (const law of lawsOfAnySchema.onTestClock)
+      test(law.name, () => Effect.provide(law.run, [store(), TestClock.layer()]))
+  })
+}
+
 /** Registers one test per collection, and one per law (a rule that always holds). */
 export const suite = <E>(name: string, options: Options<E>): void => {
   const timeout = (isFullScale ? 20 : 1) * (options.timeoutMillis ?? 180_000)
@@ -102,21 +131,14 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     for (const law of [
       ...backupLaws,
       ...branchLaws,
-      ...bulkLaws,
-      ...concurrentLaws,
+      ...lawsOfAnySchema.onRealClock,
       ...copyLaws,
       ...docLaws,
-      ...interruptionLaws,
-      ...topicLaws,
-      ...followLaws,
-      ...streamLaws,
-      ...longCallLaws,
       ...indexLaws,
       ...indexReleaseLaws,
       ...indexUseLaws,
       ...orderLaws,
       ...listenLaws,
-      ...liveLaws,
       ...versionLaws
     ]) {
       it(law.name, { timeout }, () =>
@@ -143,18 +165,14 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...counterLaws,
       ...optionLaws,
       ...ownWriteLaws,
-      ...liveTimeLaws,
+      ...lawsOfAnySchema.onTestClock,
       ...indexChangeTimeLaws,
-      ...timeLaws,
-      ...topicTimeLaws,
-      ...deliveryLaws,
       ...migrationLaws,
       ...releaseLaws,
       ...emptyLaws,
       ...newFieldLaws,
       ...lossLaws,
       ...unreadableLaws,
-      ...allJobLaws,
       ...workflowLaws
     ]) {
       const { run } = law

@@ -18,6 +18,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { expectRefusal } from "../jobs/support.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** Number of items. `clear` needs three transactions for them. */
 const itemCount = 2 * clearItems + 100
@@ -35,11 +36,11 @@ const numbers = Array.from({ length: itemCount }, (_, i) => i)
 
 const collections = (): Readonly<Record<string, TestedCollection>> => {
   const mapOf = (name: string, timeToLive?: number): TestedCollection => {
-    const map = DMap.make(name, { key: Schema.Int, value: Schema.Int, timeToLive })
+    const map = DMap.make(name, { key: Schema.Int, value: ofKind(Schema.Int), timeToLive })
     return { fill: map.setMany(numbers.map((n) => [n, n])), clear: map.clear, size: map.size }
   }
   const queueOf = (name: string, capacity?: number): TestedCollection => {
-    const queue = DQueue.make(name, { value: Schema.Int, capacity })
+    const queue = DQueue.make(name, { value: ofKind(Schema.Int), capacity })
     return { fill: queue.offerAll(numbers), clear: queue.clear, size: queue.size }
   }
   const set = DSet.make("law-clear-set", { value: Schema.Int })
@@ -90,7 +91,7 @@ export const bulkLaws: ReadonlyArray<Law> = [
     name: "removeRange removes a prefix in short steps, with its index cells and totals, and nothing beside it",
     run: Effect.gen(function* () {
       const byValue = { key: Schema.Int, of: (n: number) => [n] }
-      const options = { key: Schema.String, value: Schema.Int }
+      const options = { key: Schema.String, value: ofKind(Schema.Int) }
       const map = DMap.indexed("law-range", { ...options, indexes: { byValue }, totals: { perValue: byValue } })
       const keys = ["a", "b", "b;", "c", ...numbers.slice(0, clearItems + 10).map((n) => `b:${n}`)]
       yield* map.setMany(keys.map((key) => [key, 1]))

@@ -15,6 +15,7 @@ import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** A test for collections. Its name says what always holds. `run` throws if it does not. */
 export interface Law {
@@ -71,7 +72,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "programs with different capacities share a queue: no room is lost, and nobody waits for ever",
     run: Effect.gen(function* () {
-      const queueOf = (capacity: number) => DQueue.make("law-capacities", { value: Schema.Number, capacity })
+      const queueOf = (capacity: number) => DQueue.make("law-capacities", { value: ofKind(Schema.Number), capacity })
       const [small, large] = [queueOf(4), queueOf(40)]
       yield* large.offerAll(numbersBelow(40))
       ensure(!(yield* small.offerIfRoom(40)) && !(yield* large.offerIfRoom(40)), "more than the largest capacity")
@@ -93,7 +94,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
     name: "an item or a free position in a queue wakes few, however many wait for one",
     run: Effect.gen(function* () {
       const { waiters } = (yield* Store).engine
-      const queue = DQueue.make("law-crowd", { value: Schema.Number, capacity: 1 })
+      const queue = DQueue.make("law-crowd", { value: ofKind(Schema.Number), capacity: 1 })
       const count = 40
       const countWakeUps = (waiting: Effect.Effect<unknown, unknown, Store>, next: typeof waiting) =>
         Effect.gen(function* () {
@@ -120,7 +121,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
     name: "a sliding queue whose capacity was lowered accepts every item, and shrinks",
     run: Effect.gen(function* () {
       const queueOf = (capacity: number) =>
-        DQueue.make("law-lowered", { value: Schema.Number, capacity, strategy: "sliding" })
+        DQueue.make("law-lowered", { value: ofKind(Schema.Number), capacity, strategy: "sliding" })
       const [small, large] = [queueOf(4), queueOf(40)]
       yield* large.offerAll(numbersBelow(40))
       for (let i = 40; i < 140; i++) {
@@ -133,9 +134,9 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "a bad limit or version gets InvalidInput, and so does a bad prefix",
     run: Effect.gen(function* () {
-      const map = DMap.make("law-limits", { key: Schema.String, value: Schema.Number })
+      const map = DMap.make("law-limits", { key: Schema.String, value: ofKind(Schema.Number) })
       const set = DSet.make("law-limits-set", { value: Schema.String })
-      const queue = DQueue.make("law-limits-queue", { value: Schema.String })
+      const queue = DQueue.make("law-limits-queue", { value: ofKind(Schema.String) })
       for (const limit of [Number.NaN, Infinity, -1, 0.5, 2 ** 53, "3" as never]) {
         for (const call of [
           map.entries({ limit }),
@@ -154,7 +155,10 @@ export const concurrentLaws: ReadonlyArray<Law> = [
           ensure(error.reason._tag === "InvalidInput", `${limit}: ${error.message}`)
         }
       }
-      const pairs = DMap.make("law-limits-pairs", { key: Schema.Tuple([Schema.Number, Schema.Int]), value: Schema.Int })
+      const pairs = DMap.make("law-limits-pairs", {
+        key: Schema.Tuple([Schema.Number, Schema.Int]),
+        value: ofKind(Schema.Int)
+      })
       const error = yield* Effect.flip(pairs.entries({ prefix: [Number.NaN] }))
       ensure(error.reason._tag === "InvalidInput", error.message)
     })
@@ -162,9 +166,9 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "methods can be passed as functions, and ignore the index that forEach passes",
     run: Effect.gen(function* () {
-      const map = DMap.make("law-functions", { key: Schema.String, value: Schema.Number })
+      const map = DMap.make("law-functions", { key: Schema.String, value: ofKind(Schema.Number) })
       const set = DSet.make("law-functions-set", { value: Schema.String })
-      const queue = DQueue.make("law-functions-queue", { value: Schema.String })
+      const queue = DQueue.make("law-functions-queue", { value: ofKind(Schema.String) })
       const names = ["a", "b", "c"]
       ensure((yield* Effect.forEach(names, set.add)).every(Boolean), "an element was there before")
       ensure((yield* Effect.forEach(names, queue.offer)).every(Boolean), "an offer was refused")
@@ -187,7 +191,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "a queue gives every item to one taker, and each taker gets the items of a producer in their order",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-queue", { value: Schema.Number })
+      const queue = DQueue.make("law-queue", { value: ofKind(Schema.Number) })
       ensureEachOnceInOrder(yield* produceAndTake(queue, Effect.void))
       ensure((yield* queue.size) === 0, "the size is not 0 in the end")
     })
@@ -195,7 +199,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "a bounded queue never holds more than its capacity, and offerers wait",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-bounded", { value: Schema.Number, capacity: 3 })
+      const queue = DQueue.make("law-bounded", { value: ofKind(Schema.Number), capacity: 3 })
       const checkSize = Effect.map(queue.size, (size) => ensure(size <= 3, `${size} items in a queue of 3`))
       ensureEachOnceInOrder(yield* produceAndTake(queue, checkSize))
       ensure(!(yield* queue.isFull) && (yield* queue.size) === 0, "room was lost")
@@ -204,7 +208,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "the size of a map equals the number of its keys after concurrent changes",
     run: Effect.gen(function* () {
-      const map = DMap.make("law-map", { key: Schema.Number, value: Schema.Number })
+      const map = DMap.make("law-map", { key: Schema.Number, value: ofKind(Schema.Number) })
       yield* runConcurrently(40, (i) => (i % 3 === 0 ? map.remove(i % 7) : map.set(i % 7, i)))
       const [size, keys] = yield* Tx.transact(Effect.all([map.size, map.keys()]))
       ensure(size === keys.length, `size ${size}, keys ${keys.join(" ")}`)
@@ -213,7 +217,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "of many simultaneous compareAndSet calls, one succeeds",
     run: Effect.gen(function* () {
-      const map = DMap.make("law-cas", { key: Schema.String, value: Schema.Number })
+      const map = DMap.make("law-cas", { key: Schema.String, value: ofKind(Schema.Number) })
       const first = yield* runConcurrently(10, (i) => map.compareAndSet("k", "empty", i))
       ensure(first.filter(Boolean).length === 1, `set when empty by ${first.filter(Boolean).length}`)
       const seen = Option.getOrThrow(yield* map.getVersioned("k"))
@@ -224,7 +228,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "the version of a ref, from getVersioned, lets one compareAndSet succeed, also for the initial value",
     run: Effect.gen(function* () {
-      const ref = DRef.make("law-ref", { value: Schema.Number, initial: 0 })
+      const ref = DRef.make("law-ref", { value: ofKind(Schema.Number), initial: 0 })
       for (const prepare of [Effect.void, ref.set(5), ref.reset]) {
         yield* prepare
         const { value, version } = yield* ref.getVersioned
@@ -249,8 +253,8 @@ export const concurrentLaws: ReadonlyArray<Law> = [
     name: "a transaction that fails requeues the item that it took and removes what it offered",
     run: Effect.gen(function* () {
       const [from, to] = [
-        DQueue.make("law-from", { value: Schema.Number }),
-        DQueue.make("law-to", { value: Schema.Number })
+        DQueue.make("law-from", { value: ofKind(Schema.Number) }),
+        DQueue.make("law-to", { value: ofKind(Schema.Number) })
       ]
       yield* from.offerAll(numbersBelow(20))
       yield* runConcurrently(40, (i) =>
@@ -271,7 +275,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
   {
     name: "process handles each item once, and again if it failed",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-process", { value: Schema.Number, maxDeliveries: 2, redeliverAfter: 0 })
+      const queue = DQueue.make("law-process", { value: ofKind(Schema.Number), maxDeliveries: 2, redeliverAfter: 0 })
       yield* queue.offerAll(numbersBelow(12))
       const done: Array<number> = []
       const work = queue.process((item, { deliveries }) =>

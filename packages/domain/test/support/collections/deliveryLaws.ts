@@ -12,6 +12,7 @@ import { TestClock } from "effect/testing"
 import * as Archive from "../../../src/admin/archive/Archive.ts"
 import * as DQueue from "../../../src/data/collections/queue/DQueue.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** Its program cannot read a note that is not empty. */
 const Job = Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) })
@@ -23,7 +24,7 @@ export const deliveryLaws: ReadonlyArray<Law> = [
   {
     name: "a dead letter outlives the time to live of its item, and can be retried and exported after it",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-dead", { value: Schema.Int, maxDeliveries: 1, timeToLive: "1 minute" })
+      const queue = DQueue.make("law-dead", { value: ofKind(Schema.Int), maxDeliveries: 1, timeToLive: "1 minute" })
       yield* queue.offer(1)
       yield* Effect.ignore(queue.process(() => Effect.fail("no")))
       yield* TestClock.adjust("2 minutes")
@@ -36,7 +37,7 @@ export const deliveryLaws: ReadonlyArray<Law> = [
   {
     name: "a sliding queue keeps the newest items, also while one is being processed",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-sliding", { value: Schema.Int, capacity: 2, strategy: "sliding" })
+      const queue = DQueue.make("law-sliding", { value: ofKind(Schema.Int), capacity: 2, strategy: "sliding" })
       yield* queue.offerAll([1, 2, 3])
       yield* queue.process(() => queue.offerAll([4, 5, 6]))
       ensure((yield* queue.values()).join() === "6", `left: ${(yield* queue.values()).join()}`)
@@ -56,7 +57,7 @@ export const deliveryLaws: ReadonlyArray<Law> = [
   {
     name: "an item that keeps failing waits longer each time, delays no others, and becomes a dead letter with the reason",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-pauses", { value: Schema.Int, maxDeliveries: 3 })
+      const queue = DQueue.make("law-pauses", { value: ofKind(Schema.Int), maxDeliveries: 3 })
       const failToProcess = Effect.ignore(queue.process((item) => Effect.fail(`no ${item}`)))
       yield* queue.offerAll([1, 2])
       yield* failToProcess
@@ -86,9 +87,9 @@ export const deliveryLaws: ReadonlyArray<Law> = [
   {
     name: "an item waits an hour at most for its next delivery, however many it has",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-longest-pause", { value: Schema.Int, maxDeliveries: 30 })
+      const queue = DQueue.make("law-longest-pause", { value: ofKind(Schema.Int), maxDeliveries: 30 })
       yield* queue.offer(1)
-      const atOnce = DQueue.make(queue.name, { value: Schema.Int, maxDeliveries: 30, redeliverAfter: 0 })
+      const atOnce = DQueue.make(queue.name, { value: ofKind(Schema.Int), maxDeliveries: 30, redeliverAfter: 0 })
       for (let i = 0; i < 20; i++) yield* Effect.ignore(atOnce.process(() => Effect.fail("no")))
       yield* Effect.ignore(queue.process(() => Effect.fail("no")))
       const [waiting] = yield* queue.delayed()

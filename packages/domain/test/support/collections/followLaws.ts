@@ -17,10 +17,11 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const numbersBelow = (count: number): Array<number> => Array.from({ length: count }, (_, i) => i)
 
-const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema.Int })
+const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: ofKind(Schema.Int) })
 
 /** Applies a change to a copy of a map. Throws if the change does not fit the contents of the copy. */
 export const applyChange = (copy: Map<number, number>, change: Changes.Followed<number, number>): void => {

@@ -18,6 +18,7 @@ import { atEveryMoment, waitIterations } from "../internal/Interruptions.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** The collections to take from, on a store or over RPC. */
 export interface Handles<R> {
@@ -30,10 +31,10 @@ export interface Handles<R> {
 
 /** Makes the collections of `Handles`. */
 export const collections = {
-  queue: DQueue.make("interrupted-queue", { value: Schema.Int }),
-  bounded: DQueue.make("interrupted-bounded", { value: Schema.Int, capacity: 64 }),
-  priority: DPriorityQueue.make("interrupted-priority", { value: Schema.Int }),
-  map: DMap.make("interrupted-map", { key: Schema.Int, value: Schema.Int, timeToLive: "1 hour" }),
+  queue: DQueue.make("interrupted-queue", { value: ofKind(Schema.Int) }),
+  bounded: DQueue.make("interrupted-bounded", { value: ofKind(Schema.Int), capacity: 64 }),
+  priority: DPriorityQueue.make("interrupted-priority", { value: ofKind(Schema.Int) }),
+  map: DMap.make("interrupted-map", { key: Schema.Int, value: ofKind(Schema.Int), timeToLive: "1 hour" }),
   set: DSet.make("interrupted-set", { value: Schema.Int })
 }
 
@@ -268,7 +269,7 @@ const lawOf = (method: TakeMethod<Store>, fullCount: number): Law => ({
 const processing: Law = {
   name: "interrupted at any moment: process",
   run: Effect.gen(function* () {
-    const queue = DQueue.make("interrupted-process", { value: Schema.Int, maxDeliveries: 1_000_000 })
+    const queue = DQueue.make("interrupted-process", { value: ofKind(Schema.Int), maxDeliveries: 1_000_000 })
     const random = Prng.make(Prng.chooseSeed())
     const count = isFullScale ? 2_000 : 60
     yield* queue.offerAll(numbersFrom(0, count))
@@ -298,7 +299,7 @@ const processing: Law = {
 const runningJobs: Law = {
   name: "interrupted at any moment: process of a job queue",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("interrupted-jobs", { value: Schema.Int })
+    const jobs = DJobs.make("interrupted-jobs", { value: ofKind(Schema.Int) })
     const random = Prng.make(Prng.chooseSeed())
     const startedItems = new Set<number>()
     const work = jobs.process((value, { attempts }) =>

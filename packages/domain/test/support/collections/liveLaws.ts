@@ -14,6 +14,7 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const commits = isFullScale ? 2_000 : 60
 
@@ -97,7 +98,7 @@ export const liveTimeLaws: ReadonlyArray<Law> = [
   {
     name: "live query: time alone changes its result when an entry expires or an item is due",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("live-delayed", { value: Schema.String })
+      const queue = DQueue.make("live-delayed", { value: ofKind(Schema.String) })
       yield* numbers.set(1, 1, { timeToLive: "1 minute" })
       yield* queue.offer("late", { delay: "2 minutes" })
       const next = yield* nextOf(Tx.live(Effect.all([numbers.values(), queue.values()])))

@@ -8,20 +8,21 @@ import * as DList from "../../../src/data/collections/DList.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** More than two pages. */
 const ids = Array.from({ length: 2_100 }, (_, id) => id)
 const pairs = ids.map((id) => [id, id] as const)
 const last = ids.length - 1
 
-const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema.Int })
+const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: ofKind(Schema.Int) })
 
 export const longCallLaws: ReadonlyArray<Law> = [
   {
     name: "a long read has each entry once, in each direction and up to each limit",
     run: Effect.gen(function* () {
       const indexes = { parity: { key: Schema.Int, of: (value: number) => [value % 2] } }
-      const map = DMap.indexed("long-read", { key: Schema.Int, value: Schema.Int, indexes })
+      const map = DMap.indexed("long-read", { key: Schema.Int, value: ofKind(Schema.Int), indexes })
       yield* map.setMany(pairs)
       const byParity = pairs.toSorted(([a], [b]) => (a % 2) - (b % 2))
       for (const limit of [1_024, 1_025, 2_048, undefined]) {
@@ -42,7 +43,7 @@ export const longCallLaws: ReadonlyArray<Law> = [
   {
     name: "a long list keeps its order, and a search finds the first equal item",
     run: Effect.gen(function* () {
-      const list = DList.make("long-list", { value: Schema.Int })
+      const list = DList.make("long-list", { value: ofKind(Schema.Int) })
       const half = ids.slice(0, 1_100)
       yield* Effect.all([list.appendAll(half), list.prependAll(half)])
       assert.deepEqual(yield* list.values({ from: 1, until: -1 }), [...half, ...half].slice(1, -1))

@@ -10,8 +10,9 @@ import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
-const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema.Int })
+const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: ofKind(Schema.Int) })
 
 /** More than one page. */
 const count = 1_100
@@ -22,7 +23,7 @@ const hundreds = Array.from({ length: count }, (_, key) => [key, 100] as const)
 const indexedOf = (name: string) =>
   DMap.indexed(name, {
     key: Schema.Int,
-    value: Schema.Int,
+    value: ofKind(Schema.Int),
     indexes: { n: { key: Schema.Int, of: (n) => [-n, -n - 1] } }
   })
 

@@ -25,6 +25,7 @@ import type { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const reservations = DMap.make("law-holds", { key: Schema.String, value: Schema.Number })
 const tags = DSet.make("law-tags", { value: Schema.String })
@@ -135,8 +136,8 @@ export const timeLaws: ReadonlyArray<Law> = [
   {
     name: "compareAndSet keeps the expiry time, unless it has a time to live",
     run: Effect.gen(function* () {
-      const map = DMap.make("law-swap-expiry", { key: Schema.String, value: Schema.Int, timeToLive: "1 day" })
-      const ref = DRef.make("law-swap-expiry-ref", { value: Schema.Int, initial: 0 })
+      const map = DMap.make("law-swap-expiry", { key: Schema.String, value: ofKind(Schema.Int), timeToLive: "1 day" })
+      const ref = DRef.make("law-swap-expiry-ref", { value: ofKind(Schema.Int), initial: 0 })
       const hour = { timeToLive: "1 hour" } as const
       const setAll = Effect.all([map.set("kept", 1, hour), map.set("longer", 1, hour), ref.set(1, hour)])
       const { version } = yield* Tx.versioned(setAll)
@@ -242,7 +243,7 @@ export const timeLaws: ReadonlyArray<Law> = [
   {
     name: "expired items of a bounded queue make room, also behind many that don't expire",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-behind", { value: Schema.Int, capacity: 600 })
+      const queue = DQueue.make("law-behind", { value: ofKind(Schema.Int), capacity: 600 })
       const items = Array.from({ length: 300 }, (_, i) => i)
       yield* queue.offerAll(items)
       yield* queue.offerAll(items, { timeToLive: 1_000 })
@@ -266,7 +267,7 @@ export const timeLaws: ReadonlyArray<Law> = [
   {
     name: "an item that expires while it is processed is removed, although the next taker waits",
     run: Effect.gen(function* () {
-      const queue = DQueue.make("law-expired-in-flight", { value: Schema.Int, redeliverAfter: 0 })
+      const queue = DQueue.make("law-expired-in-flight", { value: ofKind(Schema.Int), redeliverAfter: 0 })
       const started = yield* Deferred.make<void>()
       const end = yield* Deferred.make<void>()
       yield* queue.offer(1, { timeToLive: 1_000 })
@@ -287,7 +288,7 @@ export const timeLaws: ReadonlyArray<Law> = [
   {
     name: "a slow stream and a slow export have each entry that was renewed in time",
     run: Effect.gen(function* () {
-      const logins = DMap.make("law-renewed", { key: Schema.Int, value: Schema.String, timeToLive: 600 })
+      const logins = DMap.make("law-renewed", { key: Schema.Int, value: ofKind(Schema.String), timeToLive: 600 })
       // More than one page.
       const entries = Array.from({ length: 1_100 }, (_, id) => [id, "active"] as const)
       const renew = Effect.andThen(TestClock.adjust(400), logins.setMany(entries))

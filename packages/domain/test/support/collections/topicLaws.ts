@@ -21,11 +21,12 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as Operation from "../../../src/stm/operations/Operation.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const numbersBetween = (from: number, until: number): Array<number> =>
   Array.from({ length: until - from }, (_, i) => from + i)
 
-const topicOf = (name: string) => DTopic.make(name, { value: Schema.Int })
+const topicOf = (name: string) => DTopic.make(name, { value: ofKind(Schema.Int) })
 
 /** Laws that run on the host's clock. */
 export const topicLaws: ReadonlyArray<Law> = [
@@ -55,7 +56,7 @@ export const topicLaws: ReadonlyArray<Law> = [
     name: "topic: a message taken in a transaction counts exactly once",
     run: Effect.gen(function* () {
       const topic = topicOf("topic-once")
-      const recorded = DQueue.make("topic-once-seen", { value: Schema.Int })
+      const recorded = DQueue.make("topic-once-seen", { value: ofKind(Schema.Int) })
       const conflicts = DCounter.make("topic-once-counter")
       const billing = yield* topic.subscribe("billing")
       // A message that is published and dropped with its transaction was never there.
@@ -127,7 +128,7 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
   {
     name: "topic: a reader has not missed what had expired before it began",
     run: Effect.gen(function* () {
-      const topic = DTopic.make("topic-began", { value: Schema.Int, timeToLive: "1 hour" })
+      const topic = DTopic.make("topic-began", { value: ofKind(Schema.Int), timeToLive: "1 hour" })
       // The store removes it by the real clock, so it is still there.
       yield* TestClock.withLive(topic.publish(1))
       yield* TestClock.setTime(yield* TestClock.withLive(Effect.map(Clock.currentTimeMillis, (now) => now + 7_200_000)))
@@ -142,8 +143,8 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
   {
     name: "topic: a reader learns that a message between two others has expired",
     run: Effect.gen(function* () {
-      const topic = DTopic.make("topic-between", { value: Schema.Int })
-      const short = DTopic.make("topic-between", { value: Schema.Int, timeToLive: "1 hour" })
+      const topic = DTopic.make("topic-between", { value: ofKind(Schema.Int) })
+      const short = DTopic.make("topic-between", { value: ofKind(Schema.Int), timeToLive: "1 hour" })
       const now = yield* TestClock.withLive(
         Effect.andThen(Effect.all([topic.publish(1), short.publish(2), topic.publish(3)]), Clock.currentTimeMillis)
       )
@@ -161,7 +162,7 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
   {
     name: "topic: values returns as many messages as there are, also if older ones have just expired",
     run: Effect.gen(function* () {
-      const expired = DTopic.make("topic-values", { value: Schema.Int, timeToLive: 0 })
+      const expired = DTopic.make("topic-values", { value: ofKind(Schema.Int), timeToLive: 0 })
       const topic = topicOf("topic-values")
       const publishAndRead = Effect.gen(function* () {
         yield* expired.publishAll([1, 2])
@@ -174,9 +175,9 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
   {
     name: "topic: a message that is kept for ever stays until trim, whatever time other programs give to theirs",
     run: Effect.gen(function* () {
-      const all = DTopic.make("topic-kept", { value: Schema.Int, timeToLive: Duration.infinity })
+      const all = DTopic.make("topic-kept", { value: ofKind(Schema.Int), timeToLive: Duration.infinity })
       yield* all.publishAll(numbersBetween(0, 600))
-      yield* DTopic.make("topic-kept", { value: Schema.Int, timeToLive: "1 second" }).publish(600)
+      yield* DTopic.make("topic-kept", { value: ofKind(Schema.Int), timeToLive: "1 second" }).publish(600)
       const passTime = Effect.andThen(TestClock.adjust(100), TestClock.withLive(Effect.sleep("5 millis")))
       for (let i = 0; i < 30; i++) yield* passTime
       assert.deepEqual(yield* all.values({ limit: 1_000 }), numbersBetween(0, 600))
@@ -198,7 +199,7 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
     name: "topic: a reader learns that messages expired before it came to them",
     run: Effect.gen(function* () {
       yield* TestClock.setTime(1_700_000_000_000)
-      const topic = DTopic.make("topic-expired", { value: Schema.Int, timeToLive: "1 minute" })
+      const topic = DTopic.make("topic-expired", { value: ofKind(Schema.Int), timeToLive: "1 minute" })
       const late = yield* topic.subscribe("late")
       yield* topic.publishAll([1, 2])
       yield* TestClock.adjust("30 seconds")

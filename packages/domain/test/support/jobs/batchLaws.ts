@@ -7,12 +7,17 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 export const batchLaws: ReadonlyArray<Law> = [
   {
     name: "each job of a batch gets its own outcome, and a failed call or a missing outcome fails them all",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-batches", { value: Schema.Int, result: Schema.Int, retry: Schedule.recurs(0) })
+      const jobs = DJobs.make("law-batches", {
+        value: ofKind(Schema.Int),
+        result: Schema.Int,
+        retry: Schedule.recurs(0)
+      })
       const added = yield* jobs.addMany(Array.from({ length: 12 }, (_, value) => ({ value })))
       const calls: Array<ReadonlyArray<number>> = []
       const handler = Effect.fnUntraced(function* (batch: ReadonlyArray<{ value: number; run: DJobs.Run<number> }>) {

@@ -18,9 +18,10 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { drain, expectRefusal, expectStates, failNext, waitForState } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string, options?: Omit<DJobs.MakeOptions<typeof Schema.Int, unknown, Store>, "value">) =>
-  DJobs.make(name, { value: Schema.Int, retry: Schedule.recurs(0), ...options })
+  DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.recurs(0), ...options })
 
 const jobOf = (jobs: ReturnType<typeof make>, id: string) => Effect.map(jobs.get(id), Option.getOrThrow)
 

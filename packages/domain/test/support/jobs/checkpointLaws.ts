@@ -11,9 +11,15 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { expectStates } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string) =>
-  DJobs.make(name, { value: Schema.Int, checkpoint: Schema.BigInt, retry: Schedule.recurs(0), keepCompleted: "1 day" })
+  DJobs.make(name, {
+    value: ofKind(Schema.Int),
+    checkpoint: Schema.BigInt,
+    retry: Schedule.recurs(0),
+    keepCompleted: "1 day"
+  })
 
 type Run = DJobs.Run<unknown, Store, bigint>
 
@@ -93,7 +99,7 @@ export const checkpointLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const row = { row: Schema.Int }
       const jobsOf = (checkpoint?: Schema.Codec<object, unknown>) =>
-        DJobs.make("law-unreadable-checkpoint", { value: Schema.Int, checkpoint })
+        DJobs.make("law-unreadable-checkpoint", { value: ofKind(Schema.Int), checkpoint })
       const newer = jobsOf(Schema.Struct({ ...row, sum: Schema.optionalKey(Schema.Int) }))
       for (const older of [jobsOf(Schema.Struct(row)), jobsOf()]) {
         const id = yield* newer.add(1)

@@ -16,6 +16,7 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { failNext, waitForState } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const log = DList.make("law-deaths-log", { value: Schema.String })
 const options = { value: Schema.String, retry: Schedule.recurs(0), keepDead: 0 }
@@ -110,7 +111,7 @@ export const deathLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       yield* loseChild("four")
       const text = yield* exportText([jobs])
-      const later = { value: Schema.Int, onDead: (length: number) => log.append(`${length}`) }
+      const later = { value: ofKind(Schema.Int), onDead: (length: number) => log.append(`${length}`) }
       const migrations = [Migrations.migration(Schema.String, ({ length }) => length)]
       const check = Effect.gen(function* () {
         yield* Migrations.migrate(DJobs.make("law-deaths", { ...later, migrations }))

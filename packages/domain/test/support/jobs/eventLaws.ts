@@ -14,9 +14,10 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { drain, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string) =>
-  DJobs.make(name, { value: Schema.Int, retry: Schedule.upTo(Schedule.spaced(100), { times: 1 }) })
+  DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.upTo(Schedule.spaced(100), { times: 1 }) })
 
 type Jobs = ReturnType<typeof make>
 
@@ -72,7 +73,7 @@ export const eventLaws: ReadonlyArray<Law> = [
   {
     name: "events tell the jobs that the store hands to a worker, and the ends of jobs that others replace",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-worker-events", { value: Schema.Int, retry: Schedule.recurs(0) })
+      const jobs = DJobs.make("law-worker-events", { value: ofKind(Schema.Int), retry: Schedule.recurs(0) })
       const handler = (value: number, { id }: DJobs.Run) =>
         Effect.andThen(value > 0 ? jobs.add(0, { id }) : Effect.void, value === 2 ? Effect.fail("no") : Effect.void)
       const steps = Effect.gen(function* () {
@@ -128,7 +129,7 @@ export const eventLaws: ReadonlyArray<Law> = [
   {
     name: "each attempt of a job has a span, which is linked to the span that added the job",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-spans", { value: Schema.Int, retry: Schedule.forever })
+      const jobs = DJobs.make("law-spans", { value: ofKind(Schema.Int), retry: Schedule.forever })
       const spans: Array<Tracer.NativeSpan> = []
       const tracer = Tracer.make({ span: (options) => spans[spans.push(new Tracer.NativeSpan(options)) - 1]! })
       const added = Effect.withSpan(jobs.add(0, { id: "a" }), "request")

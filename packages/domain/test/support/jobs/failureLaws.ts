@@ -13,11 +13,12 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { drain, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 class Bounced extends Schema.TaggedError<Bounced>()("Bounced", { reply: Schema.String, code: Schema.BigInt }) {}
 
 const make = (name: string, retry: Schedule.Schedule<unknown> = Schedule.forever) =>
-  DJobs.make(name, { value: Schema.Int, error: Bounced, retry })
+  DJobs.make(name, { value: ofKind(Schema.Int), error: Bounced, retry })
 
 const bounced = new Bounced({ reply: "mailbox is full", code: 552n })
 
@@ -67,7 +68,7 @@ export const failureLaws: ReadonlyArray<Law> = [
       for (const [i, clue] of ["port 25", "mailbox is full", "renderTemplate"].entries())
         assert.match(logged[i]!, new RegExp(`attempt ${i + 1} of job.*${clue}`, "s"))
       // Another Schema can't read the error, and still shows the text.
-      const other = DJobs.make("law-why", { value: Schema.Int, error: Schema.Int })
+      const other = DJobs.make("law-why", { value: ofKind(Schema.Int), error: Schema.Int })
       const { unreadable, ...rest } = (yield* other.failures(id))[1]!
       assert.deepEqual(rest, { ...typed, error: Option.none() })
       assert.match(unreadable ?? "", /incompatible schema.*errorMigrations/s)

@@ -11,9 +11,16 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string, options?: Partial<DJobs.MakeOptions<typeof Schema.Int, number, never>>) =>
-  DJobs.make(name, { value: Schema.Int, result: Schema.Int, retry: Schedule.recurs(0), ...options, store: undefined })
+  DJobs.make(name, {
+    value: ofKind(Schema.Int),
+    result: Schema.Int,
+    retry: Schedule.recurs(0),
+    ...options,
+    store: undefined
+  })
 type Jobs = ReturnType<typeof make>
 
 /** The result of a job, or why it has none. */

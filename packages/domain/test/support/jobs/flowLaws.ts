@@ -11,17 +11,18 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string, options: { readonly keepDead?: number; readonly keepCompleted?: number } = {}) => {
   const retry = Schedule.recurs(0)
   const parts = DJobs.make(`${name} parts`, {
-    value: Schema.Int,
+    value: ofKind(Schema.Int),
     result: Schema.BigInt,
     keepCompleted: 0,
     retry,
     ...options
   })
-  const sums = DJobs.make(`${name} sums`, { value: Schema.Int, retry })
+  const sums = DJobs.make(`${name} sums`, { value: ofKind(Schema.Int), retry })
   /** Adds the parts `p0`, `p1` and so on, and the job `sum` that waits for them. */
   const addFlow = (count: number, options?: DJobs.AddOptions) =>
     Tx.transact(

@@ -9,9 +9,10 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string) => {
-  const jobs = DJobs.make(name, { value: Schema.Int, retry: Schedule.spaced(100) })
+  const jobs = DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.spaced(100) })
   /** Adds jobs to the groups that the first letters of their ids name. */
   const add = (ids: string, concurrency = 1, max?: number) =>
     jobs.addMany(

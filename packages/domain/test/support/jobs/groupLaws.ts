@@ -11,9 +11,10 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (name: string, retries = 0) =>
-  DJobs.make(name, { value: Schema.Int, retry: Schedule.upTo(Schedule.spaced(100), { times: retries }) })
+  DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.upTo(Schedule.spaced(100), { times: retries }) })
 
 /** Adds jobs to the groups that the first letters of their ids name. */
 const addMany = (jobs: ReturnType<typeof make>, ids: string, concurrency = 1) =>

@@ -9,8 +9,10 @@ import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
-const make = (name: string) => DJobs.make(name, { value: Schema.Int, result: Schema.Int, retry: Schedule.spaced(100) })
+const make = (name: string) =>
+  DJobs.make(name, { value: ofKind(Schema.Int), result: Schema.Int, retry: Schedule.spaced(100) })
 type Jobs = ReturnType<typeof make>
 
 const expectOutcome = (jobs: Jobs, value: number, options: DJobs.AddOptions, outcome: DJobs.Added["outcome"]) =>

@@ -14,13 +14,14 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { drain, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const make = (
   name: string,
   options?: { readonly keepCompleted?: number; readonly retry?: typeof Schedule.forever }
 ) => {
   const value = Schema.String
-  const jobs = DJobs.make(`law-${name}`, { value, result: value, retry: Schedule.recurs(0), ...options })
+  const jobs = DJobs.make(`law-${name}`, { value: ofKind(value), result: value, retry: Schedule.recurs(0), ...options })
   const parents = DJobs.make(`law-${name} parents`, { value })
   return {
     jobs,

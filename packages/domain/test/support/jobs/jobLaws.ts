@@ -14,6 +14,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { ensure, type Law } from "../collections/concurrentLaws.ts"
 import { until } from "../until.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** Waits until a condition is true. Uses the real clock, because a store may need time for its responses. */
 export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, E, R>, maxPauses = 4_000) =>
@@ -42,7 +43,7 @@ const retries: Law = {
     )
     const limited = Schedule.upTo(retry, { times: 2 })
     // A handle of its own each time: what the schedule knows is in the store.
-    const jobs = () => DJobs.make("law-retries", { value: Schema.Int, retry: limited })
+    const jobs = () => DJobs.make("law-retries", { value: ofKind(Schema.Int), retry: limited })
     yield* jobs().add(1, { id: "a" })
     for (const [i, pause] of [0, 100, 200].entries()) {
       yield* TestClock.adjust(pause)
@@ -61,7 +62,7 @@ const retries: Law = {
 const startOrder: Law = {
   name: "jobs start by priority, then in the order in which they became ready",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-order", { value: Schema.String })
+    const jobs = DJobs.make("law-order", { value: ofKind(Schema.String) })
     yield* jobs.add("late", { delay: 20 })
     yield* Tx.transact(Effect.forEach(["a", "b", "c"], jobs.add))
     yield* jobs.add("urgent", { priority: -1 })
@@ -79,7 +80,7 @@ const startOrder: Law = {
 const schedules: Law = {
   name: "each time of a schedule gives one job, however many workers there are",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-cron", { value: Schema.String })
+    const jobs = DJobs.make("law-cron", { value: ofKind(Schema.String) })
     const ran: Array<string> = []
     yield* TestClock.setTime(1_800_000_000_500)
     yield* jobs.repeat("tick", Cron.parseUnsafe("*/2 * * * * *", "UTC"), "old")
@@ -104,7 +105,7 @@ const schedules: Law = {
 const missedTimes: Law = {
   name: "a time of a schedule that was missed gives its job, also if the program replaces the schedule when it starts",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-missed", { value: Schema.String })
+    const jobs = DJobs.make("law-missed", { value: ofKind(Schema.String) })
     const start = jobs.repeat("report", Cron.parseUnsafe("0 7 * * *", "UTC"), "report")
     yield* TestClock.setTime(Date.UTC(2030, 0, 1, 6))
     yield* start
@@ -122,7 +123,7 @@ const missedTimes: Law = {
 const replacedSchedules: Law = {
   name: "replacing a schedule by the same one neither repeats a time nor leaves one out",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-replaced", { value: Schema.Int })
+    const jobs = DJobs.make("law-replaced", { value: ofKind(Schema.Int) })
     const nextAfterStart = (expression: string) =>
       Effect.gen(function* () {
         yield* jobs.repeat("daily", Cron.parseUnsafe(expression, "Europe/Berlin"), 1)
@@ -148,7 +149,7 @@ const limitsOfAllWorkers: Law = {
   name: "the limits of a job queue hold over all its workers",
   run: Effect.gen(function* () {
     const rateLimit = { max: 3, per: "1 second" } as const
-    const jobs = DJobs.make("law-limits", { value: Schema.Int, maxActive: 2, rateLimit })
+    const jobs = DJobs.make("law-limits", { value: ofKind(Schema.Int), maxActive: 2, rateLimit })
     yield* Tx.transact(
       Effect.forEach(
         Array.from({ length: 9 }, (_, i) => i),
@@ -188,7 +189,7 @@ const limitsOfAllWorkers: Law = {
 const stoppingWorker: Law = {
   name: "an interrupted worker lets its handlers end, then interrupts them, which counts as no attempt",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-drain", { value: Schema.Int })
+    const jobs = DJobs.make("law-drain", { value: ofKind(Schema.Int) })
     yield* Tx.transact(Effect.forEach([100, 10_000, 1], jobs.add))
     let started = 0
     const ended: Array<number> = []
@@ -232,7 +233,11 @@ const stoppingWorker: Law = {
 const completing: Law = {
   name: "a job that its handler completes in a transaction is done if, and only if, that commits",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-complete", { value: Schema.Int, result: Schema.Date, retry: Schedule.spaced(0) })
+    const jobs = DJobs.make("law-complete", {
+      value: ofKind(Schema.Int),
+      result: Schema.Date,
+      retry: Schedule.spaced(0)
+    })
     const sum = DCounter.make("law-complete-sum")
     yield* jobs.add(5, { id: "a" })
     const completeInTransaction = (value: number, run: DJobs.Run<Date>, isFailing: boolean) =>
@@ -301,7 +306,7 @@ const unreadableJobs: Law = {
 const longIds: Law = {
   name: "a job whose id is too long is refused, and one that is accepted can run",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-ids", { value: Schema.Int })
+    const jobs = DJobs.make("law-ids", { value: ofKind(Schema.Int) })
     const maxBytes = (yield* Store).engine.limits.keyBytes - 1_024
     const ids = [341, 660, 1_000, 1_001, 4_050].flatMap((length) => ["x".repeat(length), "\u20ac".repeat(length)])
     for (const id of ids) {
@@ -321,7 +326,7 @@ const removingOldJobs: Law = {
   run: Effect.gen(function* () {
     // Far apart, because the clock moves on until the worker, which may be slow, has removed what is due.
     const jobs = DJobs.make("law-keep", {
-      value: Schema.Int,
+      value: ofKind(Schema.Int),
       retry: Schedule.recurs(0),
       keepCompleted: "3 seconds",
       keepDead: "30 seconds"
@@ -354,7 +359,7 @@ const removingOldJobs: Law = {
 const removingWithoutWorkers: Law = {
   name: "old jobs are removed, too, if a program only calls `process`",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-keep-process", { value: Schema.Int, keepCompleted: "1 minute" })
+    const jobs = DJobs.make("law-keep-process", { value: ofKind(Schema.Int), keepCompleted: "1 minute" })
     for (let i = 0; i < 3; i++) {
       yield* jobs.add(i)
       yield* jobs.process(Effect.succeed)

@@ -15,12 +15,13 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import { ensure, type Law } from "../collections/concurrentLaws.ts"
 import { exactText, isExactly } from "../schemas/exactText.ts"
 import { waitUntil } from "./jobLaws.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const addingAgain: Law = {
   name: "a handler that completes its job and adds it again does not complete the new one, even within a millisecond",
   run: Effect.forEach([0, 1_000], (delay) =>
     Effect.gen(function* () {
-      const jobs = DJobs.make("law-again", { value: Schema.Int })
+      const jobs = DJobs.make("law-again", { value: ofKind(Schema.Int) })
       const isAdded = yield* Deferred.make<void>()
       const isSecondRunning = yield* Deferred.make<void>()
       const isFirstDone = yield* Deferred.make<void>()
@@ -58,7 +59,7 @@ const addingWhileActive: Law = {
   name: "a job that is added while it runs runs once more afterwards, unless `uniqueFor` says that once is enough",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-active", {
-      value: Schema.Int,
+      value: ofKind(Schema.Int),
       retry: Schedule.spaced(0).pipe(Schedule.upTo({ times: 1 }))
     })
     const ran: Array<number> = []
@@ -106,7 +107,7 @@ const addingWhileActive: Law = {
 const idsOfSchedules: Law = {
   name: "a schedule doesn't replace a job that is not done, and a job with the id of a schedule is refused",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-schedule-ids", { value: Schema.Int })
+    const jobs = DJobs.make("law-schedule-ids", { value: ofKind(Schema.Int) })
     const repeat = jobs.repeat("a", Cron.parseUnsafe("0 7 * * *", "UTC"), 2)
     const ensureRefused = (self: Effect.Effect<unknown, StoreError, Store>) =>
       Effect.map(Effect.flip(self), ({ reason }) => ensure(reason._tag === "InvalidInput", reason._tag))
@@ -122,7 +123,7 @@ const idsOfSchedules: Law = {
 const retriedSchedule: Law = {
   name: "`retry` of a schedule at one of its times leaves the job of that time alone, and runs another one after it",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-retried-schedule", { value: Schema.Int })
+    const jobs = DJobs.make("law-retried-schedule", { value: ofKind(Schema.Int) })
     yield* jobs.repeat("tick", Cron.parseUnsafe("* * * * *", "UTC"), 1)
     yield* TestClock.adjust("1 minute")
     yield* jobs.process((_, run) => Effect.andThen(jobs.retry("tick"), run.complete()))
@@ -134,7 +135,7 @@ const retriedSchedule: Law = {
 const removingItself: Law = {
   name: "`process` returns what its handler returns, also if the job was removed meanwhile",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-removed", { value: Schema.Int })
+    const jobs = DJobs.make("law-removed", { value: ofKind(Schema.Int) })
     yield* jobs.add(1)
     yield* jobs.add(2)
     const value = yield* jobs.process((value, run) => Effect.as(jobs.remove(run.id), value))
@@ -147,7 +148,7 @@ const removingItself: Law = {
 const copies: Law = {
   name: "the progress and the result of a job are copies: changing them in place changes no later read",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-progress", { value: Schema.Int, result: Schema.Json })
+    const jobs = DJobs.make("law-progress", { value: ofKind(Schema.Int), result: Schema.Json })
     yield* jobs.add(1, { id: "a" })
     const report = { pages: [1] }
     const change = (found: Schema.Json | undefined) => (found as typeof report).pages.push(2)
@@ -187,7 +188,7 @@ const exactResults: Law = {
       Schema.Null,
       Schema.Undefined
     ])
-    const jobs = DJobs.make("law-results", { value: Schema.Int, result })
+    const jobs = DJobs.make("law-results", { value: ofKind(Schema.Int), result })
     for (const returned of ["007", 7n, "Room 12", new Date(5), "NaN", Number.NaN, -0, null, undefined]) {
       const id = yield* jobs.add(1)
       yield* jobs.process(() => Effect.succeed(returned))
@@ -229,7 +230,7 @@ const lossyResults: Law = {
   name: "a result that would read back as another value does not complete its job",
   run: Effect.gen(function* () {
     const result = Schema.OptionFromNullOr(Schema.NullOr(Schema.Int))
-    const jobs = DJobs.make("law-lossy-results", { value: Schema.Int, result })
+    const jobs = DJobs.make("law-lossy-results", { value: ofKind(Schema.Int), result })
     const id = yield* jobs.add(1)
     yield* Effect.flip(jobs.process(() => Effect.succeedSome(null)))
     const { failure, state } = Option.getOrThrow(yield* jobs.get(id))
@@ -263,7 +264,7 @@ const brokenErrors: Law = {
         return JSON.stringify({ cents: 1n })
       }
     }
-    const jobs = DJobs.make("law-broken-error", { value: Schema.Int })
+    const jobs = DJobs.make("law-broken-error", { value: ofKind(Schema.Int) })
     yield* jobs.add(1, { id: "a" })
     yield* Effect.exit(jobs.process(() => Effect.die(new Broken())))
     const { failure, state } = Option.getOrThrow(yield* jobs.get("a"))
@@ -274,7 +275,7 @@ const brokenErrors: Law = {
 const interruptingItself: Law = {
   name: "a handler that interrupts itself has failed, so its job is not started again and again",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-own-interruption", { value: Schema.Int, retry: Schedule.recurs(0) })
+    const jobs = DJobs.make("law-own-interruption", { value: ofKind(Schema.Int), retry: Schedule.recurs(0) })
     // As if it joined a fiber that somebody else has interrupted.
     const handler = () => Effect.interrupt
     yield* jobs.add(1, { id: "a" })
@@ -294,7 +295,7 @@ const interruptingItself: Law = {
 const busyHandlers: Law = {
   name: "each time of a schedule gives its job while all handlers are busy, also if the schedule was set meanwhile",
   run: Effect.gen(function* () {
-    const jobs = DJobs.make("law-busy", { value: Schema.Int })
+    const jobs = DJobs.make("law-busy", { value: ofKind(Schema.Int) })
     const isRunning = yield* Deferred.make<void>()
     yield* jobs.add(0)
     const handler = () => Effect.andThen(Deferred.succeed(isRunning, undefined), Effect.never)

@@ -9,6 +9,7 @@ import * as Tx from "../../../src/stm/Tx.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { expectRefusal, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const value = Schema.Union([Schema.Struct({ _tag: Schema.String }), Schema.Int])
 
@@ -51,7 +52,7 @@ export const nameLaws: ReadonlyArray<Law> = [
     name: "the retry schedule can depend on the job, and is the default one if the function throws",
     run: Effect.gen(function* () {
       const jobs = DJobs.make("law-own-retry", {
-        value: Schema.Int,
+        value: ofKind(Schema.Int),
         retry: (millis, { name }) => {
           if (name === "bug") throw new TypeError("no schedule")
           return name === "once" ? Schedule.recurs(0) : Schedule.spaced(millis)

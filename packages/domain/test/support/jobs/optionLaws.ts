@@ -8,8 +8,9 @@ import { TestClock } from "effect/testing"
 import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
-const make = (name: string) => DJobs.make(name, { value: Schema.Int, retry: Schedule.spaced(100) })
+const make = (name: string) => DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.spaced(100) })
 type Jobs = ReturnType<typeof make>
 
 const jobOf = (jobs: Jobs, id: string) => Effect.map(jobs.get(id), Option.getOrThrow)

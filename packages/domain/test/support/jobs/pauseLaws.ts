@@ -11,6 +11,7 @@ import { exportText, importText, inNewStore } from "../collections/archiveLaws.t
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 import { expectRefusal } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 type Jobs = DJobs.DJobs<number, unknown, Store>
 
@@ -44,7 +45,7 @@ const lawsOf = (by: "worker" | "process"): ReadonlyArray<Law> => [
   {
     name: `\`${by}\` starts no job during a pause or a hold, and completes those that run`,
     run: Effect.gen(function* () {
-      const jobs = DJobs.make(`law-pause-${by}`, { value: Schema.Int })
+      const jobs = DJobs.make(`law-pause-${by}`, { value: ofKind(Schema.Int) })
       const { add, end, expectStarts } = yield* start(jobs, by)
       yield* Effect.flip(Tx.transact(Effect.andThen(jobs.pause, Effect.fail("undone"))))
       yield* add(9)
@@ -71,7 +72,7 @@ const lawsOf = (by: "worker" | "process"): ReadonlyArray<Law> => [
   {
     name: `\`${by}\` obeys limits of jobs that change while it runs`,
     run: Effect.gen(function* () {
-      const jobs = DJobs.make(`law-set-limits-${by}`, { value: Schema.Int })
+      const jobs = DJobs.make(`law-set-limits-${by}`, { value: ofKind(Schema.Int) })
       const { add, end, expectStarts } = yield* start(jobs, by)
       yield* Tx.transact(Effect.andThen(jobs.setLimits({ maxActive: 2 }), add(20)))
       yield* expectStarts(2)
@@ -101,7 +102,7 @@ export const pauseLaws: ReadonlyArray<Law> = [
   {
     name: "limits that are set replace the options of a job queue, and an export keeps them and a pause",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-limit-options", { value: Schema.Int, maxActive: 1 })
+      const jobs = DJobs.make("law-limit-options", { value: ofKind(Schema.Int), maxActive: 1 })
       const controls = { isPaused: true, maxActive: null, rateLimit: { max: 3, perMillis: 60_000 } }
       yield* jobs.pause
       yield* jobs.setLimits({ maxActive: null, rateLimit: { max: 3, per: "1 minute" } })

@@ -11,6 +11,7 @@ import type { Store } from "../../../src/stm/store/Store.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { expectRefusal } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 const Cents = Schema.Struct({ cents: Schema.Int })
 const Price = Schema.Struct({ cents: Schema.Int, currency: Schema.String })
@@ -20,7 +21,7 @@ const toPrice = [Migrations.migration(Cents, ({ cents }) => inEuros(cents))]
 type Options = Omit<DJobs.MakeOptions<typeof Schema.Int, any, Store, any, any>, "value">
 
 const make = (name: string, options?: Options) =>
-  DJobs.make(name, { value: Schema.Int, retry: Schedule.spaced(0), ...options })
+  DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.spaced(0), ...options })
 
 type Jobs = ReturnType<typeof make>
 

@@ -11,6 +11,7 @@ import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { expectRefusal, expectStates, waitForState } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
 /** Takes the next job, and interrupts its handler as a caller's time limit does. Returns the job's id. */
 const interruptNext = (jobs: DJobs.DJobs<number>) =>
@@ -25,7 +26,7 @@ export const runEndLaws: ReadonlyArray<Law> = [
   {
     name: "a job that is interrupted again and again lets the others pass, also less urgent ones, and uses no attempt",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-interrupted", { value: Schema.Int })
+      const jobs = DJobs.make("law-interrupted", { value: ofKind(Schema.Int) })
       const slow = yield* jobs.add(0, { maxAttempts: 1 })
       yield* jobs.addMany([
         { value: 1, id: "quick" },
@@ -49,7 +50,7 @@ export const runEndLaws: ReadonlyArray<Law> = [
   {
     name: "`process` fails if the result of its handler is refused, unless the job did not need it",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-refused-result", { value: Schema.Int, result: Schema.Int })
+      const jobs = DJobs.make("law-refused-result", { value: ofKind(Schema.Int), result: Schema.Int })
       yield* jobs.addMany(["refused", "put off", "completed"].map((id) => ({ value: 0, id, maxAttempts: 1 })))
       const refused = Effect.catchTag(
         jobs.process(() => Effect.succeed(1.5)),
@@ -65,7 +66,7 @@ export const runEndLaws: ReadonlyArray<Law> = [
   {
     name: "a run whose process dies counts for `maxAttempts`",
     run: Effect.gen(function* () {
-      const jobs = DJobs.make("law-crash-counts", { value: Schema.Int })
+      const jobs = DJobs.make("law-crash-counts", { value: ofKind(Schema.Int) })
       const crash = Effect.flatMap(Sessions.current(Store), ({ id }) => Sessions.remove(Store, id, 0))
       const fail = Effect.fail("no")
       for (const [id, ends] of Object.entries({ once: [crash], twice: [crash, Effect.void] })) {

@@ -10,8 +10,9 @@ import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
+import { ofKind } from "../schemas/schemaKinds.ts"
 
-const make = (name: string) => DJobs.make(name, { value: Schema.Int, retry: Schedule.spaced("1 hour") })
+const make = (name: string) => DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.spaced("1 hour") })
 type Jobs = ReturnType<typeof make>
 
 /** Sets the clock, and lets the queue do what is due: it runs an urgent job. */

@@ -6,13 +6,6 @@ import { Context, Schema } from "effect"
 import type * as TupleSpace from "../../../src/TupleSpace.ts"
 import * as Worker from "../../../src/Worker.ts"
 
-const Job = Schema.Tuple([Schema.Literal("job"), Schema.Int, Schema.String])
-const Done = Schema.Tuple([Schema.Literal("done"), Schema.Int])
-const Lost = Schema.Tuple([Schema.Literal("lost"), Schema.Int, Schema.Struct({ reason: Schema.String })])
-const Sum = Schema.Tuple([Schema.Literal("sum"), Schema.Int])
-const Note = Schema.Tuple([Schema.Union([Schema.Int, Schema.String]), Schema.Union([Schema.Int, Schema.String])])
-const Four = Schema.Tuple([Schema.Literal("four"), Schema.Int, Schema.Int, Schema.Int, Schema.Int])
-
 export class ValueError extends Schema.TaggedError<ValueError>()("ValueError", { value: Schema.Int }) {}
 
 export const predicates = {
@@ -22,7 +15,19 @@ export const predicates = {
   }
 }
 
-export const tuple = Schema.Union([Job, Done, Lost, Sum, Note, Four, Worker.failures([ValueError])])
+/** The suite's tuples, whose numbers are stored by `Int`. */
+export const tupleWith = (Int: Schema.Codec<number, unknown>) =>
+  Schema.Union([
+    Schema.Tuple([Schema.Literal("job"), Int, Schema.String]),
+    Schema.Tuple([Schema.Literal("done"), Int]),
+    Schema.Tuple([Schema.Literal("lost"), Int, Schema.Struct({ reason: Schema.String })]),
+    Schema.Tuple([Schema.Literal("sum"), Int]),
+    Schema.Tuple([Schema.Union([Int, Schema.String]), Schema.Union([Int, Schema.String])]),
+    Schema.Tuple([Schema.Literal("four"), Int, Int, Int, Int]),
+    Worker.failures([ValueError])
+  ])
+
+export const tuple = tupleWith(Schema.Int)
 export type SuiteSpace = TupleSpace.TupleSpace<(typeof tuple)["Type"], typeof predicates>
 
 /** The space of the suite's workers. */

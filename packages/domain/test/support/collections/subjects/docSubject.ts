@@ -12,18 +12,20 @@ import * as DDoc from "../../../../src/data/collections/doc/DDoc.ts"
 import { exactText, isExactly } from "../../schemas/exactText.ts"
 import { ensure, type Law } from "../concurrentLaws.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 const User = Schema.Struct({
   age: Schema.Int,
   tags: Schema.Array(Schema.String),
   nick: Schema.optionalKey(Schema.String)
 })
-const Settings = Schema.Struct({
-  theme: Schema.Struct({ dark: Schema.Boolean, size: Schema.Number }),
-  users: Schema.Record(Schema.String, User),
-  owner: Schema.optional(Schema.Struct({ name: Schema.String }))
-})
-type Settings = typeof Settings.Type
+const settingsSchema = () =>
+  Schema.Struct({
+    theme: Schema.Struct({ dark: ofKind(Schema.Boolean), size: ofKind(Schema.Number) }),
+    users: Schema.Record(Schema.String, User),
+    owner: Schema.optional(Schema.Struct({ name: ofKind(Schema.String) }))
+  })
+type Settings = ReturnType<typeof settingsSchema>["Type"]
 type User = typeof User.Type
 
 const initial: Settings = { theme: { dark: false, size: 1 }, users: { ada: { age: 36, tags: [] } } }
@@ -33,7 +35,7 @@ type Model = { content: Settings }
 /** The document under test has a struct, a record and an optional part. */
 export const docSubject: Subject<DDoc.DDoc<Settings>, Model> = {
   name: "DDoc",
-  make: () => DDoc.make("doc", { value: Settings, initial }),
+  make: () => DDoc.make("doc", { value: settingsSchema(), initial }),
   model: () => ({ content: initial }),
   step: (doc, model, random): Step<Model> => {
     const number = random.below(100)
@@ -185,7 +187,7 @@ export const docLaws: ReadonlyArray<Law> = [
   {
     name: "an object has only its own parts, and a part of an absent object can't be set",
     run: Effect.gen(function* () {
-      const doc = DDoc.make("law-doc-own", { value: Settings, initial })
+      const doc = DDoc.make("law-doc-own", { value: settingsSchema(), initial })
       const user = doc.at("users").at("constructor")
       const check = Effect.gen(function* () {
         ensure((yield* user.get) === undefined, "it has a part of its prototype")

@@ -10,6 +10,7 @@ import * as DJobs from "../../../../src/work/jobs/DJobs.ts"
 import type { Store } from "../../../../src/stm/store/Store.ts"
 import type * as Prng from "../../../../testing/Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 interface Entry {
   readonly id: string
@@ -209,7 +210,7 @@ export const jobsSubject: Subject<Jobs, Model> = {
   name: "DJobs",
   make: () =>
     DJobs.make("jobs", {
-      value: Schema.Number,
+      value: ofKind(Schema.Number),
       result: Schema.Number,
       retry: Schedule.exponential(pauses[0]!).pipe(Schedule.upTo({ times: pauses.length }))
     }),

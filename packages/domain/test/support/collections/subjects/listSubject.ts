@@ -6,6 +6,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as DList from "../../../../src/data/collections/DList.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 type Model = Array<number>
 
@@ -19,7 +20,7 @@ const positionOf = (list: Model, index: number, last: number): number | undefine
 
 export const listSubject: Subject<DList.DList<number>, Model> = {
   name: "DList",
-  make: () => DList.make("list", { value: Schema.Int }),
+  make: () => DList.make("list", { value: ofKind(Schema.Int) }),
   model: () => [],
   step: (list, model, random): Step<Model> => {
     const value = random.below(20)

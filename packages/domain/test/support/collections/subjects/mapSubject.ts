@@ -10,6 +10,7 @@ import * as DMap from "../../../../src/data/collections/map/DMap.ts"
 import type { Store } from "../../../../src/stm/store/Store.ts"
 import type * as Prng from "../../../../testing/Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 interface ModelEntry<V> {
   readonly value: V
@@ -298,7 +299,7 @@ const subject = <V>(
   drawTimeToLive = sometimesTimeToLive
 ): Subject<Handle<V>, Model<V>> => ({
   name: `DMap ${name}`,
-  make: () => DMap.make(`map-${name}`, { key: Schema.String, value }),
+  make: () => DMap.make(`map-${name}`, { key: Schema.String, value: ofKind(value) }),
   model: () => new Map(),
   step: (map, _model, random, now) => {
     const draws = random.chance(0.55) ? writes<V>(drawTimeToLive) : reads<V>()

@@ -10,6 +10,7 @@ import * as DQueue from "../../../../src/data/collections/queue/DQueue.ts"
 import type { Store } from "../../../../src/stm/store/Store.ts"
 import type * as Prng from "../../../../testing/Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 interface Entry {
   readonly value: number
@@ -194,8 +195,8 @@ export const queueSubject = (name: string, options: Options): Subject<Queue, Mod
   name: options.first === undefined ? `DQueue ${name}` : `DPriorityQueue ${name}`,
   make: () => {
     const { capacity, first, strategy } = options
-    if (first === undefined) return DQueue.make(`queue-${name}`, { value: Schema.Number, capacity, strategy })
-    return DPriorityQueue.make(`queue-${name}`, { value: Schema.Number, capacity, first })
+    if (first === undefined) return DQueue.make(`queue-${name}`, { value: ofKind(Schema.Number), capacity, strategy })
+    return DPriorityQueue.make(`queue-${name}`, { value: ofKind(Schema.Number), capacity, first })
   },
   model: () => ({ entries: [], nextPosition: 0, first: options.first }),
   step: (queue, model, random) => drawStep(queue, options, model, random),

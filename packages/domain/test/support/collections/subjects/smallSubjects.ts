@@ -9,6 +9,7 @@ import * as DCounter from "../../../../src/data/collections/DCounter.ts"
 import * as DRef from "../../../../src/data/collections/DRef.ts"
 import * as DSet from "../../../../src/data/collections/DSet.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 interface Ref {
   value: string
@@ -23,7 +24,7 @@ const setRef = (m: Ref, value: string, now: number): void => {
 /** A ref whose value lives for 50 ms. */
 export const refSubject: Subject<DRef.DRef<string>, Ref> = {
   name: "DRef",
-  make: () => DRef.make("ref", { value: Schema.String, initial: "initial", timeToLive: 50 }),
+  make: () => DRef.make("ref", { value: ofKind(Schema.String), initial: "initial", timeToLive: 50 }),
   model: () => ({ value: "initial", expiry: 0 }),
   step: (ref, _model, random): Step<Ref> => {
     const newValue = `v${random.below(1000)}é`

@@ -8,6 +8,7 @@ import * as DTopic from "../../../../src/data/collections/topic/DTopic.ts"
 import type { Store } from "../../../../src/stm/store/Store.ts"
 import type * as Prng from "../../../../testing/Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
+import { ofKind } from "../../schemas/schemaKinds.ts"
 
 interface Message {
   readonly value: number
@@ -118,7 +119,7 @@ const subscriptionStep = (topic: Topic, model: Model, random: Prng.Prng, now: nu
 
 export const topicSubject: Subject<Topic, Model> = {
   name: "DTopic",
-  make: () => DTopic.make("topic", { value: Schema.Int, timeToLive }),
+  make: () => DTopic.make("topic", { value: ofKind(Schema.Int), timeToLive }),
   model: () => ({ dropped: 0, messages: [], subscriptions: [] }),
   step: (topic, _, random) =>
     random.chance(0.6)
