@@ -3,11 +3,11 @@ import { join } from "node:path"
 import { defineConfig } from "vitest/config"
 import { LongestFirst } from "./scripts/tests/LongestFirst.ts"
 import { NotRunReporter } from "./scripts/tests/notRun.ts"
-import { combined, projects } from "./scripts/tests/projects.ts"
+import { projectOfMode, projects } from "./scripts/tests/projects.ts"
 
 export default defineConfig(({ mode }) => ({
   test: {
-    projects: (mode === combined.name ? [combined] : projects).map((test) => ({ test })),
+    projects: [projectOfMode(mode) ?? projects].flat().map((test) => ({ test })),
     reporters: ["minimal", new NotRunReporter()],
     sequence: { sequencer: LongestFirst },
     silent: "passed-only",

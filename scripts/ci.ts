@@ -1,6 +1,6 @@
 /**
  * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, a vitest project,
- * `combined`, or a shard of the mutants, such as `mutants:2/8`.
+ * `combined`, `cheap`, or a shard of the mutants, such as `mutants:2/8`.
  * The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
  *
  * - Without a flag, it runs the checks and `projectsOfCi`, and stops at the first step that fails.
@@ -16,7 +16,7 @@ import { checkRun, count, describeFailures, type Report, slowestFiles, type Test
 import { pathOf, root } from "./files.ts"
 import { runProgram } from "./programs.ts"
 import { type FailedSeed, failedSeeds } from "./tests/failedSeeds.ts"
-import { combined } from "./tests/projects.ts"
+import { cheap, combined, projectOfMode } from "./tests/projects.ts"
 
 /** One fault can make hundreds of tests wait for their time limit. So a short run ends after so many failed tests. */
 const maxFailures = 3
@@ -28,7 +28,7 @@ const { positionals, values } = parseArgs({ allowPositionals: true, options })
 const mode = values.search ? "search" : values.all ? "all" : "short"
 const seed = process.env["WEFT_SEED"] ?? String(randomInt(2 ** 30))
 const { defaultSteps, variables } = {
-  short: { defaultSteps: ["check", "quick", combined.name], variables: { WEFT_MEASURE: "1" } },
+  short: { defaultSteps: ["check", "quick", combined.name, cheap.name], variables: { WEFT_MEASURE: "1" } },
   all: { defaultSteps: ["check", "quick", "slow"], variables: { WEFT_MEASURE: "1" } },
   search: { defaultSteps: ["quick", "slow"], variables: { WEFT_SEED: seed } }
 }[mode]
@@ -58,7 +58,7 @@ const read = (path: string): Report | undefined => {
 const commandOf = (step: string): ReadonlyArray<string> => {
   if (step === "quick") return ["test", "--", "--reporter=minimal"]
   if (step === "slow") return ["run", "test:slow", "--", "--reporter=default"]
-  const choice = step === combined.name ? `--mode=${step}` : `--project=${step}`
+  const choice = projectOfMode(step) === undefined ? `--project=${step}` : `--mode=${step}`
   return ["exec", "--", "vitest", "run", choice, "--reporter=default"]
 }
 

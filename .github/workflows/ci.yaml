@@ -29,7 +29,7 @@ jobs:
         # A change runs the steps of `.ci/run`. All other events run each project.
         step: >-
           ${{ fromJSON((github.event_name == 'pull_request' || github.event_name == 'push' && github.ref_type != 'tag')
-          && '["check","quick","long","integration","simulation"]'
+          && '["check","quick","long","integration","simulation","cheap"]'
           || '["check","quick","browser","ceph","chaos","integration","laws","long","processes","simulation"]') }}
     runs-on: ubuntu-latest
     timeout-minutes: 45

@@ -1,6 +1,7 @@
 /** The vitest projects. `NAME.chaos.test.ts` belongs to `chaos`, and so on. All other test files are `quick` or `long`. */
+import { durations } from "./durations.ts"
 import { longFiles } from "./longFiles.ts"
-import { filesEndingIn, slowProjects } from "./slowFiles.ts"
+import { filesEndingIn, slowFiles, slowProjects } from "./slowFiles.ts"
 
 /** Some slow tests take half a minute on a quiet machine, and six times as long on a busy one. */
 const testTimeout = 600_000
@@ -37,8 +38,22 @@ export const projects = [
   ...slow
 ]
 
+/** `.ci/run` takes each file that needs at most so many seconds, whatever its project. */
+export const maxCheapSeconds = 10
+
+const otherProjects = slowProjects.filter((name) => !slowProjectsOfCi.includes(name))
+
+/** The cheap files of the other projects, for `vitest --mode=cheap`. A new file counts until its duration is recorded. */
+export const cheap = {
+  name: "cheap",
+  include: slowFiles()
+    .filter((file) => otherProjects.some((name) => file.endsWith(`.${name}.test.ts`)))
+    .filter((file) => (durations[file] ?? 0) <= maxCheapSeconds),
+  testTimeout
+}
+
 /** What `.ci/run` runs for each change. */
-export const projectsOfCi = ["quick", ...slowProjectsOfCi]
+export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
 
 /**
  * The slow projects of CI as one, for `vitest --mode=combined`. A worker serves only one project, and each new worker
@@ -50,3 +65,6 @@ export const combined = {
   execArgv,
   testTimeout
 }
+
+/** Returns the project that `vitest --mode=NAME` runs instead of `projects`, if there is one. */
+export const projectOfMode = (mode: string) => [combined, cheap].find(({ name }) => name === mode)

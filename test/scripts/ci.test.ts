@@ -1,12 +1,13 @@
 /** The last lines of a CI run and of a test run. */
 import { readFileSync } from "node:fs"
-import { join } from "node:path"
+import { join, matchesGlob } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "../../scripts/ciCount.ts"
 import { root } from "../../scripts/files.ts"
 import { notRun } from "../../scripts/tests/notRun.ts"
-import { projects, projectsOfCi } from "../../scripts/tests/projects.ts"
-import { slowProjects } from "../../scripts/tests/slowFiles.ts"
+import { durations } from "../../scripts/tests/durations.ts"
+import { cheap, combined, maxCheapSeconds, projects, projectsOfCi } from "../../scripts/tests/projects.ts"
+import { slowFiles, slowProjects } from "../../scripts/tests/slowFiles.ts"
 
 const report = (more: Partial<Report> = {}): Report => ({
   numPassedTests: 5,
@@ -75,6 +76,13 @@ it("GitHub has a job for each project of a change, and of a night", () => {
   const workflow = readFileSync(join(root, ".github/workflows/ci.yaml"), "utf8")
   for (const names of [projectsOfCi, projects.map(({ name }) => name)])
     assert.include(workflow, JSON.stringify(["check", ...names]))
+})
+
+it("a change runs each cheap file once, whatever its project", () => {
+  const ofProjects = (file: string) => combined.include.some((pattern) => matchesGlob(file, pattern))
+  const others = slowFiles().filter((file) => !ofProjects(file))
+  const costly = others.filter((file) => durations[file]! > maxCheapSeconds)
+  assert.sameMembers([...cheap.include, ...costly], others)
 })
 
 describe("the end of a test run", () => {
