@@ -21,7 +21,7 @@ const usesStoredTimes =
 
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =
-  "Error RangeError TypeError AggregateError Uint8Array Map Set Date URL IncomingMessage TLSSocket PlatformError CliError"
+  "Error RangeError TypeError AggregateError Uint8Array Map RegExp Set Date URL IncomingMessage TLSSocket PlatformError CliError"
 /** Our classes whose objects are thrown and caught inside one store, log or handler, and so stay in one copy of Weft. */
 const privateClasses =
   "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown LogStorage.Ended Failure CommandError Ready Failed"
@@ -57,6 +57,8 @@ const hidesMembers = [
   // Programs get these handles and sessions, and may log, compare or enumerate them.
   /domain\/src\/(data\/collections\/(\w+\/)?(D[A-Z]\w+|\w+Impl)|work\/jobs\/JobsImpl)\.ts$/,
   /\/src\/(data\/sessions|client)\/(Sessions|SessionEnd|ClientSessions?)\.ts$/,
+  // Tests of comparisons need a field that no comparison sees.
+  /test\/support\/schemas\/misleading\.ts$/,
   // These hold tokens or keys.
   /server\/src\/(auth\/Authenticator|client\/transport\/(ClientLogin|failover|webSocketTransport)|serve\/net\/tls)\.ts$/,
   // Node adds properties of its own to a stream.

@@ -246,8 +246,8 @@ export const explain = <A, E, R, Id = Store>(
 /** How a live query runs. */
 export interface LiveOptions<A, Id = Store> {
   /**
-   * Whether two results are the same. Default: `Equal.equals`, which compares by structure. It sees neither private
-   * fields nor the order of a `Map` or `Set`.
+   * Whether two results are the same. By default, all their fields and their order are compared, even in a class that
+   * is `Equal` by its id. Private fields count only if the class compares them in its own `Equal`.
    */
   readonly equivalence?: ((a: A, b: A) => boolean) | undefined
   /**

@@ -8,6 +8,7 @@ import * as Exit from "effect/Exit"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { contentText, isSameValue } from "@weft/domain/internal/client"
 import { JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -83,7 +84,13 @@ const liveQueriesOf = <P, A, E>({ api, tag }: Origin, { error, name, payload, st
     const encoded = encode(args)
     const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
     const refusal = Exit.isSuccess(encoded) ? undefined : Exit.fail(invalidInput(`${tag}.live was not sent: ${text}`))
-    return { key: `${tag} ${text}`, "~request": { store: store.key, tag, api, payload: text, refusal, decode } }
+    // With a random IV, each render of a component would otherwise have a new key, and subscribe again.
+    const again = encode(args)
+    const content = Exit.isSuccess(again) && again.value !== text ? contentText(args, "exact") : undefined
+    return {
+      key: `${tag} ${content ?? text}`,
+      "~request": { store: store.key, tag, api, payload: text, refusal, decode }
+    }
   }
 }
 
@@ -98,8 +105,8 @@ const queryHandle = <P, A, E>(
     "~connection": connection,
     live: (args: P) =>
       Stream.unwrap(Effect.map(connection, ({ follow }) => follow(liveQuery(args)))).pipe(
-        // The server only drops a result whose text is unchanged. The Schema may count more results as equal.
-        Stream.changesWith(Schema.toEquivalence(wire<A>(declaration.success)))
+        // The server only drops a result whose text is unchanged. A Schema that encrypts gives another each time.
+        Stream.changesWith((a, b) => isSameValue(a, b, "exact"))
       )
   })
 }

@@ -38,8 +38,8 @@ class Money {
   }
 }
 
-const cycleOf = () => {
-  const children: Array<unknown> = []
+const cycleOf = (first: number) => {
+  const children: Array<unknown> = [first]
   children.push({ children }, { children })
   return children
 }
@@ -52,7 +52,7 @@ it.each<[string, unknown, unknown]>([
   ["a secret", Redacted.make("a"), Redacted.make("b")],
   ["a URL", new URL("http://a"), new URL("http://b")],
   ["a time zone", DateTime.makeZonedUnsafe(0, { timeZone: 0 }), DateTime.makeZonedUnsafe(0, { timeZone: 3_600_000 })],
-  ["a cycle", cycleOf(), cycleOf()]
+  ["a cycle", cycleOf(1), cycleOf(2)]
 ])("a row that may differ is a new one: %s", (_, earlier, row) => {
   expect(withUnchangedParts([earlier], [row])[0]).toBe(row)
 })

@@ -4,11 +4,11 @@
  *
  * The rule covers the top-level fields of a struct or a class.
  */
-import * as Equal from "effect/Equal"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import { fromBytes, type Key } from "../../core/keys/Key.ts"
+import { isSameValue, looksSame } from "../../backend/content.ts"
 import { isClass, keptFields, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { copy } from "./astCopies.ts"
@@ -34,26 +34,10 @@ const fieldCodecOf = (codec: Codec<any>, field: string | undefined): Codec<any> 
   return made
 }
 
-/** Compares plain data and dates without encoding them. `false` proves nothing. */
-const isPlainlySame = (a: any, b: any): boolean => {
-  if (Object.is(a, b)) return true
-  if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return false
-  const prototype = Object.getPrototypeOf(a)
-  if (prototype !== Object.getPrototypeOf(b)) return false
-  if (prototype === Date.prototype) return a.getTime() === b.getTime()
-  if (prototype === Array.prototype)
-    return a.length === b.length && a.every((each: unknown, i: number) => isPlainlySame(each, b[i]))
-  if (prototype !== Object.prototype) return false
-  const names = Reflect.ownKeys(a)
-  return (
-    names.length === Reflect.ownKeys(b).length && names.every((name) => name in b && isPlainlySame(a[name], b[name]))
-  )
-}
-
 /** Whether two values have the same stored form, each under its codec. With `field`, compares only that field. */
 export const isStoredAlike = (a: any, codecA: Codec<any>, b: any, codecB: Codec<any>, field?: string): boolean => {
   const [left, right] = field === undefined ? [a, b] : [a[field], b[field]]
-  if (isPlainlySame(left, right)) return true
+  if (isSameValue(left, right, "asStored")) return true
   const formOf = (value: any, codec: Codec<any>) => {
     const input = field === undefined ? value : field in value ? { [field]: value[field] } : {}
     return Result.getOrUndefined(Result.try(() => fromBytes(fieldCodecOf(codec, field).encode(input, 0, "").bytes)))
@@ -61,7 +45,7 @@ export const isStoredAlike = (a: any, codecA: Codec<any>, b: any, codecB: Codec<
   const form = formOf(a, codecA)
   if (form !== undefined && form === formOf(b, codecB)) return true
   // A Schema that needs a service has no stored form here, and one that encrypts has another each time.
-  return (form === undefined || form !== formOf(a, codecA)) && Equal.equals(left, right)
+  return (form === undefined || form !== formOf(a, codecA)) && looksSame(left, right, "asStored")
 }
 
 /**

@@ -4,13 +4,13 @@
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import * as Equal from "effect/Equal"
 import * as Stream from "effect/Stream"
 import { invalidInput, isOutage, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeMillis } from "../../backend/time/storeTime.ts"
 import { readsAmong } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { looksSame } from "../../backend/content.ts"
 import { isBatchRefused } from "../commits/PendingCommit.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -178,7 +178,7 @@ const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Ef
 export const liveQuery = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   store: StoreKey<any>,
-  { equivalence = Equal.equals, label }: LiveOptions<A>
+  { equivalence = (a, b) => looksSame(a, b, "exact"), label }: LiveOptions<A>
 ): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
   const run = runQuery(self, store, { label })
   const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))

@@ -5,18 +5,11 @@
  * functions put the objects of the earlier result in the place of equal new ones. Libraries for that, such as
  * TanStack's, don't recognize a row that has moved.
  */
-import * as Equal from "effect/Equal"
 // oxlint-disable-next-line no-restricted-imports -- these hashes are neither stored nor sent
 import * as Hash from "effect/Hash"
 import * as Option from "effect/Option"
-import { isIterable } from "effect/Predicate"
 import * as Schema from "effect/Schema"
-
-/**
- * Values that are nested deeper count as different. A transformation may decode to a cycle, on which the comparison
- * would never end.
- */
-const maxDepth = 32
+import { isSameValue } from "@weft/domain/internal/client"
 
 /** Rows with one hash that are compared. More could make the search quadratic. */
 const maxCandidates = 8
@@ -27,19 +20,7 @@ const isObject = (value: unknown): value is Record<string, unknown> => typeof va
 const isRecord = (value: object): boolean =>
   Object.getPrototypeOf(value) === Object.prototype || Option.isOption(value) || Schema.isSchema(value.constructor)
 
-/** `Equal.equals` would hide a change of a private field, a time zone or an order. In doubt, two values differ. */
-const isSame = (a: unknown, b: unknown, depth = 0): boolean => {
-  if (Object.is(a, b)) return true
-  if (!isObject(a) || !isObject(b) || Object.getPrototypeOf(a) !== Object.getPrototypeOf(b) || depth > maxDepth)
-    return false
-  const areSame = (left: ReadonlyArray<unknown>, right: ReadonlyArray<unknown>) =>
-    left.length === right.length && left.every((each, i) => isSame(each, right[i], depth + 1))
-  if (isRecord(a)) return areSame(Object.values(a), Object.values(b)) && areSame(Object.keys(a), Object.keys(b))
-  if (Array.isArray(a) || a instanceof Map || a instanceof Set || a instanceof Uint8Array)
-    return isIterable(b) && areSame([...a], [...b])
-  const isValue = Equal.isEqual(a) || a instanceof Date || a instanceof URL
-  return isValue && Equal.equals(a, b) && String(a) === String(b)
-}
+const isSame = (a: unknown, b: unknown): boolean => isSameValue(a, b, "exact")
 
 /** Returns `rows` with the objects of `earlier` for those that are unchanged, wherever they were. Costs O(n). */
 export const withUnchangedRows = <A>(earlier: ReadonlyArray<A>, rows: ReadonlyArray<A>): ReadonlyArray<A> => {
