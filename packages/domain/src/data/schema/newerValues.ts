@@ -14,6 +14,7 @@ import { equal, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { Codec } from "./Codec.ts"
+import type { Visibility } from "./replay.ts"
 import { restoreSchema } from "./restoreSchema.ts"
 
 /** The attempts that have read a value of which this process sees only a part. */
@@ -22,32 +23,41 @@ export const partialReaders: WeakSet<object> = sharedByCopies("partialReaders", 
 /** Reads values of one schema number. `codec` is the collection's own. */
 export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
 
-/**
- * Makes the reader for the values of a newer schema. `read` is `undefined` if the same bytes could mean another value
- * under this application's Schema. `isComplete` says that `read` accepts every value.
- */
-export const newerReader = (
+/** How an application reads the values of a newer schema. */
+export interface NewerReading {
+  readonly how: "newer"
+  readonly shape: Shape
+  readonly read: ValueReader
+  /** Set if only some values can be read. Throws `StoreError` (`Undecodable`) for the others. */
+  readonly check?: (value: Value, key: Key, codec: Codec<any>, visibilityOf: (value: Value) => Visibility) => void
+}
+
+/** Returns `undefined` if the same bytes could mean another value under this application's Schema. */
+export const newerReading = (
   stored: Numbered,
   own: Shape,
   refuse: (key: Key) => StoreError
-): { readonly read: ValueReader | undefined; readonly isComplete: boolean } => {
+): NewerReading | undefined => {
   // Decodes a copy of the value. The codec would cache its result in the original. A later read would then return that
   // result at once, and `newerReads` would not learn of that read.
-  const decode: ValueReader = (value, key, codec) => codec.decode(new Value(value.bytes), key)
+  const read: ValueReader = (value, key, codec) => codec.decode(new Value(value.bytes), key)
+  const reading: NewerReading = { how: "newer", shape: stored.shape, read }
   const known = withoutNewFields(stored.shape, own)
   // The new fields must not change how the known fields are laid out in the bytes. If they do, no value can be read.
-  if (!fits(known, stored.shape)) return { read: undefined, isComplete: false }
-  if (fits(known, own)) return { read: decode, isComplete: true }
-  if (!fits(own, known)) return { read: undefined, isComplete: false }
+  if (!fits(known, stored.shape)) return undefined
+  if (fits(known, own)) return reading
+  if (!fits(own, known)) return undefined
   // A known field has become wider in the newer schema, and the codec may silently drop what it does not expect there.
-  // So each value is tested: without its new fields, decoding and encoding it must give the same bytes again.
+  // So each value is tested: without its new fields, the codec must see all of it.
   const withoutNew = equal(known, stored.shape) ? undefined : transcoderOf(known, stored.number)
-  const read: ValueReader = (value, key, codec) => {
-    const rest = withoutNew !== undefined && equal(codec.shape, own) ? withoutNew(value, key) : value
-    if (!codec.isLossless(rest, stored.number, key)) throw refuse(key)
-    return decode(value, key, codec)
+  return {
+    ...reading,
+    check: (value, key, codec, visibilityOf) => {
+      const rest = withoutNew !== undefined && equal(codec.shape, own) ? withoutNew(value, key) : value
+      const visibility = visibilityOf(rest)
+      if (visibility !== "whole") throw visibility === "part" ? refuse(key) : mayLoseParts(key, stored.number)
+    }
   }
-  return { read, isComplete: false }
 }
 
 /**
@@ -166,6 +176,15 @@ export const wouldLoseFields = (key: Key, number: number): StoreError =>
     "An update or a move would lose a field that this process does not know",
     "If that release is newer, as during a deploy or after a rollback, update the value with it. " +
       `If this release has dropped the field, add a Migrations.migration from the Schema that has it. ${toDiscard}`
+  )
+
+export const mayLoseParts = (key: Key, number: number): StoreError =>
+  wouldLose(
+    key,
+    number,
+    "That release has changed what a transformation decodes to. " +
+      "Such a transformation has to be deterministic, or this process can't tell whether it sees the whole value",
+    "Use the newer release for this value"
   )
 
 /** The error for a value that this process reads through a migration back. */
