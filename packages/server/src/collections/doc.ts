@@ -11,7 +11,7 @@ import * as Stream from "effect/Stream"
 import type { Change, Options } from "@weft/domain/Changes"
 import type { DDoc } from "@weft/domain/DDoc"
 import { JsonCodec } from "@weft/domain/internal"
-import { docChildOf, noSuchDocChild } from "@weft/domain/internal/client"
+import { docChildOf, isSameValue, noSuchDocChild } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -20,6 +20,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
+import { nondeterministic } from "./nondeterministic.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 import { decodeNoticing, wouldDrop } from "./sentFields.ts"
 
@@ -123,6 +124,17 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       Effect.flatMap(partAt(sent.path), (doc) => run(doc, value))
     )
   const jsonOf = (doc: AnyDoc) => Effect.flatMap(doc.get, (value) => parts.toJson(doc.path, value))
+  /** Whether a part is as a client has read it. If its JSON differs at each read, the decoded values decide. */
+  const isStill = Effect.fnUntraced(function* (doc: AnyDoc, before: PartJson) {
+    const now = yield* jsonOf(doc)
+    if (Equal.equals(now, before)) return true
+    const again = yield* jsonOf(doc)
+    if (Equal.equals(now, again)) return false
+    const value = yield* parts.fromJson(doc.path, now)
+    if (!isSameValue(value, yield* parts.fromJson(doc.path, again), "asStored"))
+      return yield* nondeterministic(JSON.stringify(h.name), "a client's update")
+    return isSameValue(value, yield* parts.fromJson(doc.path, before), "asStored")
+  })
   const changesOf = (doc: AnyDoc, from: Options["from"]) =>
     Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => parts.toJson(at, value)))
   return {
@@ -131,10 +143,9 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
     // Writes only if the part is still as it was read.
     replace: rpc("write", { ...path, ...part, before: Schema.Struct(part), ...knownField }, Schema.Boolean, (p) =>
       withPart(p, (doc, value) => {
-        const isSame = Effect.map(jsonOf(doc), (json) => Equal.equals(json, p.before))
         const current = () => Effect.map(doc.get, Option.fromUndefinedOr)
         const write = doc.update(() => value)
-        return onlyIf(isSame, parts.fieldsOf(p.path).guard(h.name, p, current, write))
+        return onlyIf(isStill(doc, p.before), parts.fieldsOf(p.path).guard(h.name, p, current, write))
       })
     ),
     changes: changesFeed(

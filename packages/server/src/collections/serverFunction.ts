@@ -10,12 +10,12 @@ import { JsonCodec } from "@weft/domain/internal"
 import type { PartitionKey, Partitions } from "@weft/domain/Partitions"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { SchemaHint } from "@weft/domain/internal/client"
+import { contentText, type SchemaHint } from "@weft/domain/internal/client"
 import type * as Tx from "@weft/domain/Tx"
 import { patiently } from "../client/patiently.ts"
 import type { Remote } from "../client/Remote.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
-import { wire } from "../protocol/Wire.ts"
+import { wire, type Wire } from "../protocol/Wire.ts"
 import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
 import { argumentFields } from "./sentFields.ts"
 import { compareCall } from "./signatureTable.ts"
@@ -110,6 +110,15 @@ interface Keyed<P> {
 
 const IdempotencyKey = Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(256))
 
+/** Identifies a payload by its JSON, or by its content if the JSON differs each time, as with a random IV. */
+const identityOf = <P>(schema: Wire<P>, payload: P): Effect.Effect<unknown> => {
+  const encode = Schema.encodeEffect(JsonCodec.of(schema))
+  const json = Effect.orDie(Effect.suspend(() => encode(payload)))
+  return Effect.zipWith(json, json, (first, second) =>
+    JSON.stringify(first) === JSON.stringify(second) ? first : contentText(payload, "asStored")
+  )
+}
+
 interface FunctionTable<P, A, E> {
   readonly call: Call<P, A, E>
   readonly callWithKey: Call<Keyed<P>, A, E>
@@ -152,7 +161,7 @@ export const functionMember = ({ error, name, payload, store, success }: Declara
       run: (p) => local!(p.args),
       keyOf: (p: Keyed<unknown>) => ({
         key: p.idempotencyKey,
-        payload: Effect.orDie(Schema.encodeEffect(JsonCodec.of(args))(p.args)),
+        payload: identityOf(args, p.args),
         millis: local!["~serverFunction"].keyMillis
       })
     }

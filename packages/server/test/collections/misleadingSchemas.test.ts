@@ -1,0 +1,85 @@
+/** Clients work with Schemas that encode differently each time, and with classes that are equal by their id. */
+import { Effect, Layer, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import { DDoc, DRef, Store } from "@weft/domain"
+import { Entity, Hidden, hiddenIn, Sealed } from "@weft/domain/test/schemas/misleading"
+import type { Remote } from "../../src/client/Remote.ts"
+import { Collections, ServerFunction, ServerQuery } from "../../src/index.ts"
+import { protocol, serve } from "../support/connection.ts"
+
+const entity = (card: string) => new Entity({ id: 1, card })
+const payments = DRef.make("payments", { value: Schema.Int, initial: 0 })
+const charge = () =>
+  Effect.andThen(
+    payments.update((n) => n + 1),
+    payments.get
+  )
+const doc = DDoc.make("doc", { value: Schema.Struct({ owner: Entity }), initial: { owner: entity("a") } })
+const hiddenDoc = (name: string, stored: Schema.Codec<string>) =>
+  DDoc.make(name, { value: Schema.Struct({ card: hiddenIn(stored) }), initial: { card: new Hidden("a") } })
+const api = {
+  doc,
+  opaque: hiddenDoc("opaque", Schema.String),
+  sealed: hiddenDoc("sealed", Sealed),
+  pay: ServerFunction.make("pay", { payload: { owner: Entity }, success: Schema.Int, run: charge }),
+  paySealed: ServerFunction.make("paySealed", {
+    payload: { card: hiddenIn(Sealed) },
+    success: Schema.Int,
+    run: charge
+  }),
+  owner: ServerQuery.make("owner", {
+    payload: { token: Sealed },
+    success: Entity.pipe(Schema.overrideToEquivalence(() => (a, b) => a.id === b.id)),
+    run: () => doc.at("owner").get
+  })
+}
+const remote = Collections.remote(api)
+
+const withClient = (
+  name: string,
+  body: () => Generator<Effect.Effect<unknown, unknown, Remote | Store>, void, never>
+) =>
+  it(name, () =>
+    Effect.gen(function* () {
+      const port = yield* serve(Collections.rpcs(api), Collections.layerHandlers(api), "binary")
+      yield* Effect.provide(Effect.gen(body), Layer.provide(Collections.layerRemote(api), protocol(port, "binary")))
+    }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise)
+  )
+
+withClient("an update of a document ends, and loses no write that came in between", function* () {
+  const run = Effect.runSyncWith(yield* Effect.context<Store>())
+  yield* remote.doc.update(({ owner }) => {
+    run(doc.set({ owner: entity("b") }))
+    return { owner: entity(`${owner.card}!`) }
+  })
+  yield* remote.opaque.update(({ card }) => {
+    run(api.opaque.set({ card: new Hidden("b") }))
+    return { card: new Hidden(`${card.text}!`) }
+  })
+  expect([(yield* doc.get).owner.card, (yield* api.opaque.get).card.text]).toEqual(["b!", "b!"])
+})
+
+withClient("an idempotency key recognizes its payload, and refuses another", function* () {
+  const pay = (card: string) => remote.pay({ owner: entity(card) }, { idempotencyKey: "order" })
+  expect([yield* pay("a"), yield* pay("a")]).toEqual([1, 1])
+  expect(String(yield* Effect.flip(pay("b")))).toContain("another payload")
+})
+
+withClient("the error names the rule if neither JSON nor content can be compared", function* () {
+  const pay = remote.paySealed({ card: new Hidden("a") }, { idempotencyKey: "order" })
+  for (const call of [Effect.asVoid(pay), remote.sealed.update((same) => same)])
+    expect(String(yield* Effect.flip(call))).toContain("has to be deterministic")
+  expect(yield* payments.get).toBe(0)
+})
+
+for (const [where, query] of Object.entries({ server: api.owner, client: remote.owner }))
+  withClient(`a live query on the ${where} emits a changed entity`, function* () {
+    const live: Stream.Stream<Entity, unknown, Remote | Store> = query.live({ token: "a" })
+    const change = () => doc.set({ owner: entity("b") })
+    const seen = yield* live.pipe(Stream.tap(change), Stream.take(2), Stream.runCollect)
+    expect(seen.map(({ card }) => card)).toEqual(["a", "b"])
+  })
+
+it("a live query has one key for each payload", () => {
+  expect(new Set(["a", "a", "b"].map((token) => remote.owner.with({ token }).key)).size).toBe(2)
+})
