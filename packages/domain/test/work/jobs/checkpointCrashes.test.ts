@@ -7,14 +7,14 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DJobs, Sessions } from "../../../src/index.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import { Sealed } from "../../support/schemas/misleading.ts"
 import { until } from "../../support/until.ts"
 import { makeProcesses } from "./model/processes.ts"
 
-const jobs = DJobs.make("jobs", { value: Schema.Int, checkpoint: Schema.Int })
-
 /** Kills up to 12 processes, each after its handler has saved a checkpoint. Returns the job after each crash. */
-const crashes = (checkpointOf: (attempt: number) => number) =>
+const crashes = (checkpointOf: (attempt: number) => number, checkpoint: Schema.Codec<number, unknown> = Schema.Int) =>
   Effect.gen(function* () {
+    const jobs = DJobs.make("jobs", { value: Schema.Int, checkpoint })
     const processes = makeProcesses()
     const caller = yield* processes.open
     const id = yield* caller.run(jobs.add(0))
@@ -45,4 +45,9 @@ it("a new checkpoint resets the count of crashes, but not the attempts", async (
 it("the same checkpoint again does not", async () => {
   const seen = await new Sim({ seed: 1 }).run(crashes(() => 7))
   expect(seen.at(-1)).toMatchObject({ state: "dead", attempts: 10, checkpoint: 7 })
+})
+
+it("neither does the same checkpoint with another IV", async () => {
+  const seen = await new Sim({ seed: 1 }).run(crashes(() => 7, Sealed.pipe(Schema.decodeTo(Schema.FiniteFromString))))
+  expect(seen.at(-1)).toMatchObject({ state: "dead", attempts: 10 })
 })

@@ -7,6 +7,7 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../../../backend/errors.ts"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
+import { isSameValue } from "../../../../backend/content.ts"
 import { tryRead } from "../../../../data/schema/CollectionValues.ts"
 import { checkRoomToGrow } from "../../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
@@ -14,6 +15,7 @@ import { maxMetadataBytes } from "../JobCells.ts"
 import { entryOf, type StoredJob } from "../JobKeys.ts"
 import type { JobMetadata } from "../JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "../newJob.ts"
+import type { Output } from "./outputCodec.ts"
 import { outputOf, type Outputs } from "./Outputs.ts"
 
 /** Most characters of the JSON of a checkpoint. Each change of the job's state copies it. */
@@ -21,6 +23,13 @@ const maxCheckpointCharacters = 16_000
 
 /** Returns how many of a job's processes have died since its last new checkpoint. */
 export const crashesInARow = ({ crashes = 0, forgiven = 0 }: JobMetadata): number => crashes - forgiven
+
+/** A Schema that encrypts gives other JSON each time, so different JSON is also compared by what it decodes to. */
+const isSameOutput = <C>(tx: TxView, outputs: Outputs<C>, id: string, a: Output, b: Output): boolean => {
+  if (JSON.stringify(a.value) === JSON.stringify(b.value)) return true
+  const compare = () => isSameValue(outputs.decode(tx, id, a), outputs.decode(tx, id, b), "exact")
+  return a.schema === b.schema && Result.getOrElse(tryRead(compare), () => false)
+}
 
 /**
  * Returns the fields of a job's metadata after its handler has saved a checkpoint. `key` is that of its entry. Throws
@@ -41,7 +50,7 @@ export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, k
   checkRoomToGrow(tx, key, entryOf({ ...job, metadata: { ...metadata, checkpoint } }), maxMetadataBytes)
   // A new checkpoint shows progress, and so resets the counts of crashes, interruptions and postponements. The same
   // checkpoint does not. Otherwise a handler that saves it and then kills its process would run for ever.
-  const isNew = text !== JSON.stringify(metadata.checkpoint?.value)
+  const isNew = metadata.checkpoint === undefined || !isSameOutput(tx, outputs, id, metadata.checkpoint, checkpoint)
   const interruptions = isNew ? undefined : metadata.interruptions
   const postponements = isNew ? undefined : metadata.postponements
   return { checkpoint, interruptions, postponements, forgiven: isNew ? metadata.crashes : metadata.forgiven }
