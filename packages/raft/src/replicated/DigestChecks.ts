@@ -41,6 +41,7 @@ interface Check {
 
 const cure =
   "Make sure that all nodes run the same functions, and that these use nothing but their arguments. " +
+  "The Schema of the state has to be deterministic, too. " +
   "Then stop the node with the wrong state, call `compact` on the leader, and start the node with an empty log"
 
 const computeDigests = Effect.fnUntraced(function* ({ states }: Check) {

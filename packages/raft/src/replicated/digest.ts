@@ -17,6 +17,7 @@ import * as HashMap from "effect/HashMap"
 import * as HashSet from "effect/HashSet"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
+import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { type Codec, uncheckedCodec } from "./Definition.ts"
@@ -78,7 +79,7 @@ const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
 }
 
 /** The declared types that the digest can look into by itself. Other declared types must be encoded first. */
-const walked = /\/(Option|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/
+const walked = /\/(Option|Redacted|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/
 
 /**
  * Whether a value must be encoded by its Schema before it can be walked, because it has a part of a declared type that
@@ -178,6 +179,7 @@ class Digester {
     else if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, yield [key, first, 0])]
     else if (isSet(value)) yield* unordered(value, first, position)
     else if (Option.isOption(value)) yield* ordered(Option.toArray(value), () => first, position)
+    else if (Redacted.isRedacted(value) && first !== undefined) yield [Redacted.value(value), first, position]
     else if (Array.isArray(value) && guide?._tag === "Arrays") {
       const { elements, rest } = guide
       yield* ordered(value, (i) => elements[i] ?? rest[Math.max(0, rest.length - value.length + i)], position)

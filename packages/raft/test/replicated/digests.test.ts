@@ -1,11 +1,31 @@
 /** Nodes notice when their states differ, and only then. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, HashMap, HashSet, Logger, Option, Schema, SchemaGetter, Stream } from "effect"
+import {
+  Duration,
+  Effect,
+  Exit,
+  HashMap,
+  HashSet,
+  Logger,
+  Option,
+  Redacted,
+  Schema,
+  SchemaGetter,
+  Stream
+} from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { finish } from "../../src/replicated/digest.ts"
 import { COLLIDING, ids, startNode } from "../support/objects.ts"
+
+let nonce = 0
+const Sealed = Schema.String.pipe(
+  Schema.decode({
+    decode: SchemaGetter.transform((text) => text.split(":")[1]!),
+    encode: SchemaGetter.transform((text) => `${nonce++}:${text}`)
+  })
+)
 
 const adding = (step: number) => ({
   counter: Replicated.define({
@@ -76,6 +96,13 @@ describe("a digest", () => {
 
   it.each<readonly [string, Parameters<typeof instanceOf>[0], unknown, unknown, unknown]>([
     ["a hash map", Entries, ...maps],
+    [
+      "a secret with a random IV",
+      Schema.RedactedFromValue(Sealed),
+      Redacted.make("a"),
+      Redacted.make("a"),
+      Redacted.make("b")
+    ],
     [
       "a hash map in a union",
       Schema.NullOr(Schema.Option(Entries)),
