@@ -149,7 +149,8 @@ export const survey = Effect.fnUntraced(function* (
     const choice = work === undefined ? routeOf(stored) : undefined
     const route = choice === "local" ? undefined : choice
     const difference = route === everywhere ? yield* differenceIn(stores, stored) : undefined
-    if (difference !== undefined) unplaced.set(name, `${difference}. For \`everywhere\`, make them equal`)
+    if (difference !== undefined)
+      unplaced.set(name, `${difference}. For \`everywhere\`, make them equal, with a Schema that is deterministic`)
     const sources = route === everywhere ? stores.slice(0, 1) : stores
     const { canJoin, entries } = yield* measure(sources, stored, route, (count) => onPage(name, count))
     if (entries === 0) continue
