@@ -245,7 +245,7 @@ describe("value codec", () => {
       ],
       [Schema.Struct({ data: Schema.Any }), { data: [1, NaN] }, 'NaN at ["data"][1] would read back as null'],
       [Schema.Record(Schema.String, Schema.Unknown), { a: { b: undefined } }, "would read back as absent"],
-      [Schema.Option(Schema.Unknown), Option.some(new Map([[1, 2]])), "would read back as {}"],
+      [Schema.Option(Schema.Unknown), Option.some(new Map([[1, 2]])), "would read back as an object"],
       [Schema.ReadonlyMap(Schema.String, Schema.Json), new Map([["a", -0]]), "would read back as 0"],
       [Schema.fromJsonString(Schema.Unknown), { at: new Date(0) }, 'at ["at"]'],
       [Schema.Union([Schema.Int, Schema.DateFromMillis]), new Date(5), "would read back as 5"],
@@ -262,12 +262,12 @@ describe("value codec", () => {
       [
         Schema.Union([Schema.Record(Schema.String, Schema.Int), Schema.ReadonlyMap(Schema.String, Schema.Int)]),
         new Map([["a", 1]]),
-        "would read back as {}"
+        "would read back as an object"
       ],
       [
         Schema.Union([Schema.Struct({ a: Schema.optionalKey(Schema.Int) }), Schema.ReadonlySet(Schema.Int)]),
         new Set([1]),
-        "would read back as {}"
+        "would read back as an object"
       ],
       [Tree, nested(600), "it would not read back"]
     ] as const) {

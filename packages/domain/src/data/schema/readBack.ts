@@ -31,12 +31,21 @@ export interface RoundTripDiff {
   readonly read: unknown
 }
 
+/** Shows a primitive, but only the kind of an object, because an error must not quote a whole record. */
+export const withoutContents = (value: unknown): string => {
+  if (Object(value) !== value) return Formatter.format(value).slice(0, 60)
+  if (Array.isArray(value)) return "an array"
+  const name: unknown = Object.getPrototypeOf(value)?.constructor?.name
+  return typeof name === "string" && name !== "Object" ? `an instance of ${name}` : "an object"
+}
+
 /** Shows a part of a value. A `Date` looks like its string, so both get the name of their type. */
 const formatPart = (part: unknown): string => {
   if (part === absent) return "absent"
-  const text = Formatter.format(part).slice(0, 60)
-  if (typeof part === "string") return `the string ${text}`
-  return part instanceof Date ? `the Date ${text}` : text
+  if (part instanceof Date) return `the Date ${Formatter.format(part)}`
+  if (Option.isOption(part)) return Option.isSome(part) ? `some(${formatPart(part.value)})` : "none()"
+  if (Redacted.isRedacted(part)) return Formatter.format(part)
+  return typeof part === "string" ? `the string ${withoutContents(part)}` : withoutContents(part)
 }
 
 /** Says what would be lost, and what to do. */

@@ -88,21 +88,19 @@ it.effect("a Schema that can't be stored gets the advice for its own fault", () 
   }).pipe(inStore)
 )
 
-it.effect("a value that does not fit is shown, without its secrets", () =>
+it.effect("the error of a value that does not fit names the field, and quotes no record or string", () =>
   Effect.gen(function* () {
-    const secret = Redacted.make("SECRET")
-    const circular: Record<string, unknown> = { secret }
-    circular["self"] = circular
-    const map = mapOf(Schema.Struct({ name: text, secret: Schema.optionalKey(Schema.Int) }))
+    const map = mapOf(Schema.Struct({ name: text, more: Schema.optionalKey(Schema.Unknown) }))
     for (const [value, shown] of [
-      [{ name: 1n, secret }, '{"name":1n,"secret":<redacted>}'],
-      [{ name: "Ada", secret }, '{"name":"Ada","secret":<redacted>}'],
-      [circular, '{"secret":<redacted>,"self":[Circular]}'],
-      [{ name: new Map([[NaN, Option.some(secret)]]) }, '{"name":Map([[NaN,some(<redacted>)]])}'],
-      [{ name: ["x".repeat(500)] }, `{"name":["${"x".repeat(89)}…`]
+      [{ name: 1n, more: "SECRET" }, 'at ["name"] (given: an object)'],
+      [{ name: "SECRET", more: new Set(["SECRET"]) }, 'an instance of Set at ["more"] would read back as an object'],
+      [["SECRET"], "(given: an array)"],
+      ["SECRET", "(given: a string)"],
+      [NaN, "(given: NaN)"],
+      [undefined, "(given: undefined)"]
     ] as const) {
       const message = yield* messageOf(map.set("a", value))
-      expect(message).toContain(`(given: ${shown})`)
+      expect(message).toContain(shown)
       expect(message).not.toContain("SECRET")
     }
     const withSecrets = mapOf(Schema.Struct({ secret: Schema.Redacted(text) }))
