@@ -193,6 +193,15 @@ export const formatEntry = (key: Key): string => {
   return cut(formatPart(name)) + (rest.length === 0 ? "" : ` (key ${cut(rest.map(formatPart).join(", "))})`)
 }
 
+/** Returns the field `collection` of an error about this key, unless the key is one of Weft's own. */
+export const inCollection = (key: Key): { readonly collection?: string } => {
+  const [name] = partsIfTuple(key) ?? []
+  return typeof name === "string" ? { collection: name } : {}
+}
+
+/** Returns the fields `key` and `collection` of an error about this key. */
+export const atKey = (key: Key) => ({ key: format(key), ...inCollection(key) })
+
 /** Formats one part for a message. */
 export const formatPart = (part: Part): string => {
   if (typeof part === "string") return JSON.stringify(part)

@@ -10,7 +10,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaTransformation from "effect/SchemaTransformation"
 import { checkLength, encodePart, encodeTuplePrefix, stampBytes } from "../../core/keys/KeyCodec.ts"
-import { decodePart, format } from "../../core/keys/KeyDecode.ts"
+import { atKey, decodePart, format, inCollection } from "../../core/keys/KeyDecode.ts"
 import { type Key, KeyError, type Part, Stamp } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { corrupt, invalidInput, limitExceeded, undecodable } from "../../backend/errors.ts"
@@ -109,7 +109,7 @@ export class KeyOf<K> {
   }
 
   private encodeUncached(prefix: Key, key: K): Key {
-    return this.appendPart(prefix, this.toPart(key))
+    return this.appendPart(prefix, this.toPart(key, prefix))
   }
 
   /**
@@ -121,20 +121,21 @@ export class KeyOf<K> {
     return this.encodeQuickly === undefined ? keys.map((key) => this.toPart(key)) : keys
   }
 
-  private toPart(key: K): Part {
+  /** `prefix` lets an error name the collection. */
+  private toPart(key: K, prefix: Key = ""): Part {
     if (typeof key === this.primitiveType) return key as Part
     const plain = this.encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return plain as Part
     const exit = this.primitiveType === undefined ? this.runEncoder(key) : undefined
     if (exit === undefined)
-      throw this.invalid(`expected a ${this.primitiveType}, got ${key === null ? "null" : typeof key}`)
+      throw this.invalid(`expected a ${this.primitiveType}, got ${key === null ? "null" : typeof key}`, prefix)
     if (Exit.isFailure(exit)) {
       const isShort = Array.isArray(key) && key.length < this.wholeLength
       const advice = isShort ? ". To select keys by their first parts, use `prefix` in a range" : ""
-      throw this.invalid(messageOf(exit) + advice)
+      throw this.invalid(messageOf(exit) + advice, prefix)
     }
-    if (mayLose(this.ast)) this.checkReadBack(key, exit.value)
+    if (mayLose(this.ast)) this.checkReadBack(key, exit.value, prefix)
     return exit.value as Part
   }
 
@@ -142,11 +143,11 @@ export class KeyOf<K> {
    * Throws `StoreError` (`InvalidInput`) if a key would decode to another key. Both keys would otherwise share one
    * entry.
    */
-  private checkReadBack(key: K, encoded: unknown): void {
+  private checkReadBack(key: K, encoded: unknown, prefix: Key): void {
     const read = this.runDecoder(encoded)
-    if (Exit.isFailure(read)) throw this.invalid(messageOf(read))
+    if (Exit.isFailure(read)) throw this.invalid(messageOf(read), prefix)
     const diff = findRoundTripDiff(this.ast, key, read.value)
-    if (diff !== undefined) throw this.invalid(formatDiff(diff))
+    if (diff !== undefined) throw this.invalid(formatDiff(diff), prefix)
   }
 
   /** Appends the beginning of a string, or the first parts of a tuple. Throws like `encode`. */
@@ -182,8 +183,11 @@ export class KeyOf<K> {
     }
   }
 
-  private invalid(why: string): StoreError {
-    return invalidInput(`A key of ${this.label} does not fit its Schema: ${why}. Nothing was read or written`)
+  private invalid(why: string, prefix: Key): StoreError {
+    return invalidInput(
+      `A key of ${this.label} does not fit its Schema: ${why}. Nothing was read or written`,
+      inCollection(prefix)
+    )
   }
 
   /** Decodes the key that begins at `offset` of a stored key. Throws `StoreError` (`Corrupt`, `Undecodable`). */
@@ -201,7 +205,7 @@ export class KeyOf<K> {
       exit === undefined ? `a ${this.primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
     throw undecodable(
       `A stored key of ${this.label} does not decode: ${why}. The entry ${format(key)} is unchanged. Perhaps a newer version of the application wrote it`,
-      { key: format(key) }
+      atKey(key)
     )
   }
 }

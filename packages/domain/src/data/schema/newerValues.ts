@@ -8,7 +8,7 @@ import { sharedByCopies } from "../../backend/copies.ts"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
+import { atKey, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { fits, type Numbered, withoutNewFields } from "../../core/values/ShapeOrder.ts"
 import { equal, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -164,7 +164,7 @@ export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): 
 const wouldLose = (key: Key, number: number, what: string, advice: string): StoreError =>
   undecodable(
     `The value of ${formatEntry(key)} was written by another release (schema number ${number}). ${what}. Nothing was written. ${advice}`,
-    { key: format(key), newerSchema: number }
+    { ...atKey(key), newerSchema: number }
   )
 
 const toDiscard = "To discard the rest, remove the value, or set it without reading it first"

@@ -8,12 +8,16 @@ import type { Value } from "../../core/values/Value.ts"
 import { corrupt, invalidInput, limitExceeded, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { TxView } from "./TxView.ts"
+import { inCollection } from "../../core/keys/KeyDecode.ts"
 
 export const notCounter = (key: Key): StoreError =>
   corrupt("The cell is used as a counter, but holds another kind of value. It was not changed.", { key })
 
 export const overflow = (key: Key, what: string): StoreError =>
-  invalidInput(`A counter can't ${what}. It holds only whole numbers up to 2^53 - 1. It was not changed.`, { key })
+  invalidInput(`A counter can't ${what}. It holds only whole numbers up to 2^53 - 1. It was not changed.`, {
+    key,
+    ...inCollection(key)
+  })
 
 export const failedAddition = ({ delta, key, reason }: FailedAddition): StoreError =>
   reason === "overflow" ? overflow(key, `change by ${delta}`) : notCounter(key)
@@ -21,13 +25,13 @@ export const failedAddition = ({ delta, key, reason }: FailedAddition): StoreErr
 export const keyTooLong = (key: Key, length: number, max: number): StoreError =>
   limitExceeded(
     `The key has ${length} bytes, but this store allows at most ${max}. Nothing was written. Use a shorter key.`,
-    { limit: "keyBytes", max, actual: length, key: key.slice(0, 64) }
+    { limit: "keyBytes", max, actual: length, key: key.slice(0, 64), ...inCollection(key) }
   )
 
 export const valueTooLarge = (key: Key, size: number, max: number): StoreError =>
   limitExceeded(
     `The value has ${size} bytes, but this store allows at most ${max}. Nothing was written. Split the value.`,
-    { limit: "valueBytes", max, actual: size, key }
+    { limit: "valueBytes", max, actual: size, key, ...inCollection(key) }
   )
 
 /** The limits of the store in which a transaction runs. */

@@ -1,6 +1,6 @@
 /** Errors for common mistakes name the cause, and their advice works. `types/errors.ts.fixture` has those of the compiler. */
 import { expect, it } from "@effect/vitest"
-import { Effect, Option, Redacted, Schema } from "effect"
+import { Effect, Redacted, Schema } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { DCounter, DJobs, DList, DMap, DQueue, DRef, DSet, DDoc, Store } from "../../../src/index.ts"
 

@@ -4,14 +4,12 @@
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { storeError, unavailable } from "@weft/domain/internal/errors"
-import { ReachesRawStore } from "../../auth/rawStore.ts"
-import { Caller } from "../../auth/Caller.ts"
 import { defectOf, ServerDefect } from "../../protocol/protocolError.ts"
+import { seesDefects } from "./visibility.ts"
 
 const reasonOf = (what: string, commit: CommitId | undefined) =>
   commit === undefined
@@ -35,10 +33,8 @@ const adviceFor = (defect: unknown): string =>
 const report = (name: string, defect: unknown): Effect.Effect<string> =>
   Effect.andThen(
     Effect.logError(`${name} has a defect${adviceFor(defect)}`, Cause.die(defect)),
-    Effect.map(Effect.all([Effect.serviceOption(Caller), ReachesRawStore]), ([caller, reaches]) => {
-      // A run that several readers share has no caller.
-      const isAdministrator = Option.exists(caller, ({ _tag }) => _tag === "Administrator")
-      const shown = isAdministrator && reaches ? defect : hidden
+    Effect.map(seesDefects, (sees) => {
+      const shown = sees ? defect : hidden
       return `The server has failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`
     })
   )

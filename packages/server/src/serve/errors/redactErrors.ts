@@ -1,7 +1,6 @@
 /**
- * Keeps the text of a `StoreError` from end users. It may name the hosts, paths and roles of the store. A function or a
- * query runs with the server's rights, so its error may also quote the keys and values of other users. An end user gets
- * only the reason, and the server's log the message. A text passes only if its tag or code shows that it is harmless.
+ * Takes the details out of a `StoreError`, for a caller who may not see them (`visibility.ts`). That caller gets the
+ * reason, its code and its outcome, and the server's log gets the message.
  */
 import * as Effect from "effect/Effect"
 import {
@@ -19,34 +18,38 @@ import {
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { RetriesExhausted } from "@weft/domain/Tx"
-import { currentCaller } from "../../auth/Caller.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
+import { type MaySee, unlessEndUser } from "./visibility.ts"
+
+const codeOf = <Code>({ code }: { readonly code?: Code }) => (code === undefined ? {} : { code })
 
 /**
  * Returns the same kind of error without its details. Returns `undefined` if the error is only about the caller, who
  * may then see all of it.
  */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
-  const outcome = reason._tag === "CommitUnknown" ? "It has taken effect once or not at all" : "Nothing was changed"
+  const outcome = reason.mayHaveTakenEffect ? "It has taken effect once or not at all" : "Nothing was changed"
   const limit = "limit" in reason ? ` (${reason.limit} is ${reason.max})` : ""
   const message = `${label} has failed${limit}. ${outcome}. The details may be about the store or other users, so only the log of the server has them`
   switch (reason._tag) {
     case "NotUnique":
       return notUnique(message, { index: reason.index, key: "" })
     case "InvalidInput":
-      return reason.code === "IdempotencyKeyReused" ? undefined : invalidInput(message)
+      return reason.code === "IdempotencyKeyReused" ? undefined : invalidInput(message, codeOf(reason))
     case "LimitExceeded":
       // `actual` could be the size of another user's value.
       return limitExceeded(message, { limit: reason.limit, max: reason.max, actual: reason.max })
     case "Undecodable":
-      return undecodable(message, { key: "" })
+      return undecodable(message, { key: "", ...codeOf(reason) })
     case "Corrupt":
       return corrupt(message)
     case "SchemaMismatch":
-      return reason.code === "Outdated" ? undefined : schemaMismatch(message, { collection: reason.collection })
+      return reason.code === "Outdated"
+        ? undefined
+        : schemaMismatch(message, { collection: reason.collection, ...codeOf(reason) })
     case "Unavailable":
-      return unavailable(message, reason.code && { code: reason.code })
+      return unavailable(message, codeOf(reason))
     case "Closed":
       return unavailable(message)
     case "CommitUnknown":
@@ -56,7 +59,7 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
       // server.
       return ["MissingRight", "NotOffered", "SessionEnded", "NoSuchTenant"].includes(reason.code ?? "")
         ? undefined
-        : denied(message)
+        : denied(message, codeOf(reason))
     case "Overloaded":
       return overloaded(message, { limit: reason.limit, max: reason.max })
     case "UnsupportedEffect":
@@ -77,7 +80,7 @@ const withoutKeys = ({ conflict: { attempt, elapsedMillis, local }, label }: Ret
 export const isAboutCollection = (error: unknown): boolean =>
   StoreError.is(error) && ["NotUnique", "Undecodable", "SchemaMismatch"].includes(error.reason._tag)
 
-/** Returns the error that an end user gets for a failure. */
+/** Returns an error without its details, or the same error if it has none to hide. */
 type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
 
 /**
@@ -98,8 +101,11 @@ export const redactErrors = (label: string): RedactErrors => {
 }
 
 /** Returns a function that fails with an error, as the current caller may see it. */
-export const failForCaller = (label: string) => {
+export const failForCaller = (label: string, maySee: MaySee = unlessEndUser) => {
   const redact = redactErrors(label)
   return <E>(error: E): Effect.Effect<never, E | StoreError> =>
-    Effect.flatMap(currentCaller, ({ _tag }) => (_tag === "EndUser" ? Effect.flip(redact(error)) : Effect.fail(error)))
+    Effect.flatMap(
+      Effect.orElseSucceed(maySee(error), () => false),
+      (sees) => (sees ? Effect.fail(error) : Effect.flip(redact(error)))
+    )
 }

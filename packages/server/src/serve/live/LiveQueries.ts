@@ -30,6 +30,7 @@ import type { Call, Guards } from "../calls/middleware.ts"
 import { progressQuery } from "../calls/Mutation.ts"
 import { requireFit } from "../calls/verdicts.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
+import { ifReadable, type MaySee } from "../errors/visibility.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { servicesOf } from "../partitions/partitionOf.ts"
@@ -121,7 +122,7 @@ export class LiveQueries {
     members: Plan["members"],
     guard: Guards,
     context: Context.Context<never>,
-    hasEndUsers: boolean,
+    visibilityOf: (member: Member) => MaySee,
     memory: Memory,
     partitions: Partitions | undefined
   ) {
@@ -130,14 +131,16 @@ export class LiveQueries {
     this.memory = memory
     this.guard = guard
     this.context = Context.omit(Caller)(context)
-    for (const [tag, { query, signature, store }] of members)
+    for (const [tag, member] of members) {
+      const { query, signature, store } = member
       if (query !== undefined)
-        this.served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
+        this.served.set(tag, { query: new ServedQuery(tag, query, visibilityOf(member)), signature, store: store!.key })
+    }
     for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
       const query = new ServedQuery(
         progressTag(store.key),
         progressQuery(store, store.key === Store.key && partitions ? () => partitions.ofMutations : undefined),
-        hasEndUsers
+        ifReadable(() => Effect.succeed(false))
       )
       this.served.set(progressTag(store.key), { query, store: store.key })
       this.ofProgress.add(query)
@@ -224,6 +227,8 @@ export class LiveQueries {
       watch,
       runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries", queries[0]!.setting)),
       checkOf: (served) => this.checkOf(served, own, this.isApart(store.key), watch),
+      // Only the answer for a user needs the store with the rights.
+      maySee: ({ maySee }, error) => (caller._tag === "User" && watch ? watch.read(maySee(error)) : maySee(error)),
       admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
         const open: Open = (place) => {

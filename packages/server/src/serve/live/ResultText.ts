@@ -75,6 +75,8 @@ export interface Items {
 let made = 0
 
 export class ResultText {
+  /** Set if this is a redacted error: the original, and its text for the subscribers who may see it. */
+  details: { readonly error: unknown; readonly text: ResultText } | undefined = undefined
   private readonly number = made++
   /** Texts share the pieces of unchanged items. So a new text needs little memory, and is compared quickly. */
   private readonly pieces: Array<string>

@@ -21,6 +21,7 @@ import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
 import { countFailure } from "../errors/countFailure.ts"
 import { closedAsUnavailable, reportingDefects } from "../errors/defects.ts"
 import { failForCaller, redactErrors } from "../errors/redactErrors.ts"
+import type { MaySee } from "../errors/visibility.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
 import type { ResultText } from "./ResultText.ts"
 
@@ -66,21 +67,21 @@ export class ServedQuery {
    * the subscriber gets that error instead.
    */
   readonly authorization: ServedQuery | undefined
+  /** Tells whether a subscriber gets the `details` of an error. */
+  readonly maySee: MaySee
   private readonly query: QueryBody<unknown, unknown, unknown>
   private readonly decode: (json: string) => Effect.Effect<unknown, StoreError>
   private readonly failForCaller: ReturnType<typeof failForCaller>
   private readonly valueText: Encoder
   private readonly errorText: (error: unknown) => Effect.Effect<ResultText>
 
-  /**
-   * If the server `hasEndUsers`, errors are redacted for everyone, because any result may be shared with an end user.
-   */
-  constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
+  constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, maySee: MaySee) {
     this.label = `${tag}.live`
     this.name = query.name
     this.lifetimeMillis = query.lifetimeMillis
     this.query = query
-    this.failForCaller = failForCaller(this.label)
+    this.maySee = maySee
+    this.failForCaller = failForCaller(this.label, maySee)
     const decode = decoderOf(query.payload)
     this.decode = (json) =>
       Effect.matchEffect(decode(json), {
@@ -89,12 +90,16 @@ export class ServedQuery {
       })
     this.authorization =
       query.authorize &&
-      new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, hasEndUsers)
+      new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, maySee)
     this.valueText = encoderOf("result", valuePrefix, query.success)
     const errorText = encoderOf("error", errorPrefix, failuresOf(query.error))
-    const shown = redactErrors(this.label)
-    this.errorText = (error) =>
-      hasEndUsers ? Effect.flatMap(shown(error), errorText) : errorText(closedAsUnavailable(error))
+    const redact = redactErrors(this.label)
+    this.errorText = Effect.fnUntraced(function* (error) {
+      const redacted = yield* redact(error)
+      const text = yield* errorText(redacted)
+      if (redacted !== error) text.details = { error, text: yield* errorText(closedAsUnavailable(error)) }
+      return text
+    })
   }
 
   /**

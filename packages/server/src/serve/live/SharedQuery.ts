@@ -282,9 +282,10 @@ export class SharedQuery {
       return Effect.flatMap(this.textOf(outcome), (text) => {
         this.timer?.interruptUnsafe()
         // If the text is unchanged, keep the earlier object, so that its subscribers keep sharing its cached patches.
+        // Two errors may differ only in their details.
         const earlier = this.result?.text
         const result = new Result(
-          text?.equals(earlier) === true ? earlier : text,
+          text?.equals(earlier) === true && text.details === undefined ? earlier : text,
           run?.version ?? -1,
           run?.attempt.clockMillis,
           run

@@ -52,6 +52,8 @@ export class Subscription implements Follower {
   refusal: StoreError | undefined
   /** The result that the client has. */
   text: ResultText | undefined
+  /** The error whose `details` the client may have. */
+  seesDetailsOf: ResultText | undefined
   /** What the client was last told of `text` (`Update`). */
   private state: number | undefined
   /** The client must not get a result that is older. */
@@ -158,7 +160,8 @@ export class Subscription implements Follower {
     const holds = !behind.includes(source!)
     if (!holds && result.until < minVersion) return this.update(undefined, 0)
     this.minVersion = holds ? version : result.until
-    return this.update(result.text, Number(holds && result.text !== undefined))
+    const text = result.text === this.seesDetailsOf ? result.text?.details?.text : result.text
+    return this.update(text, Number(holds && text !== undefined))
   }
 
   /**

@@ -32,7 +32,7 @@ import {
 } from "../../../core/commits/Generations.ts"
 import { type Key, type Part, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
-import { decodePart, format, formatPart } from "../../../core/keys/KeyDecode.ts"
+import { atKey, decodePart, formatPart } from "../../../core/keys/KeyDecode.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../../core/values/ValueMetadata.ts"
@@ -485,7 +485,7 @@ export class IndexCells<K, V> {
     const { name } = this
     return notUnique(
       `Entry ${formatEntry(entrySuffix)} of map ${JSON.stringify(this.base.name)} has the same ${name} as entry ${formatEntry(other)}. Nothing was written. Choose another one, or change that entry first`,
-      { index: name, key: formatEntry(other) }
+      { index: name, key: formatEntry(other), collection: this.base.name }
     )
   }
 
@@ -495,7 +495,7 @@ export class IndexCells<K, V> {
     const all = `${entries.join(", ")}${entries.length === holdersPerRead ? " and perhaps more" : ""}`
     return notUnique(
       `The unique ${this.label} has the same key for the entries ${all}. Nothing was read. Change or remove all but one. \`entries({ equals: key })\` returns them`,
-      { index: this.name, key: entries[1]! }
+      { index: this.name, key: entries[1]!, collection: this.base.name }
     )
   }
 
@@ -785,7 +785,7 @@ export class IndexCells<K, V> {
 export const cannotIndex = (cellKey: Key, why: string): StoreError =>
   undecodable(
     `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``,
-    { key: format(cellKey) }
+    atKey(cellKey)
   )
 
 /** Returns the range of the first index cells with the index key of `cell`. */

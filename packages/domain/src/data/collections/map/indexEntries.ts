@@ -20,7 +20,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
 import { splitIndexCell } from "../../../core/commits/Generations.ts"
 import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
-import { format } from "../../../core/keys/KeyDecode.ts"
+import { atKey } from "../../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
@@ -73,7 +73,7 @@ export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntr
     `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${withCure(error)}`,
     {
       ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
-      key: format(index.base.items + entrySuffix)
+      ...atKey(index.base.items + entrySuffix)
     }
   )
 }

@@ -2,7 +2,7 @@
 import { limitExceeded } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { format, formatEntry } from "../../../core/keys/KeyDecode.ts"
+import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import type { Keyed } from "./MapTypes.ts"
 
 /** Names only what the user has declared. An index by fields has no `of` of the user. */
@@ -20,5 +20,5 @@ export const indexKeyTooLong = (label: string, cellKey: Key, length: number, max
   limitExceeded(
     `The ${label} can't take ${formatEntry(cellKey)}: ${tooLongTogether(length, max)}. Nothing was written. ` +
       "Shorten the indexed value, or declare the index by `key` and `of`, and return a hash or the beginning of that value",
-    { limit: "keyBytes", max, actual: length, key: format(cellKey) }
+    { limit: "keyBytes", max, actual: length, ...atKey(cellKey) }
   )

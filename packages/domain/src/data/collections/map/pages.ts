@@ -36,7 +36,8 @@ const decodeCursor = (cursor: string, { label, prefix }: PageSource): Position =
     return { key, isDown: text[0] === "<" }
   }
   throw invalidInput(
-    `This is not a cursor of the ${label}, or the index has changed since. Nothing was read. Begin again without a cursor`
+    `This is not a cursor of the ${label}, or the index has changed since. Nothing was read. Begin again without a cursor`,
+    { code: "InvalidPage" }
   )
 }
 
@@ -72,10 +73,14 @@ export const planPage = (
   { cursor, untilCursor }: Pick<PageOptions<unknown>, "cursor" | "untilCursor">
 ): PageRead => {
   const { limit = 0, reverse = false } = range
-  if (limit < 1) throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
+  if (limit < 1)
+    throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`, {
+      code: "InvalidPage"
+    })
   if (range.offset !== undefined)
     throw invalidInput(
-      `A page of the ${source.label} takes no \`offset\`. Nothing was read. Pass a cursor, or call \`entries\``
+      `A page of the ${source.label} takes no \`offset\`. Nothing was read. Pass a cursor, or call \`entries\``,
+      { code: "InvalidPage" }
     )
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
   const until = untilCursor === undefined || untilCursor === "end" ? undefined : decodeCursor(untilCursor, source)

@@ -1,0 +1,63 @@
+/**
+ * Decides who may see the details of a failure. A function or a query runs with the server's rights, so its errors may
+ * quote keys and values that its caller can't read: in a message of a Schema or a migration, or as the other entry of a
+ * unique index. No text shows where it came from, so only the tag, the code and the collection of an error decide.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { isDenial } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import { Caller, currentCaller } from "../../auth/Caller.ts"
+import { requireRights } from "../../auth/permitted.ts"
+import { ReachesRawStore } from "../../auth/rawStore.ts"
+import { isRetriesExhausted } from "../../protocol/protocolError.ts"
+
+/** Whether the caller may read the whole store. A run that several readers share has no caller. */
+export const seesDefects: Effect.Effect<boolean> = Effect.map(
+  Effect.all([Effect.serviceOption(Caller), ReachesRawStore]),
+  ([caller, reaches]) => reaches && Option.exists(caller, ({ _tag }) => _tag === "Administrator")
+)
+
+/** Tells whether the current caller may see all of an error. Fails if the caller's rights can't be read. */
+export type MaySee = (error: unknown) => Effect.Effect<boolean, StoreError>
+
+/** For errors that quote no data of others. They may still name the hosts, paths and roles of the store. */
+export const unlessEndUser: MaySee = () => Effect.map(currentCaller, ({ _tag }) => _tag !== "EndUser")
+
+const mayQuoteData = (error: unknown): boolean => {
+  if (!StoreError.is(error)) return isRetriesExhausted(error)
+  const { reason } = error
+  switch (reason._tag) {
+    case "InvalidInput":
+      return reason.code !== "InvalidPage"
+    case "Denied":
+      return reason.key !== undefined
+    case "Corrupt":
+    case "LimitExceeded":
+    case "NotUnique":
+    case "SchemaMismatch":
+    case "Undecodable":
+      return true
+    case "Closed":
+    case "CommitUnknown":
+    case "Overloaded":
+    case "Unauthenticated":
+    case "Unavailable":
+    case "UnsupportedEffect":
+      return false
+  }
+}
+
+/**
+ * For the errors of a function or a query. `offers` tells whether the server lets the current caller reach a collection
+ * of that function's store, if the caller has the right.
+ */
+export const ifReadable = (offers: (collection: string) => Effect.Effect<boolean>): MaySee =>
+  Effect.fnUntraced(function* (error) {
+    if (!(yield* unlessEndUser(error))) return false
+    if (!mayQuoteData(error) || (yield* seesDefects)) return true
+    const name = StoreError.is(error) && "collection" in error.reason ? error.reason.collection : undefined
+    if (name === undefined || !(yield* offers(name))) return false
+    const allowed = Effect.as(requireRights([{ kind: "collection", name, isWrite: false }]), true)
+    return yield* Effect.catchIf(allowed, isDenial, () => Effect.succeed(false))
+  })
