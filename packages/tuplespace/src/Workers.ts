@@ -9,7 +9,7 @@ import * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import type * as Scope from "effect/Scope"
 import { wholeOption } from "@weft/domain/unstable"
-import { encodeInput, type Ending, toError, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
+import { encodeInput, type Ending, failureOf, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
 import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
 import { asPatient, OutageLog, Outages } from "@weft/domain/internal/client"
@@ -102,7 +102,7 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
       Effect.flatMap(runtime.run(job), (ending) =>
         ending._tag === "Done"
           ? Effect.succeed(true)
-          : Effect.as(report({ worker: job.worker.name, error: toError(job.worker, ending) }), false)
+          : failureOf(job.worker, ending).pipe(Effect.flatMap(report), Effect.as(false))
       ).pipe(Effect.ensuring(Effect.sync(() => running--)))
 
     const startEncoded = (name: string, input: unknown): Effect.Effect<Started, Worker.WorkerRefused> =>

@@ -2,6 +2,8 @@
  * The types by which you describe a kind of replicated object: its state, its commands, and what they do. Also encodes
  * the payloads and results of commands.
  */
+import * as Cause from "effect/Cause"
+import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import type { ChunkRestore } from "../core/Types.ts"
@@ -10,7 +12,7 @@ import type { Shape } from "./Shape.ts"
 import { withVisibleTags } from "./visibleTags.ts"
 import { withoutChecks } from "./withoutChecks.ts"
 
-/** A Schema that needs no services. */
+/** A synchronous Schema that needs no services. */
 export type Codec<A = unknown> = Schema.ConstraintCodec<A, unknown>
 
 /** What a command takes and returns. The names are those of `Rpc.make`. */
@@ -155,9 +157,26 @@ export interface ByteCodec<A> {
   readonly decode: (bytes: Uint8Array) => A
 }
 
+/** Makes a conversion throw its failure. A node applies commands and takes snapshots without a wait. */
+export const orThrow =
+  <Args extends ReadonlyArray<unknown>, A>(convert: (...args: Args) => Exit.Exit<A, unknown>) =>
+  (...args: Args): A => {
+    const exit = convert(...args)
+    if (Exit.isSuccess(exit)) return exit.value
+    const error = Cause.squash(exit.cause)
+    if (!Cause.isAsyncFiberError(error)) throw error
+    throw new TypeError(
+      "The Schemas of a replicated object must be synchronous, but this one is asynchronous. " +
+        "Make its transformation synchronous. If nothing is stored yet, you can instead declare `Schema.toEncoded(schema)`, and convert in your own code"
+    )
+  }
+
 export const byteCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
   const codec: Schema.ConstraintCodec<A, Uint8Array> = SchemaBinary.toCodec(schema)
-  return { encode: Schema.encodeSync(codec), decode: Schema.decodeUnknownSync(withVisibleTags(codec)) }
+  return {
+    encode: orThrow(Schema.encodeExit(codec)),
+    decode: orThrow(Schema.decodeUnknownExit(withVisibleTags(codec)))
+  }
 }
 
 /**

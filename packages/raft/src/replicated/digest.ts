@@ -20,7 +20,7 @@ import * as Predicate from "effect/Predicate"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import { type Codec, uncheckedCodec } from "./Definition.ts"
+import { type Codec, orThrow, uncheckedCodec } from "./Definition.ts"
 import { PersistentMap } from "./PersistentMap.ts"
 import { guardOf, isPlain, representationOf, structOf } from "./Shape.ts"
 
@@ -57,7 +57,7 @@ const mix = (a: number, b: number): number => {
 
 const schemaOf = (ast: SchemaAST.AST) => Schema.make<Codec>(ast)
 /** Encodes a value as a field, because a transformation may omit its key, as `OptionFromOptionalKey` does. */
-const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(Schema.Struct({ value: schemaOf(ast) })))
+const encoderOf = memoize((ast: SchemaAST.AST) => orThrow(Schema.encodeExit(Schema.Struct({ value: schemaOf(ast) }))))
 const bytesOf = memoize((ast: SchemaAST.AST) => uncheckedCodec(schemaOf(ast)).encode)
 
 /**

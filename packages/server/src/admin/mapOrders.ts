@@ -140,6 +140,20 @@ const readStoredIndex = (
     return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next, warning }
   })
 
+/** For the application's handle, whose `toJson` takes encoded values (`ownOf`). */
+const withEncodedValues = (order: Order, encode: (value: unknown) => Effect.Effect<Schema.Json>): Order => ({
+  ...order,
+  read: Effect.fnUntraced(function* (bounds, position) {
+    const page = yield* order.read(bounds, position)
+    const found = yield* Effect.forEach(page.found, (each): Effect.Effect<Found> =>
+      Result.isFailure(each.value)
+        ? Effect.succeed(each)
+        : Effect.map(encode(each.value.success), (json) => ({ ...each, value: Result.succeed(json) }))
+    )
+    return { ...page, found }
+  })
+})
+
 export interface OrderedMap {
   /** The map as its application has made it, if the page knows that. */
   readonly entry: StoredMap
@@ -175,10 +189,11 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
     needsSecrets: fields?.some((field) => isHidden(field.split("."))) ?? isHidden([]),
     read
   }))
+  const shown = (order: Order) => (own === undefined ? order : withEncodedValues(order, own.encode))
   const names = indexes.map(({ name }) => name)
   return {
     entry,
-    orders: [byKey(entry), ...orders],
+    orders: [shown(byKey(entry)), ...orders.map(shown)],
     indexes: names,
     hidesSecrets: isHidden([]),
     hasMigrations: own !== undefined

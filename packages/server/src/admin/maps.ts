@@ -28,7 +28,20 @@ export const OwnHandles = Context.Reference<ReadonlyMap<string, object>>("@weft/
   defaultValue: () => new Map()
 })
 
-/** Returns the map as its application has made it, if that is known. */
+/** Encodes values as JSON. The fast, synchronous way throws for a Schema that waits or needs a service. */
+const encoderOf = (schema: AnySchema) => {
+  const toJson = toJsonBy(schema)
+  return (value: unknown): Effect.Effect<Schema.Json> =>
+    Effect.catchDefect(
+      Effect.sync(() => toJson(value)),
+      () => Effect.orDie(Schema.encodeEffect(JsonCodec.of(schema))(value))
+    )
+}
+
+/**
+ * Returns the map as its application has made it, if that is known. Its Schema may wait, so pass each value through
+ * `encode` before `entry.toJson`.
+ */
 export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   const handle = (yield* OwnHandles).get(stored.name)
   const description = Description.of(handle)
@@ -38,8 +51,9 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   const [key, value] = [description.key as AnySchema, description.value as AnySchema]
   const map = handle as DMap.DMap<Part, unknown> & { readonly by?: Indexes }
   const redact = Secrets.redactor([Shape.of(value)])
-  const entry: StoredMap = { ...stored, handle: map, key, value, toJson: toJsonBy(value), redact, readOnly: undefined }
-  return { entry: yield* asShown(entry), by: map.by ?? {}, indexes }
+  const toJson = (encoded: unknown) => encoded as Schema.Json
+  const entry: StoredMap = { ...stored, handle: map, key, value, toJson, redact, readOnly: undefined }
+  return { entry: yield* asShown(entry), encode: encoderOf(value), by: map.by ?? {}, indexes }
 })
 
 const advice = "To edit it here, give the page this map: `collections` of `Page.routes`, or `weft serve --module`"
@@ -59,16 +73,17 @@ const withEntry = Effect.fnUntraced(function* (stored: StoredMap, id: string) {
   const entry = own?.entry ?? stored
   const key = yield* fromId<any>(entry.key!, id)
   const found = Option.getOrUndefined(yield* entry.handle.getVersioned(key))
-  return { entry, key, found, readOnly: own === undefined ? yield* whyReadOnly(stored, key) : undefined }
+  return { own, entry, key, found, readOnly: own === undefined ? yield* whyReadOnly(stored, key) : undefined }
 })
 
 /** Returns an entry in full, or `null`. `id` is the JSON of its key. */
 export const entryOf = (stored: StoredMap, id: string): Read<Entry | null> =>
-  Effect.map(withEntry(stored, id), ({ entry, found, readOnly }) =>
-    found === undefined
-      ? null
-      : { value: entry.toJson(found.value), version: found.version, timeFields: timeFieldsOf(entry), readOnly }
-  )
+  Effect.gen(function* () {
+    const { entry, found, own, readOnly } = yield* withEntry(stored, id)
+    if (found === undefined) return null
+    const value = entry.toJson(own === undefined ? found.value : yield* own.encode(found.value))
+    return { value, version: found.version, timeFields: timeFieldsOf(entry), readOnly }
+  })
 
 /** Replaces the value that had `version`. The checks and the write are one transaction. The entry keeps its expiry time. */
 export const editEntry = (stored: StoredMap, id: string, version: number, json: Schema.Json): Read<void> =>

@@ -19,29 +19,28 @@ export const withListChunks = (table: Table): Table => {
 }
 
 const twinOf = <P, A, E>(list: Call<P, ReadonlyArray<A>, E>): Feed<P, ReadonlyArray<A>, E> => {
-  const toJson = Schema.encodeSync(JsonCodec.of(wire<ReadonlyArray<A>>(list.success)))
+  const toJson = Schema.encodeEffect(JsonCodec.of(wire<ReadonlyArray<A>>(list.success)))
   // The serialization is the user's choice. No other one is much longer than JSON.
-  const sizeOf = (element: A) => JSON.stringify(toJson([element])).length
+  const sizeOf = (element: A) => Effect.map(Effect.orDie(toJson([element])), (json) => JSON.stringify(json).length)
+  const split = (all: ReadonlyArray<A>) =>
+    Effect.map(Effect.forEach(all, sizeOf), (sizes) => Stream.fromIterable(chunksOf(all, sizes), { chunkSize: 1 }))
   return {
     ...list,
     mode: "feed",
-    run: (payload, server) =>
-      Stream.unwrap(
-        Effect.map(list.run(payload, server), (all) => Stream.fromIterable(chunksOf(all, sizeOf), { chunkSize: 1 }))
-      )
+    run: (payload, server) => Stream.unwrap(Effect.flatMap(list.run(payload, server), split))
   }
 }
 
-function* chunksOf<A>(list: ReadonlyArray<A>, sizeOf: (element: A) => number): Generator<ReadonlyArray<A>> {
+function* chunksOf<A>(list: ReadonlyArray<A>, sizes: ReadonlyArray<number>): Generator<ReadonlyArray<A>> {
   let start = 0
   let bytes = 0
-  for (const [i, element] of list.entries()) {
+  for (const [i, size] of sizes.entries()) {
     if (bytes >= chunkBytes) {
       yield list.slice(start, i)
       start = i
       bytes = 0
     }
-    bytes += sizeOf(element)
+    bytes += size
   }
   yield list.slice(start)
 }

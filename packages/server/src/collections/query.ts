@@ -12,6 +12,7 @@ import { contentText, isSameValue } from "@weft/domain/internal/client"
 import { JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { hasWaited, mustBeSynchronous } from "@weft/domain/internal/client"
 import type { LiveQuery } from "../client/live/LiveTypes.ts"
 import { withUnchangedParts } from "../client/live/unchanged.ts"
 import type { OwnConnection } from "../client/ownConnection.ts"
@@ -69,21 +70,28 @@ const liveQueriesOf = <P, A, E>({ api, tag }: Origin, { error, name, payload, st
   const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(argumentFields(payload))))
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
-  const unreadable = (cause: Cause.Cause<unknown>) => Exit.fail(outdated(name, String(Cause.squash(cause))))
+  const cannotWait = () =>
+    invalidInput(mustBeSynchronous("a live query's payload, result or error", `${tag}.live gives no result`), {
+      code: "AsynchronousSchema"
+    })
+  const unreadable = (exit: Exit.Failure<unknown, unknown>) =>
+    Exit.fail(hasWaited(exit) ? cannotWait() : outdated(name, String(Cause.squash(exit.cause))))
   const decode = (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
     if (text.startsWith(valuePrefix)) {
       const value = decodeValue(text.slice(1))
-      if (Exit.isFailure(value)) return unreadable(value.cause)
+      if (Exit.isFailure(value)) return unreadable(value)
       return Exit.succeed(earlier?._tag === "Success" ? withUnchangedParts(earlier.value, value.value) : value.value)
     }
     const failure = decodeError(text.slice(1))
-    if (Exit.isFailure(failure)) return unreadable(failure.cause)
+    if (Exit.isFailure(failure)) return unreadable(failure)
     return isServerDefect(failure.value) ? Exit.die(failure.value) : Exit.fail(failure.value)
   }
   return (args: P): LiveQuery<A, E> => {
     const encoded = encode(args)
     const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
-    const refusal = Exit.isSuccess(encoded) ? undefined : Exit.fail(invalidInput(`${tag}.live was not sent: ${text}`))
+    const refusal = Exit.isSuccess(encoded)
+      ? undefined
+      : Exit.fail(hasWaited(encoded) ? cannotWait() : invalidInput(`${tag}.live was not sent: ${text}`))
     // With a random IV, each render of a component would otherwise have a new key, and subscribe again.
     const again = encode(args)
     const content = Exit.isSuccess(again) && again.value !== text ? contentText(args, "exact") : undefined

@@ -3,13 +3,14 @@
  * value without them, and report success. So it refuses such a call. `KnownFields.ts` has the opposite case.
  */
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
-import { isEncoded } from "../client/calls/fixedPayload.ts"
+import { isEncoded, UnencodablePayload } from "../client/calls/fixedPayload.ts"
 import { outdated } from "../protocol/calls/signatures.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
@@ -88,10 +89,20 @@ export const checkedPayload = (fields: Schema.Struct.Fields, areArguments: boole
     isEncoded(payload)
       ? Effect.succeed(payload.json)
       : Effect.mapErrorEager(Schema.encodeEffect(codec())(payload), ({ issue }) => issue)
+  // `effect/rpc` dies alike of a wrong payload and of an unreadable response. A client tells them apart by encoding the
+  // payload again, but can't wait for that. So the failure of a Schema with effects says itself what it is.
+  const encodeToSend = (payload: object) => {
+    const encoded = encode(payload)
+    if (Exit.isExit(encoded as unknown)) return encoded
+    return encoded.pipe(
+      Effect.catch((issue) => Effect.die(new Schema.SchemaError(issue))),
+      Effect.catchDefect((cause) => Effect.die(new UnencodablePayload({ cause })))
+    )
+  }
   return Schema.Json.pipe(
     Schema.decodeTo(Schema.declare(Predicate.isObjectKeyword, { encodePayload: encode }), {
       decode: SchemaGetter.transformEffect(decode),
-      encode: SchemaGetter.transformEffect(encode)
+      encode: SchemaGetter.transformEffect(encodeToSend)
     })
   )
 }

@@ -1,5 +1,5 @@
 /** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
-import { Array, Effect, Layer, Option, Redacted, Schema } from "effect"
+import { Array, Effect, Layer, Option, Redacted, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -142,6 +142,19 @@ it("a search names the entries that it can't read", () =>
       })
     }).pipe(Effect.scoped, Effect.provide(served({ collections: [notes] })))
   ))
+
+it("the page searches and opens the entries of a handle whose Schema is asynchronous", () => {
+  const flip = SchemaGetter.transformEffect((n: number) => Effect.promise(async () => -n))
+  const value = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: flip, encode: flip }))
+  const debts = DMap.make("debts", { key: Schema.String, value })
+  return run(
+    Effect.gen(function* () {
+      yield* debts.set("a", 7)
+      expect((yield* search("debts", "-7")).ids).toEqual(["a"])
+      expect(yield* (yield* client)["Admin.entry"]({ collection: "debts", id: '"a"' })).toMatchObject({ value: -7 })
+    }).pipe(Effect.scoped, Effect.provide(served({ collections: [debts] })))
+  )
+})
 
 it("a search finds a field within an Option or a union, and a text that no key can be", () =>
   run(

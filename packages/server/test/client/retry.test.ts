@@ -7,13 +7,14 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
-import { storeError } from "@weft/domain/internal/errors"
+import { commitUnknown, storeError } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import { Sim } from "@weft/domain/testing/Sim"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
 import { untilAnswered } from "../../src/client/calls/retry.ts"
 import { withoutDefects } from "../../src/serve/errors/defects.ts"
+import { UnencodablePayload } from "../../src/client/calls/fixedPayload.ts"
 
 const refusal = storeError(new StoreError.Unavailable({ message: "there is no leader" }))
 
@@ -111,4 +112,15 @@ it("a call that finds its partition down does not say that nothing was changed, 
   const sent = Effect.suspend(() => results.shift()!)
   const asked = untilAnswered(sent, { ...retries(Schedule.spaced(100)), setAside: () => undefined })
   expect((await new Sim().run(Effect.flip(asked))).reason._tag).toBe("CommitUnknown")
+})
+
+it("a write whose payload can't be encoded again after a lost copy has an unknown outcome", async () => {
+  const unknown = (loss: string) => commitUnknown(loss, { client: "", sequence: 0 })
+  const copies = [
+    Effect.fail(unknown("lost")),
+    Effect.die(new UnencodablePayload({ cause: "the key service is down" }))
+  ]
+  const sent = Effect.suspend(() => copies.shift()!)
+  const asked = untilAnswered(sent, { ...retries(Schedule.spaced(100)), endCopy: () => true, unknown })
+  expect((await new Sim().run(Effect.flip(asked))).message).toMatch(/^CommitUnknown.*encoded again/)
 })

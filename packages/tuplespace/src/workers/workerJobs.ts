@@ -102,11 +102,17 @@ export const toDefect = (thrown: unknown): Defect =>
       }
     : { _tag: "Defect", message: String(thrown), errorClass: "", trace: "" }
 
-/** Returns the error of a worker that failed. */
-export const toError = (worker: Worker.Any, ending: Exclude<Ending, { _tag: "Done" }>): unknown => {
+/** Returns the name and the error of a worker that failed. */
+export const failureOf = (worker: Worker.Any, ending: Exclude<Ending, { _tag: "Done" }>) =>
+  Effect.map(toError(worker, ending), (error) => ({ worker: worker.name, error }))
+
+const toError = Effect.fnUntraced(function* (
+  worker: Worker.Any,
+  ending: Exclude<Ending, { _tag: "Done" }>
+): Effect.fn.Return<unknown> {
   switch (ending._tag) {
     case "Failed": {
-      const error = Schema.decodeUnknownExit(JsonCodec.of(worker.error))(ending.error)
+      const error = yield* Effect.exit(Schema.decodeUnknownEffect(JsonCodec.of(worker.error))(ending.error))
       if (Exit.isSuccess(error)) return error.value
       const message = `Worker "${worker.name}" failed with an error that it doesn't declare: ${JSON.stringify(ending.error)}`
       return new Worker.WorkerDefect({ message, errorClass: "", trace: "" })
@@ -124,4 +130,4 @@ export const toError = (worker: Worker.Any, ending: Exclude<Ending, { _tag: "Don
       })
     }
   }
-}
+})

@@ -8,7 +8,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import { invalidInput } from "../../backend/errors.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
@@ -24,6 +23,7 @@ import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/
 import * as lockErrors from "./internal/lockErrors.ts"
 import { Trampoline } from "./internal/Trampoline.ts"
 import * as Lock from "./LockTree.ts"
+import { synchronousEncoder } from "../schema/synchronous.ts"
 
 export interface Options<P> {
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
@@ -56,7 +56,8 @@ class LocalTree<P> implements Lock.Tree<P> {
     this.label = `lock tree "${name}"`
     this.maxWaiters = wholeOption("maxWaiters", options.maxWaiters ?? lockErrors.maxWaiters)
     // The cast is right: without a Schema, `P` is `Lock.Path`.
-    this.encode = options.path === undefined ? (path) => path as Lock.Path : Schema.encodeSync(options.path)
+    this.encode =
+      options.path === undefined ? (path) => path as Lock.Path : synchronousEncoder("lock paths", options.path)
     this.status = Effect.sync(() => this.list())
   }
 

@@ -12,7 +12,6 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import * as StoreError from "../../backend/StoreError.ts"
@@ -54,6 +53,7 @@ import {
   waitingOf
 } from "./internal/requestUnderSession.ts"
 import * as Lock from "./LockTree.ts"
+import { synchronousEncoder } from "../schema/synchronous.ts"
 
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
@@ -126,7 +126,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     this.label = `lock tree "${name}"`
     this.maxWaiters = wholeOption("maxWaiters", options.maxWaiters ?? lockErrors.maxWaiters)
     // Without a Schema, P is Lock.Path.
-    this.encode = options.path === undefined ? (path) => path as Lock.Path : Schema.encodeSync(options.path)
+    this.encode =
+      options.path === undefined ? (path) => path as Lock.Path : synchronousEncoder("lock paths", options.path)
     this.status = outsideLocks(
       Operation.make(this.store, `lock.${name}.status`, (tx) =>
         lockOps

@@ -20,6 +20,7 @@ import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
 import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
+import { requireSynchronous } from "./synchronous.ts"
 
 export { type Part, Stamp } from "../../core/keys/Key.ts"
 
@@ -84,8 +85,10 @@ export class KeyOf<K> {
     this.shape = Shape.ofKey(schema)
     this.primitiveType = primitiveTypeOf(schema.ast)
     this.encodeQuickly = quickKeyOf(schema.ast)
-    this.runEncoder = Schema.encodeUnknownExit(schema)
-    this.runDecoder = Schema.decodeUnknownExit(schema)
+    const [encode, decode] = [Schema.encodeUnknownExit(schema), Schema.decodeUnknownExit(schema)]
+    const subject = `the keys of ${label}`
+    this.runEncoder = (key) => requireSynchronous(subject, encode(key))
+    this.runDecoder = (part) => requireSynchronous(subject, decode(part))
     this.label = label
     this.ast = schema.ast
   }
@@ -241,7 +244,7 @@ const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown
       return given
     }
     if (Array.isArray(given) && encode !== undefined) {
-      const exit = encode(given)
+      const exit = requireSynchronous(`the keys of ${label}`, encode(given))
       if (Exit.isFailure(exit)) throw refuse(`it does not fit the first parts of their Schema: ${messageOf(exit)}`)
       // The cast is right: the type `Check` has ensured that each element encodes to a part.
       return exit.value as ReadonlyArray<Part>
@@ -260,7 +263,7 @@ const primitiveTypeOf = (ast: SchemaAST.AST): string | undefined => {
 const messageOf = (exit: Exit.Failure<unknown, unknown>): string => {
   const reason = exit.cause.reasons[0]
   if (reason?._tag === "Fail") return reason.error instanceof Error ? reason.error.message : String(reason.error)
-  return reason?._tag === "Die" ? String(reason.defect) : "its Schema did not answer at once"
+  return reason?._tag === "Die" ? String(reason.defect) : "its Schema was interrupted"
 }
 
 /** Converts a `KeyError` to a `StoreError`. Throws any other error. */

@@ -5,7 +5,9 @@
  * have changed the object by then. `copyOf` can't copy an instance of a class, which only its Schema can read. So a
  * call encodes its payload once, when it begins.
  */
+import * as Data from "effect/Data"
 import * as Exit from "effect/Exit"
+import { isTagged } from "effect/Predicate"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import type { Json } from "effect/Schema"
 import { copyOf } from "./copyOf.ts"
@@ -13,6 +15,11 @@ import { copyOf } from "./copyOf.ts"
 const brand = Symbol.for("@weft/encodedPayload")
 
 export const isEncoded = (payload: any): payload is { readonly json: Json } => payload?.[brand] === true
+
+/** The defect of a call that was not sent, because a Schema with effects has failed to encode its payload. */
+export class UnencodablePayload extends Data.TaggedError("UnencodablePayload")<{ readonly cause: unknown }> {}
+
+export const isUnencodable = (defect: unknown): defect is UnencodablePayload => isTagged(defect, "UnencodablePayload")
 
 /** Returns a payload for the call `tag` that later changes of the given one don't reach. Idempotent. */
 export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, payload: unknown): unknown => {

@@ -9,13 +9,14 @@ import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import {
-  chain,
-  LockError,
-  lockDescriptionOf,
   alwaysFailing,
+  chain,
+  lockDescriptionOf,
+  LockError,
   mapClaims,
   type Restore,
   type SessionLost,
+  synchronousEncoder,
   type TreeDescription
 } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
@@ -162,7 +163,7 @@ const treeHandle = <P>(
     release: (payload) => send("release", payload)
   }
   // Without a Schema, P is Lock.Path.
-  const encode = path === undefined ? (given: P) => given as Lock.Path : Schema.encodeSync(path)
+  const encode = path === undefined ? (given: P) => given as Lock.Path : synchronousEncoder("lock paths", path)
   const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
   const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
     const keys = keysOf(claims)

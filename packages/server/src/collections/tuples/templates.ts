@@ -4,7 +4,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
-import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
@@ -59,32 +58,42 @@ export const templatesOf = (
     return codecs.get(index)!
   }
   /**
-   * Encodes the value of field `i`, or returns `None` if it would not come back equal. Encoding drops unknown fields of
+   * Encodes the value of field `i`, or returns `undefined` if it would not come back equal. Encoding drops unknown fields of
    * an object, and the template would then match another tuple.
    */
   const encodeValue = (value: unknown, i: number) =>
-    Option.filter(Schema.encodeOption(codecAt(i))(value), (json) =>
-      Option.exists(Schema.decodeOption(codecAt(i))(json), (back) => Equal.equals(back, value))
+    Schema.encodeEffect(codecAt(i))(value).pipe(
+      Effect.flatMap((encoded) =>
+        Effect.map(Schema.decodeEffect(codecAt(i))(encoded), (back) =>
+          Equal.equals(back, value) ? { encoded } : undefined
+        )
+      ),
+      Effect.orElseSucceed(() => undefined)
     )
-  const fieldToData = (field: unknown, i: number) =>
-    toData([field])?.[0] ?? Option.getOrUndefined(Option.map(encodeValue(field, i), (encoded) => ({ encoded })))
+  const fieldToData = (field: unknown, i: number): Effect.Effect<unknown> => {
+    const data = toData([field])?.[0]
+    return data === undefined ? encodeValue(field, i) : Effect.succeed(data)
+  }
   /**
-   * Decodes the value of field `i`. Throws if that drops a field of a client with a newer Schema, because the template
+   * Decodes the value of field `i`. Fails if that drops a field of a client with a newer Schema, because the template
    * would then match another tuple.
    */
-  const decodeValue = (json: unknown, i: number) => {
-    const { dropped, value } = Effect.runSync(decodeNoticing(codecAt(i), json))
-    if (dropped !== undefined) throw wouldDrop(name, `.${i}${dropped}`)
-    return value
-  }
+  const decodeValue = (json: unknown, i: number) =>
+    Effect.flatMap(decodeNoticing(codecAt(i), json), ({ dropped, value }) =>
+      dropped === undefined ? Effect.succeed(value) : Effect.fail(wouldDrop(name, `.${i}${dropped}`))
+    )
   const fieldFromData = (field: any, i: number) =>
-    "encoded" in field ? decodeValue(field.encoded, i) : fromData([field])[0]
-  const parse = (template: string) => JSON.parse(template).map(fieldFromData)
+    "encoded" in field ? decodeValue(field.encoded, i) : Effect.succeed(fromData([field])[0])
+  const refuse = (error: unknown) => Effect.fail(invalid(name, String(error)))
+  /** A client may send any text, so parsing may also throw. */
+  const parse = (template: string): Effect.Effect<any, StoreError> =>
+    Effect.suspend(() => Effect.all((JSON.parse(template) as ReadonlyArray<unknown>).map(fieldFromData))).pipe(
+      Effect.catch(refuse),
+      Effect.catchDefect(refuse)
+    )
   /** Decodes a template on the server, and calls `prepare` with it. The space itself checks that it is valid. */
   const decode = (p: WithTemplate, server: ServerCall): Effect.Effect<any, ClockSkew | StoreError, any> =>
-    Effect.tap(Effect.try({ try: () => parse(p.template), catch: (error) => invalid(name, String(error)) }), (fields) =>
-      prepare(fields, p, server)
-    )
+    Effect.tap(parse(p.template), (fields) => prepare(fields, p, server))
   return {
     decode,
     /** As `rpc`, for an operation whose payload has a template beside `fields`. */
@@ -109,11 +118,12 @@ export const templatesOf = (
       <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
       (template: unknown): Effect.Effect<any, StoreError, R> => {
         if (!Array.isArray(template)) return Effect.fail(invalid(name, "it is no array"))
-        const data = Array.from(template, fieldToData)
-        const wrong = data.indexOf(undefined)
-        if (wrong < 0) return call({ template: JSON.stringify(data) })
-        const why = `field ${wrong} is a value that the space's Schema does not allow there, or a Schema or a function that the server does not know. For these, use where(predicate)`
-        return Effect.fail(invalid(name, why))
+        return Effect.flatMap(Effect.all(Array.from(template, fieldToData)), (data) => {
+          const wrong = data.indexOf(undefined)
+          if (wrong < 0) return call({ template: JSON.stringify(data) })
+          const why = `field ${wrong} is a value that the space's Schema does not allow there, or a Schema or a function that the server does not know. For these, use where(predicate)`
+          return Effect.fail(invalid(name, why))
+        })
       }
   }
 }

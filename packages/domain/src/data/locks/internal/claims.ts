@@ -1,7 +1,7 @@
 /** Checks the paths of a request for locks in a tree of a store, for `StoreLock.ts` and for the clients of a server. */
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../../backend/errors.ts"
-import type { StoreError } from "../../../backend/StoreError.ts"
+import { StoreError } from "../../../backend/StoreError.ts"
 import { KeyError } from "../../../core/keys/Key.ts"
 import type { Claims } from "../LockTree.ts"
 
@@ -16,6 +16,7 @@ export const mapClaims = <P, A>(
   try {
     return { read: read.map(convert), write: write.map(convert) }
   } catch (cause) {
+    if (StoreError.is(cause)) return cause
     if (!(KeyError.is(cause) || Schema.isSchemaError(cause))) throw cause
     return invalidInput(`A path for the lock tree "${tree}" is invalid: ${cause.message}. Nothing was locked`)
   }

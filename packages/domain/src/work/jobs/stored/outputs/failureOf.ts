@@ -2,10 +2,12 @@
  * Converts the `Cause` of a failed run to what the store keeps of it, and the stored form to the `Failure` that callers
  * see.
  */
+import * as Arr from "effect/Array"
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
+import { hasCode } from "../../../../backend/errors.ts"
 import { describeCause, messageOf, RemoteFailure, shorten } from "../../../../data/leases/describeCause.ts"
 import { tryRead } from "../../../../data/schema/CollectionValues.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
@@ -22,12 +24,17 @@ const maxErrorCharacters = 8_000
 /** What a worker knows of a failure. The other fields come from the job's metadata. */
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
-/** Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. */
-const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>) =>
-  cause.reasons
-    .filter(Cause.isFailReason)
-    .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => errors.encode(id, error)))))
-    .find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters)
+/**
+ * Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. A run must be
+ * able to end even if that Schema is asynchronous, so `refusal` then says why the error has lost its type.
+ */
+const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>) => {
+  const tried = cause.reasons.filter(Cause.isFailReason).map(({ error }) => Result.try(() => errors.encode(id, error)))
+  return {
+    error: Arr.getSuccesses(tried).find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters),
+    refusal: Arr.getFailures(tried).find((failure) => hasCode(failure, "AsynchronousSchema"))
+  }
+}
 
 /** Describes why a run has failed. `owner` is the name of this process, if it has one. */
 export const reasonOf = (
@@ -39,13 +46,14 @@ export const reasonOf = (
 ): Reason => {
   const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
   const worker = remote === undefined ? owner : remote.worker
-  const error = errors && typedError(errors, id, cause)
+  const { error, refusal } = errors === undefined ? {} : typedError(errors, id, cause)
   return {
     isCrash: false,
     finished,
     ...(worker === undefined ? {} : { worker: shorten(worker, maxMessageCharacters) }),
     message: shorten(messageOf(cause), maxMessageCharacters),
-    cause: describeCause(cause),
+    cause:
+      describeCause(cause) + (refusal === undefined ? "" : `\nThis error is kept only as text. ${String(refusal)}`),
     ...(error === undefined ? {} : { error })
   }
 }
