@@ -17,7 +17,8 @@ export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
   Effect.flatMap(OwnStore, (own) =>
     own !== undefined
       ? invalidInput(
-          `${what} needs the server's own store, but this function runs in a partition. Nothing was changed. Use it in a function without the option \`partition\``
+          `${what} needs the server's own store, but this function runs in a partition. Nothing was changed. Use it in a function without the option \`partition\``,
+          { code: "NeedsOwnStore" }
         )
       : Effect.void
   )
