@@ -5,6 +5,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import type * as Prng from "../../testing/Prng.ts"
+import { absent, presenceFields, unusualLeaves, unusualWrappers } from "./unusualSchemas.ts"
 
 export interface Drawn {
   readonly schema: Schema.Top
@@ -48,15 +49,17 @@ const misfits = [
   Option.none()
 ]
 const names = ["id", "name", "n", "é", "a".repeat(20), "1", "tags", 'a"b']
-const absent = Symbol("absent")
 
 export class SchemaDrawer {
   private readonly random: Prng.Prng
   /** The chance that a part of a value is wrong. */
   faultRate = 0
+  /** Whether to draw from `unusualSchemas.ts`, too. */
+  private readonly drawsUnusual: boolean
 
-  constructor(random: Prng.Prng) {
+  constructor(random: Prng.Prng, drawsUnusual = false) {
     this.random = random
+    this.drawsUnusual = drawsUnusual
   }
 
   /** Draws a Schema that is stored in the format of `SchemaBinary`. */
@@ -121,9 +124,23 @@ export class SchemaDrawer {
       this.nullable,
       this.option
     ]
-    const { schema, value } =
-      depth > 0 && random.chance(0.4) ? random.pick(composites).call(this, depth - 1) : this.leaf()
+    const usual = depth > 0 && random.chance(0.4) ? random.pick(composites).call(this, depth - 1) : this.leaf()
+    const { schema, value } = this.isUnusual() ? this.unusual(usual) : usual
     return { schema, value: () => (this.isFault() ? random.pick(misfits) : value()) }
+  }
+
+  private isUnusual(): boolean {
+    return this.drawsUnusual && this.random.chance(0.3)
+  }
+
+  private unusual(inner: Drawn): Drawn {
+    const { random } = this
+    if (random.chance(0.6)) {
+      const [schema, values] = random.pick(unusualLeaves)
+      return { schema, value: () => random.pick(values) }
+    }
+    const [wrapSchema, wrapValue] = random.pick(unusualWrappers)
+    return { schema: wrapSchema(inner.schema), value: () => wrapValue(inner.value) }
   }
 
   private isFault(): boolean {
@@ -176,6 +193,12 @@ export class SchemaDrawer {
     const isWide = random.chance(0.03)
     for (let i = isWide ? random.between(29, 33) : random.between(1, 5); i > 0; i--) {
       const name = `${random.pick(names)}${i}`
+      if (this.isUnusual()) {
+        const [field, samples] = random.pick(presenceFields)
+        schemas[name] = field
+        values[name] = () => random.pick(this.isFault() ? [...misfits, absent] : samples)
+        continue
+      }
       const { schema, value } = this.any(isWide ? 0 : depth)
       const isOptional = random.chance(0.3)
       const mayBeUndefined = isOptional && random.chance(0.4)

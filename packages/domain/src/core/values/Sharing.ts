@@ -24,7 +24,11 @@ const isReadonly = (ast: SchemaAST.AST, depth: number, mayTransform: boolean): b
         ast.indexSignatures.every((i) => isPartReadonly(i.parameter) && isPartReadonly(i.type))
       )
     case "Arrays":
-      return !ast.isMutable && ast.elements.every(isPartReadonly) && ast.rest.every(isPartReadonly)
+      return (
+        !ast.isMutable &&
+        ast.elements.every((e) => e.context?.isMutable !== true && isPartReadonly(e)) &&
+        ast.rest.every(isPartReadonly)
+      )
     case "Union":
       return ast.types.every(isPartReadonly)
     case "Declaration":

@@ -75,7 +75,8 @@ const isJson = (ast: SchemaAST.AST): boolean =>
 const isDefect = (ast: SchemaAST.AST): boolean =>
   ast._tag === "Unknown" && ast.encoding !== undefined && isJson(ast.encoding[0].to)
 
-const hasOverlap = memoize((union) => {
+/** Whether a value of one member of a union may be taken for a value of another. */
+export const hasOverlap = memoize((union) => {
   const shape = Shape.of({ ast: union })
   return new Layouts(shape).hasOverlap(shape)
 })

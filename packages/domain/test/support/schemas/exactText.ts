@@ -9,6 +9,7 @@ import * as Exit from "effect/Exit"
 import * as HashMap from "effect/HashMap"
 import * as HashSet from "effect/HashSet"
 import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 
 /**
@@ -51,6 +52,7 @@ const effectText = (value: object, text: TextOf): string | undefined => {
   if (Option.isOption(value)) return Option.isSome(value) ? `Some(${text(value.value)})` : "None"
   if (Result.isResult(value)) return `Result.${value._tag}(${text(Result.merge(value))})`
   if (Exit.isExit(value)) return `Exit.${value._tag}(${text(Exit.isSuccess(value) ? value.value : value.cause)})`
+  if (Redacted.isRedacted(value)) return `Redacted(${text(Redacted.value(value))})`
   if (Chunk.isChunk(value)) return `Chunk(${Array.from(value, text).join(", ")})`
   if (HashMap.isHashMap(value)) return `HashMap(${Array.from(value, text).toSorted().join(", ")})`
   if (HashSet.isHashSet(value)) return `HashSet(${Array.from(value, text).toSorted().join(", ")})`

@@ -2,34 +2,36 @@
  * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and
  * tagged unions. It turns each node of a Schema into a few closures (`NodeCodec.ts`), and generates no code.
  *
+ * An unusual field does not slow the others. Effect's parser runs only that field's transformation
+ * (`transformations.ts`), and `SchemaBinary` writes only a field of an unknown format (`delegatedFields.ts`). A value
+ * whose transformation returns an effect that must be run is declined as a whole.
+ *
  * Law: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary` would
  * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is
  * wrong. `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
  *
  * A value has a *cached form*, which stays beside its bytes or replaces them: a validated copy of its encoded side. The
  * readonly structs and arrays in that form are frozen, and all readers share them. A reader gets its own copy of the
- * rest: each date, instance and mutable part, and the structs and arrays around these.
+ * rest: each date, instance and mutable part, and the structs and arrays around these. If a transformed
+ * value has no such part, the first reader's value is frozen, and replaces the cached form.
  */
 import type * as SchemaAST from "effect/SchemaAST"
+import { deepFreeze, isShareable } from "../../../core/values/Sharing.ts"
 import { type LateEncoder, maxLateBytes, Value } from "../../../core/values/Value.ts"
 import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import { codecByteOf, contentEnd, hasMetadata } from "../../../core/values/ValueMetadata.ts"
-import { mayLose } from "../readBack.ts"
+import { rewriteAll } from "../astCopies.ts"
+import { findRoundTripDiff, hasOverlap, mayLose } from "../readBack.ts"
 import { arrayCodec } from "./arrays.ts"
 import { declaredCodec, transformedCodec } from "./declarations.ts"
 import { decline } from "./decline.ts"
-import { type NodeCodec, type CodecOf, readUpTo, withChecks } from "./NodeCodec.ts"
+import { envelopeByte, type NodeCodec, type CodecOf, readUpTo, withChecks } from "./NodeCodec.ts"
 import { primitiveCodec } from "./primitives.ts"
 import { Reader } from "./Reader.ts"
 import { structCodec } from "./structs.ts"
+import { isTransformed, parsedCodec } from "./transformations.ts"
 import { unionCodec } from "./unions.ts"
-import { Writer } from "./Writer.ts"
-
-/** `SchemaBinary` begins each value with its size and this byte. */
-const envelopeByte = 0x20
-
-/** For up to so many bytes, a loop copies faster than making a view. */
-const maxLoopBytes = 96
+import { maxLoopBytes, Writer } from "./Writer.ts"
 
 /**
  * A small value is kept without its bytes, which are written again when a store needs them. That is cheaper only if the
@@ -40,25 +42,34 @@ const maxLateSizeCount = 12
 let sharedWriter: Writer | undefined
 
 export class FastCodec implements LateEncoder {
-  /** Returns `undefined` if any part of the Schema is not supported. `owner` is the `Codec` of the Schema. */
+  /** Returns `undefined` if the Schema is not supported. `owner` is the `Codec` of the Schema. */
   static of(ast: SchemaAST.AST, owner: LateEncoder): FastCodec | undefined {
     try {
-      return mayLose(ast) ? undefined : new FastCodec(codecOf(ast, "alone"), owner)
+      if (mayLose(ast)) rewriteAll(ast, (node) => (dependsOnWhole(node) ? decline() : node))
+      return new FastCodec(ast, owner)
     } catch {
       return undefined
     }
   }
 
   private readonly root: NodeCodec
+  private readonly owner: LateEncoder
+  /** The Schema, if some of its values would not read back (`readBack.ts`). */
+  private readonly lossy: SchemaAST.AST | undefined
+  /** Whether readers can't share the cached form, but can share what is made of it, as for a struct with a default. */
+  private readonly sharesFirstRead: boolean
   /**
    * What this codec puts into `Value.codec` when it caches a value. A reader that finds the owning `Codec` there takes
    * the cached form without a copy. So this is the owner only if readers can share that form, and else this object.
    */
   private readonly cachedBy: LateEncoder
 
-  private constructor(root: NodeCodec, owner: LateEncoder) {
-    this.root = root
-    this.cachedBy = root.handOut === undefined ? owner : this
+  private constructor(ast: SchemaAST.AST, owner: LateEncoder) {
+    this.root = codecOf(ast, "alone")
+    this.owner = owner
+    this.lossy = mayLose(ast) ? ast : undefined
+    this.sharesFirstRead = this.root.handOut !== undefined && isShareable(ast)
+    this.cachedBy = this.root.handOut === undefined ? owner : this
   }
 
   /**
@@ -68,8 +79,11 @@ export class FastCodec implements LateEncoder {
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
       const cached = this.root.copy(input)
+      if (this.lossy !== undefined && findRoundTripDiff(this.lossy, input, this.handOut(cached))) return undefined
       const { at: size, bytes, sizeCount } = this.write(cached, schemaNumber)
-      return typeof cached === "object" && cached !== null && size <= maxLateBytes && sizeCount <= maxLateSizeCount
+      const isSmall = size <= maxLateBytes && sizeCount <= maxLateSizeCount
+      // Bytes can be made later only from a cached form that stays.
+      return typeof cached === "object" && cached !== null && isSmall && !this.sharesFirstRead
         ? new Value(undefined, this.cachedBy, cached, schemaNumber, size)
         : new Value(bytes.slice(0, size), this.cachedBy, cached)
     } catch {
@@ -98,7 +112,8 @@ export class FastCodec implements LateEncoder {
       if (codecByteOf(bytes) !== codecBytes.binary || end !== contentEnd(bytes) || reader.byte() !== envelopeByte)
         return undefined
       const cached = readUpTo(reader, end, this.root)
-      const decoded = this.root.handOut === undefined ? cached : this.root.handOut(cached)
+      const decoded = this.handOut(cached)
+      if (this.sharesFirstRead) return this.share(value, decoded)
       value.cache(this.cachedBy, cached, hasMetadata(bytes))
       return decoded
     } catch {
@@ -106,14 +121,24 @@ export class FastCodec implements LateEncoder {
     }
   }
 
-  /** Returns a reader's own copy of a value whose cached form can't be shared, or else `undefined`. */
+  /** Makes a reader's value from a cached form that can't be shared. Otherwise returns `undefined`. */
   copyOf(value: Value): unknown {
     if (value.codec !== this) return undefined
     try {
-      return this.root.handOut!(value.decoded)
+      const decoded = this.handOut(value.decoded)
+      return this.sharesFirstRead ? this.share(value, decoded) : decoded
     } catch {
       return undefined
     }
+  }
+
+  private handOut(cached: unknown): unknown {
+    return this.root.handOut === undefined ? cached : this.root.handOut(cached)
+  }
+
+  private share(value: Value, decoded: unknown): unknown {
+    value.cache(this.owner, deepFreeze(decoded), hasMetadata(value.bytes))
+    return decoded
   }
 
   bytesOf(cached: unknown, schemaNumber: number): Uint8Array {
@@ -142,7 +167,26 @@ export class FastCodec implements LateEncoder {
   }
 }
 
+/**
+ * Whether `SchemaBinary` may treat a node differently in a delegated field than in the whole value. It limits the depth
+ * of a recursive value from the root. And how it chooses among overlapping members depends on whether any other node
+ * has a check or a transformation.
+ */
+const dependsOnWhole = (ast: SchemaAST.AST): boolean => {
+  if (ast._tag !== "Union") return ast._tag === "Suspend"
+  return ast.types.filter(({ _tag }) => _tag !== "Null" && _tag !== "Undefined").length > 1 && hasOverlap(ast)
+}
+
 const codecOf: CodecOf = (ast, position) => {
+  try {
+    return directCodecOf(ast, position)
+  } catch {
+    // A union can't tell which values a transformed member takes. So the parser gets the whole union.
+    return isTransformed(ast) && position !== "member" ? parsedCodec(ast, position, codecOf) : decline()
+  }
+}
+
+const directCodecOf: CodecOf = (ast, position) => {
   if ("encodingChecks" in ast && ast.encodingChecks !== undefined) return decline()
   if (ast.encoding === undefined) return withChecks(uncheckedCodecOf(ast, position), ast)
   return ast._tag === "Declaration" ? transformedCodec(ast, position, codecOf) : decline()

@@ -1,17 +1,33 @@
 /**
  * A `NodeCodec` validates, writes and reads the values of one node of a Schema. The fast codec nests them as the Schema
- * nests its nodes. A `NodeCodec` *declines* what it does not support, and `SchemaBinary` then handles the whole value.
+ * nests its nodes. A `NodeCodec` *declines* a value that it can't convert, and `SchemaBinary` then handles all of it.
  * The *cached form* is a validated copy of a value's encoded side, which the process keeps to share among readers.
  * `FastCodec.ts` has the design.
  */
 import { identity } from "effect/Function"
-import * as SchemaAST from "effect/SchemaAST"
+import type * as SchemaAST from "effect/SchemaAST"
 import { decline } from "./decline.ts"
 import type { Reader } from "./Reader.ts"
 import type { RowTable } from "./RowTable.ts"
 import type { Writer } from "./Writer.ts"
 
-/** How `SchemaBinary` writes a node. The encoded side of the Schema decides that. */
+/** `SchemaBinary` begins each value with its size and this byte. */
+export const envelopeByte = 0x20
+
+export type Struct = Record<string, unknown>
+
+/** Stands for an optional field that is not there. A field that is there may be `undefined`. */
+export const absent: unique symbol = Symbol("absent")
+
+export const fieldOf = (struct: Struct, name: string): unknown => {
+  const value = struct[name]
+  return value !== undefined || name in struct ? value : absent
+}
+
+/**
+ * How `SchemaBinary` writes a node. The encoded side of the Schema decides that. `delegated` stands for all other
+ * layouts (`delegatedFields.ts`).
+ */
 export type Layout =
   | "boolean"
   | "null"
@@ -21,10 +37,13 @@ export type Layout =
   | "string"
   | "bigint"
   | "date"
+  | "decimal"
+  | "bytes"
   | "struct"
   | "array"
   | "option"
   | "union"
+  | "delegated"
 
 /**
  * Where a node stands, because `SchemaBinary` writes it differently in each place:
@@ -44,6 +63,8 @@ export interface NodeCodec {
    * compact form for an array of literal numbers.
    */
   readonly isLiteral: boolean
+  /** Whether `copy` and `handOut` take and may return `absent`, as for a field with a default. */
+  readonly handlesAbsence: boolean
   /** Validates a value of the caller, and returns its cached form. Reads each property once. */
   readonly copy: (input: unknown) => unknown
   /** Writes a cached form, without its size. Runs no code of the application, so all calls can share one buffer. */
@@ -65,8 +86,8 @@ export const makeCodec = (
   layout: Layout,
   given: Pick<NodeCodec, "copy" | "write" | "read"> & Partial<NodeCodec>
 ): NodeCodec => {
-  const { copy, handOut, isLiteral = false, read, validate = identity, write } = given
-  return { layout, isLiteral, copy, write, read, validate, handOut }
+  const { copy, handlesAbsence = false, handOut, isLiteral = false, read, validate = identity, write } = given
+  return { layout, isLiteral, handlesAbsence, copy, write, read, validate, handOut }
 }
 
 /** Makes the codec of a node below the current one. */
@@ -110,14 +131,13 @@ export const withChecks = (codec: NodeCodec, ast: SchemaAST.AST): NodeCodec => {
   const { copy, handOut, validate } = codec
   if (handOut === undefined)
     return { ...codec, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
-  // A transformation in the node may change a value, for example by rounding it. Effect checks the value before that,
-  // so the input is checked here, too.
-  const isTransformed = SchemaAST.toType(ast) !== ast
+  // Encoding may change a value: a transformation may round it, and a decimal loses its trailing zeros. Effect checks
+  // the value before that, so the input is checked here, too.
   return {
     ...codec,
     copy: (input) => {
       const cached = copy(input)
-      if (isTransformed) checked(input)
+      checked(input)
       checked(handOut(cached))
       return cached
     },

@@ -99,6 +99,11 @@ export class Reader {
     return utf8.decode(bytes.subarray(at, end))
   }
 
+  /** Returns the bytes from `start` to the current position, without a copy. */
+  viewFrom(start: number): Uint8Array {
+    return this.bytes.subarray(start, this.at)
+  }
+
   /** Returns the offset `size` bytes further on. */
   endOf(size: number): number {
     return Number.isInteger(size) && this.at + size <= this.bytes.length ? this.at + size : decline()

@@ -11,8 +11,11 @@ const scratch = new DataView(new ArrayBuffer(8))
 /** For a string of up to so many characters, a loop is faster than `TextEncoder`. */
 const maxLoopLength = 96
 
+/** For up to so many bytes, a loop copies faster than making a view. */
+export const maxLoopBytes = 96
+
 /**
- * A typed array ignores a write beyond its end, so no method tests for room. If `at` ends up beyond the buffer, the
+ * A typed array ignores a write beyond its end, so the methods need not test for room. If `at` ends up beyond the buffer, the
  * bytes are incomplete, and a buffer of `at` bytes is large enough.
  */
 export class Writer {
@@ -34,6 +37,16 @@ export class Writer {
     const { at, bytes } = this
     for (let i = 0; i < few.length; i++) bytes[at + i] = few[i]!
     this.at = at + few.length
+  }
+
+  /** Writes the bytes of `source`, beginning at the offset `from`. */
+  copy(source: Uint8Array, from = 0): void {
+    const { at, bytes } = this
+    const size = source.length - from
+    this.at += size
+    if (size <= maxLoopBytes) for (let i = 0; i < size; i++) bytes[at + i] = source[from + i]!
+    // Unlike an assignment, `set` throws beyond the end.
+    else if (this.at <= bytes.length) bytes.set(source.subarray(from), at)
   }
 
   varint(n: number): void {

@@ -1,27 +1,36 @@
 /**
- * The fast codec for dates, options and classes. `NodeCodec.ts` defines its terms.
+ * The fast codec for dates, decimals, byte arrays, options and classes. `NodeCodec.ts` defines its terms.
  *
  * Readers share a decoded value only if it is frozen. But a date can't be frozen, and Effect's types keep caches in
  * their fields. So for these types, each reader gets an object of its own.
  */
+import * as BigDecimal from "effect/BigDecimal"
 import * as DateTime from "effect/DateTime"
-import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import type * as SchemaGetter from "effect/SchemaGetter"
-import * as SchemaParser from "effect/SchemaParser"
 import { isClass } from "../../../core/values/Shape.ts"
-import { typeIdOf } from "../keyParts.ts"
-import { decline } from "./decline.ts"
-import { makeCodec, parseOptions, type NodeCodec, type CodecOf, type Position, readUpTo } from "./NodeCodec.ts"
+import { maxLateBytes } from "../../../core/values/Value.ts"
+import { schemaOf, typeIdOf } from "../keyParts.ts"
+import { decline, resultOf } from "./decline.ts"
+import {
+  type Layout,
+  makeCodec,
+  parseOptions,
+  type NodeCodec,
+  type CodecOf,
+  type Position,
+  readUpTo
+} from "./NodeCodec.ts"
+import { readBigint, writeBigint } from "./primitives.ts"
+import { isTransformed, parsersOf } from "./transformations.ts"
 
-/**
- * Returns the layout that a declared type has without a transformation. Declines all but dates, options and classes.
- */
-export const declaredLayoutOf = (ast: SchemaAST.Declaration): "date" | "option" | "struct" => {
+/** Returns the layout that a declared type has without a transformation. Declines the types that this file lacks. */
+export const declaredLayoutOf = (ast: SchemaAST.Declaration): Layout => {
   const id = typeIdOf(ast)
   if (id === "effect/schema/Date" || id === "effect/schema/DateTimeUtc") return "date"
+  if (id === "effect/schema/BigDecimal") return "decimal"
+  if (id === "effect/schema/Uint8Array") return "bytes"
   return id === "effect/schema/Option" ? "option" : isClass(ast) ? "struct" : decline()
 }
 
@@ -29,6 +38,8 @@ export const declaredLayoutOf = (ast: SchemaAST.Declaration): "date" | "option" 
 export const declaredCodec = (ast: SchemaAST.Declaration, codecOf: CodecOf): NodeCodec => {
   const layout = declaredLayoutOf(ast)
   if (layout === "option") return optionCodec(codecOf(ast.typeParameters[0]!, "alone"))
+  if (layout === "decimal") return decimalCodec()
+  if (layout === "bytes") return bytesCodec()
   if (layout === "struct") return decline()
   return typeIdOf(ast) === "effect/schema/Date"
     ? dateCodec(
@@ -61,6 +72,33 @@ const dateCodec = (millisOf: (input: unknown) => number, make: (millis: number) 
     handOut: (date: Date) => make(date.getTime())
   })
 
+const copyDecimal = ({ scale, value }: BigDecimal.BigDecimal) => BigDecimal.make(value, scale)
+
+const decimalCodec = (): NodeCodec =>
+  makeCodec("decimal", {
+    copy: (input) => (BigDecimal.isBigDecimal(input) ? copyDecimal(BigDecimal.normalize(input)) : decline()),
+    write: (writer, { scale, value }: BigDecimal.BigDecimal) => {
+      writeBigint(writer, value)
+      writeBigint(writer, BigInt(scale))
+    },
+    // `make` throws for a scale that is not a safe integer.
+    read: (reader) => BigDecimal.make(readBigint(reader), Number(readBigint(reader))),
+    handOut: copyDecimal
+  })
+
+const bytesCodec = (): NodeCodec =>
+  makeCodec("bytes", {
+    // A larger array would be kept twice, in the cached form and in the value's bytes, and would be read no faster.
+    copy: (input) => (input instanceof Uint8Array && input.length <= maxLateBytes ? new Uint8Array(input) : decline()),
+    write: (writer, bytes: Uint8Array) => writer.copy(bytes),
+    read: (reader, end) => {
+      const start = reader.at
+      reader.at = end >= start ? end : decline()
+      return reader.viewFrom(start)
+    },
+    handOut: (bytes: Uint8Array) => new Uint8Array(bytes)
+  })
+
 const optionCodec = (codec: NodeCodec): NodeCodec =>
   makeCodec("option", {
     copy: (input) => (Option.isOption(input) ? Option.map(input, codec.copy) : decline()),
@@ -76,17 +114,17 @@ const optionCodec = (codec: NodeCodec): NodeCodec =>
   })
 
 /**
- * Returns the codec of a class, or of a date or an option that is stored as something else, such as `DateFromString`.
- * Its cached form is that of the encoded side, so the transformation and the node's checks run for each reader.
+ * Returns the codec of a class, or of another of these types that is stored as something else, like `DateFromString`.
+ * Its cached form is that of the encoded side, so the transformation and the node's checks run for each reader. Unlike
+ * `parsedCodec`, it does not send the nodes inside, such as the fields of a class, through Effect's parser.
  */
 export const transformedCodec = (ast: SchemaAST.Declaration, position: Position, codecOf: CodecOf): NodeCodec => {
   const [{ to, transformation }, ...further] = ast.encoding!
   if (further.length > 0 || transformation._tag !== "Transformation") return decline()
   // `parse` below would also run the transformations inside an option, so an option that has any is declined.
-  if (declaredLayoutOf(ast) === "option" && ast.typeParameters.some((each) => SchemaAST.toType(each) !== each))
-    decline()
+  if (declaredLayoutOf(ast) === "option" && ast.typeParameters.some(isTransformed)) decline()
   const codec = codecOf(to, position)
-  const parse = SchemaParser.decodeUnknownSync(Schema.make<Schema.Codec<unknown>>(SchemaAST.toType(ast)))
+  const parse = parsersOf(schemaOf(SchemaAST.toType(ast))).decode
   const [decode, encode] = [functionOf(transformation.decode), functionOf(transformation.encode)]
   const { copy, handOut } = codec
   return {
@@ -107,10 +145,7 @@ export const functionOf = (
     case "Transform":
       return (value) => getter.transform(value)
     case "TransformEffect":
-      return (value) => {
-        const effect = getter.transform(value, options)
-        return Exit.isExit(effect) && Exit.isSuccess(effect) ? effect.value : decline()
-      }
+      return (value) => resultOf(getter.transform(value, options))
     default:
       return decline()
   }

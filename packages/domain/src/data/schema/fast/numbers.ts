@@ -4,7 +4,7 @@
  */
 
 /** The kind of a field's payload, stored in the lowest three bits of its tag. */
-export const PayloadKind = { sized: 0, varint: 1, float64: 2, false: 3, true: 4, decimal: 5 } as const
+export const PayloadKind = { sized: 0, varint: 1, float64: 2, false: 3, true: 4, decimal: 5, int32: 6 } as const
 
 /** The mode of an array of numbers, stored in one byte before them. */
 export const NumbersMode = { float64: 0, varint: 1, decimal: 2 } as const

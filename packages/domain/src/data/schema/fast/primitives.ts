@@ -6,18 +6,20 @@ import type * as SchemaAST from "effect/SchemaAST"
 import { fixedWidthOf } from "../../../core/values/Shape.ts"
 import { decline } from "./decline.ts"
 import { makeCodec, type NodeCodec } from "./NodeCodec.ts"
+import type { Reader } from "./Reader.ts"
+import type { Writer } from "./Writer.ts"
 
 const onlyValue = (layout: "null" | "undefined", value: null | undefined): NodeCodec =>
   makeCodec(layout, { copy: (input) => (input === value ? input : decline()), write: () => {}, read: () => value })
 
 /** Zigzag, in a varint of any length. */
-const writeBigint: NodeCodec["write"] = (writer, n: bigint) => {
+export const writeBigint = (writer: Writer, n: bigint): void => {
   let rest = n < 0n ? -2n * n - 1n : 2n * n
   for (; rest >= 0x80n; rest >>= 7n) writer.byte(Number(rest & 0x7fn) | 0x80)
   writer.byte(Number(rest))
 }
 
-const readBigint: NodeCodec["read"] = (reader) => {
+export const readBigint = (reader: Reader): bigint => {
   let n = 0n
   for (let shift = 0n, byte = 0x80; byte >= 0x80; shift += 7n) n |= BigInt((byte = reader.byte()) & 0x7f) << shift
   return n % 2n === 0n ? n / 2n : -(n + 1n) / 2n

@@ -5,10 +5,12 @@
  * member that could accept the value. It does that by the value's type, and among structs by a *tag*: a required field
  * with a single literal. It declines a union in which these don't tell the member.
  */
+import * as BigDecimal from "effect/BigDecimal"
 import * as DateTime from "effect/DateTime"
 import { hash32 } from "effect/encoding/Fnv1a"
 import * as Option from "effect/Option"
 import * as SchemaAST from "effect/SchemaAST"
+import { linkOf } from "../../../core/values/Shape.ts"
 import { declaredLayoutOf } from "./declarations.ts"
 import { decline } from "./decline.ts"
 import { type Layout, makeCodec, type NodeCodec, type CodecOf, type Position, readUpTo } from "./NodeCodec.ts"
@@ -26,13 +28,19 @@ const selectors: Readonly<Record<Layout, number | undefined>> = {
   number: 4,
   int: 4,
   string: 5,
+  bytes: 6,
   bigint: 7,
   date: 8,
   struct: 9,
   array: 11,
   option: 12,
-  union: undefined
+  decimal: 15,
+  union: undefined,
+  delegated: undefined
 }
+
+/** The selectors of the declared types. Their values are objects, so a struct might accept them, too. */
+const declaredSelectors = [selectors.bytes, selectors.date, selectors.option, selectors.decimal]
 
 /** The byte before a struct with tags. A hash of the tags follows. */
 const taggedSelector = 10
@@ -43,6 +51,8 @@ const selectorOf = (value: unknown): number | undefined => {
   if (value === null) return selectors.null
   if (Array.isArray(value)) return selectors.array
   if (value instanceof Date || DateTime.isDateTime(value)) return selectors.date
+  if (value instanceof Uint8Array) return selectors.bytes
+  if (BigDecimal.isBigDecimal(value)) return selectors.decimal
   return Option.isOption(value) ? selectors.option : selectors.struct
 }
 
@@ -60,6 +70,7 @@ interface Member {
 
 export const unionCodec = (ast: SchemaAST.Union | SchemaAST.Enum, position: Position, codecOf: CodecOf): NodeCodec => {
   const nodes = [...new Set(nodesOf(ast))]
+  if (nodes.some(hasUnusualTag)) decline()
   const literals = Map.groupBy(
     nodes.filter(isBareLiteral).map(({ literal }) => literal),
     (literal) => typeof literal
@@ -105,6 +116,19 @@ export const isTaggedTuple = (ast: AST): boolean => {
   return encoded._tag === "Arrays" && encoded.elements.some(SchemaAST.isLiteral)
 }
 
+/** Whether a struct has a tag that `tagsOf` misses: a symbol, or a declared type that is stored as a literal. */
+const hasUnusualTag = (ast: AST): boolean => {
+  const encoded = SchemaAST.toEncoded(ast)
+  const fields = encoded._tag === "Objects" ? encoded.propertySignatures : []
+  return fields.some(({ type }) => type._tag !== "Literal" && isStoredAsConstant(type))
+}
+
+const isStoredAsConstant = (encoded: AST): boolean => {
+  const link = encoded._tag === "Declaration" ? linkOf(encoded) : undefined
+  if (link !== undefined) return isStoredAsConstant(SchemaAST.toEncoded(link.to))
+  return encoded._tag === "Literal" || encoded._tag === "UniqueSymbol"
+}
+
 /** Returns the members of a union, including those of nested unions. `SchemaBinary` flattens them in the same way. */
 const nodesOf = (ast: SchemaAST.Union | SchemaAST.Enum): ReadonlyArray<AST> => {
   if (ast._tag === "Enum") return ast.enums.map(([, value]) => new SchemaAST.Literal(value))
@@ -132,8 +156,7 @@ const chooserOf = (members: ReadonlyArray<Member>, by: "selector" | "inputSelect
   for (const member of members) {
     const selector = member[by]
     if (selector !== selectors.struct && bySelector[selector] !== undefined) decline()
-    // A struct would also accept a date or an option, since these are objects. So the type does not tell the member.
-    if (structs.length > 0 && (selector === selectors.date || selector === selectors.option)) decline()
+    if (structs.length > 0 && declaredSelectors.includes(selector)) decline()
     bySelector[selector] = member
   }
   if (structs.length < 2) return (value) => bySelector[selectorOf(value) ?? decline()] ?? decline()

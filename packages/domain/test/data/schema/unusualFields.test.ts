@@ -1,0 +1,130 @@
+/** A `Codec` leaves only an unusual field to Effect, and keeps its meaning. `fastCodec.test.ts` compares the bytes. */
+import { BigDecimal, Context, Effect, Option, Schema, SchemaGetter } from "effect"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
+import { describe, expect, it } from "vitest"
+import { DMap, Store } from "@weft/domain"
+import type { Key } from "../../../src/core/keys/Key.ts"
+import { maxLateBytes, Value } from "../../../src/core/values/Value.ts"
+import { Codec } from "../../../src/data/schema/Codec.ts"
+import { absent, Box, declaredBox, presenceFields, transformedBox, unusualLeaves } from "../../core/unusualSchemas.ts"
+
+const key = "" as Key
+
+/** Stores the field `x` in a struct. */
+const codecOf = (x: Schema.Top) => {
+  const codec = new Codec<any>(Schema.Struct({ x }), true)
+  return {
+    write: (value: unknown) => codec.encode({ x: value }, 0, key),
+    read: (value: Value) => codec.decode(value, key).x
+  }
+}
+
+const plan = Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
+
+it("validates the other fields once, however often a value with an unusual field is read", () => {
+  let checks = 0
+  const name = Schema.String.check(Schema.makeFilter(() => ++checks > 0))
+  for (const [x, [sample]] of [
+    ...unusualLeaves,
+    ...presenceFields,
+    [Schema.optional(Schema.Json), [absent]] as const
+  ]) {
+    const codec = new Codec(Schema.Struct({ name, at: Schema.Date, x }))
+    checks = 0
+    const written = codec.encode({ name: "Ada", at: new Date(0), ...(sample === absent ? {} : { x: sample }) }, 0, key)
+    const fetched = new Value(written.bytes)
+    for (const value of [written, written, fetched, fetched]) codec.decode(value, key)
+    expect(checks).toBe(2)
+  }
+})
+
+it("shares a struct with a default among its readers, and keeps its bytes", () => {
+  const codec = new Codec(Schema.Struct({ plan, n: Schema.FiniteFromString }))
+  const write = () => codec.encode({ plan: "paid", n: 1 }, 0, key)
+  for (const value of [write(), new Value(write().bytes)]) {
+    const first = codec.decode(value, key)
+    expect(Object.isFrozen(first)).toBe(true)
+    expect(codec.decode(value, key)).toBe(first)
+    expect(value.bytes).toEqual(write().bytes)
+  }
+})
+
+it("shares no tuple with a mutable element", () => {
+  const { read, write } = codecOf(Schema.Tuple([Schema.mutableKey(Schema.Int)]))
+  expect(Object.isFrozen(read(write([1])))).toBe(false)
+})
+
+it.each([transformedBox, declaredBox])("gives each reader a mutable object with parts of its own (%#)", (box) => {
+  const { read, write } = codecOf(box(Schema.Struct({ tags: Schema.Array(Schema.String) })))
+  const value = write(new Box({ tags: ["a"] }))
+  read(value).content.tags.push("b")
+  read(value).content.tags = []
+  expect(read(value)).toEqual(new Box({ tags: ["a"] }))
+})
+
+it("encodes once, although a transformation gives other bytes each time", () => {
+  let nonce = 0
+  const sealed = Schema.String.pipe(
+    Schema.decodeTo(Schema.instanceOf(Box), {
+      decode: SchemaGetter.transform((text: string) => new Box(text)),
+      encode: SchemaGetter.transform((box: Box) => `${box.content} ${++nonce}`)
+    })
+  )
+  const { read, write } = codecOf(sealed)
+  const value = write(new Box("a"))
+  expect([read(value).content, read(new Value(value.bytes)).content, nonce]).toEqual(["a 1", "a 1", 1])
+})
+
+it("normalizes a decimal also for the process that wrote it, but checks it as it was given", () => {
+  const { read, write } = codecOf(Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale <= 2)))
+  expect(read(write(BigDecimal.make(150n, 2))).scale).toBe(1)
+  expect(() => write(BigDecimal.make(1500n, 3))).toThrow("does not fit")
+})
+
+it("does not keep a large byte array twice", () => {
+  expect(codecOf(Schema.Uint8Array).write(new Uint8Array(maxLateBytes + 1)).decoded).toBeUndefined()
+})
+
+it("does not take a value without its defaulted field for valid", () => {
+  expect(new Codec(Schema.Struct({ plan })).isValid({})).toBe(false)
+})
+
+it("refuses what a delegated field would lose", () => {
+  expect(() => codecOf(Schema.Unknown).write({ at: new Date(0) })).toThrow("would read back")
+  expect(() => codecOf(SchemaBinary.int32).write(-0)).toThrow("would read back")
+  const record = codecOf(Schema.Record(Schema.String, Schema.Int))
+  expect(() => record.write({ "\ud800": 1 })).toThrow("lone surrogate")
+  const stricter = codecOf(Schema.Record(Schema.String.check(Schema.makeFilter((name) => name !== "a")), Schema.Int))
+  expect(() => stricter.read(record.write({ a: 1 }))).toThrow("does not decode")
+})
+
+describe("each reader runs the effect of a field with its own services", () => {
+  const Reader = Context.Reference("Reader", { defaultValue: () => "nobody" })
+  const readerName = Effect.map(
+    Effect.serviceOption(Reader),
+    Option.getOrElse(() => "nobody")
+  )
+  const forSome = Schema.String.pipe(
+    Schema.decodeTo(Schema.String, {
+      decode: SchemaGetter.transformEffect((text: string) => (text === "secret" ? readerName : Effect.succeed(text))),
+      encode: SchemaGetter.passthrough()
+    })
+  )
+  const declared = Schema.declareConstructor<string>()([], () => () => readerName, { toCodecJson: () => undefined })
+
+  it.each<readonly [string, Schema.Codec<any, any>, (text: string) => unknown]>([
+    ["a transformation that needs them for some values", forSome, (text) => text],
+    ["a delegated field", Schema.Record(Schema.String, forSome), (text) => ({ text })],
+    ["a default", Schema.String.pipe(Schema.withDecodingDefaultKey(Reader, { encodingStrategy: "omit" })), String],
+    ["a declared type", Schema.OptionFromNullOr(Schema.Struct({ declared })), (text) => Option.some({ declared: text })]
+  ])("in %s", (_, x, make) =>
+    Effect.gen(function* () {
+      const map = DMap.make("map", { key: Schema.Int, value: Schema.Struct({ x }) })
+      yield* map.set(1, { x: make("open") })
+      yield* map.get(1)
+      yield* map.set(1, { x: make("secret") })
+      for (const name of ["Ada", "Bob"])
+        expect(yield* Effect.provideService(map.get(1), Reader, name)).toEqual(Option.some({ x: make(name) }))
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+  )
+})
