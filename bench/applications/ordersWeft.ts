@@ -28,8 +28,18 @@ import {
 export type Style = "plain" | "tuned"
 
 const { Int, String: Text, Struct, Tuple } = Schema
-const Customer = Struct({ discount: Int, balance: Int, ytd: Int, payments: Int, data: Text })
-const Stock = Struct({ quantity: Int, ytd: Int, orders: Int, data: Text })
+
+// Applications use classes and defaults, which cost more than plain structs. So the two widest records have both.
+const Count = Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(0)))
+class Customer extends Schema.Class<Customer>("Customer")({
+  discount: Int,
+  balance: Int,
+  ytd: Int,
+  payments: Count,
+  data: Text
+}) {}
+class Stock extends Schema.Class<Stock>("Stock")({ quantity: Int, ytd: Int, orders: Count, data: Text }) {}
+
 const twoIds = Tuple([Int, Int])
 const threeIds = Tuple([Int, Int, Int])
 
@@ -64,19 +74,21 @@ const paidToDistrict = ids(WAREHOUSES).map((id) => ids(DISTRICTS).map((d) => DCo
 const found = <A, E, R>(lookup: Effect.Effect<Option.Option<A>, E, R>) =>
   Effect.flatMap(lookup, (option) => Effect.fromOption(option))
 
-const taken = (old: typeof Stock.Type, quantity: number) => ({
-  ...old,
-  quantity: restock(old.quantity, quantity),
-  ytd: old.ytd + quantity,
-  orders: old.orders + 1
-})
+const taken = (old: Stock, quantity: number) =>
+  new Stock({
+    ...old,
+    quantity: restock(old.quantity, quantity),
+    ytd: old.ytd + quantity,
+    orders: old.orders + 1
+  })
 
-const charged = (old: typeof Customer.Type, amount: number) => ({
-  ...old,
-  balance: old.balance - amount,
-  ytd: old.ytd + amount,
-  payments: old.payments + 1
-})
+const charged = (old: Customer, amount: number) =>
+  new Customer({
+    ...old,
+    balance: old.balance - amount,
+    ytd: old.ytd + amount,
+    payments: old.payments + 1
+  })
 
 export const plain = {
   order: Tx.fn("newOrder")(function* ({ customer, district, lines, warehouse }: Order) {
@@ -154,8 +166,8 @@ export const load = Effect.gen(function* () {
   yield* districts.setMany(allDistricts.map((id) => [id, { tax: 5, ytd: 0, next: 1, address: filler(70) }]))
   yield* nextIds.setMany(allDistricts.map((id) => [id, 1]))
   yield* items.setMany(ids(ITEMS).map((id) => [id, { price: 100 + id, data: filler(60) }]))
-  const customer = { discount: 3, balance: 0, ytd: 0, payments: 0, data: filler(500) }
-  const inStock = { quantity: 50, ytd: 0, orders: 0, data: filler(280) }
+  const customer = new Customer({ discount: 3, balance: 0, ytd: 0, payments: 0, data: filler(500) })
+  const inStock = new Stock({ quantity: 50, ytd: 0, orders: 0, data: filler(280) })
   for (const warehouse of ids(WAREHOUSES)) {
     yield* customers.setMany(pairs(DISTRICTS, CUSTOMERS).map((id) => [[warehouse, ...id], customer]))
     yield* stock.setMany(ids(ITEMS).map((item) => [[warehouse, item], inStock]))
