@@ -15,7 +15,7 @@ import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis } from "@weft/domain/test/patience"
 import { customers, invoices } from "../../apps/billing/src/data.ts"
-import { dollars, type Invoice } from "../../apps/billing/src/model.ts"
+import { Customer, dollars, type Invoice } from "../../apps/billing/src/model.ts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
 import { type Proxy, proxy } from "../../packages/server/test/support/connection.ts"
@@ -100,8 +100,8 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     store = ManagedRuntime.make(Store.layer(FileBackend.layer({ path: join(home, "billing.weft") })))
     const ids = Array.from({ length: 400 }, (_, i) => i + 1).filter((id) => id % 4 < 2)
     await store.runPromise(invoices.setMany(ids.map((id) => [id, invoice(id, id, id < firstOpenId ? "paid" : "open")])))
-    await store.runPromise(customers.set(ada, { name: "Ada", email: "ada@example.com" }))
-    await store.runPromise(customers.set(bob, { name: "Bob", email: "bob@example.com" }))
+    await store.runPromise(customers.set(ada, new Customer({ name: "Ada", email: "ada@example.com" })))
+    await store.runPromise(customers.set(bob, new Customer({ name: "Bob", email: "bob@example.com" })))
     servers = [serve(), serve()]
     const command: string = JSON.parse(fs.readFileSync(join(app, "package.json"), "utf8")).scripts["build:web"]
     const env = { ...process.env, PATH: `${join(root, "node_modules", ".bin")}:${process.env["PATH"]}` }

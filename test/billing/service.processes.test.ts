@@ -82,7 +82,7 @@ const start = async (project: "half" | "whole", store: string) => {
 const upgrade = async (store: string) => {
   const half = await start("half", store)
   const ada = { name: "Ada", email: "ada@example.com" }
-  expect(await half.call("/customers", ada)).toEqual({ id: 1, ...ada })
+  expect(await half.call("/customers", ada)).toEqual({ id: 1, ...ada, daysToPay: 14 })
   expect(await half.call("/customers", ada)).toEqual({ _tag: "EmailTaken", email: ada.email })
   const invoice = await half.call("/customers/1/invoices", { cents: 1999 })
   expect(invoice).not.toHaveProperty("remindAt")

@@ -15,7 +15,7 @@ export const findCustomers = Tx.fn("findCustomers")(function* (email: string) {
   return Option.toArray(found).map(([id, customer]) => ({ id, ...customer }))
 })
 
-export const signUp = Tx.fn("signUp")(function* (customer: typeof Customer.Type) {
+export const signUp = Tx.fn("signUp")(function* (customer: Customer) {
   const id = yield* lastCustomerId.addAndGet(1)
   yield* customers
     .set(id, customer)
@@ -28,8 +28,8 @@ export const signUp = Tx.fn("signUp")(function* (customer: typeof Customer.Type)
 export const issueInvoice = Tx.fn("issueInvoice")(function* (customerId: number, cents: number) {
   // A transaction that fails takes no number, so the numbers have no gaps.
   const id = yield* lastInvoiceId.addAndGet(1)
-  const { email } = yield* getCustomer(customerId)
-  const dueAt = DateTime.add(yield* DateTime.now, { days: 14 })
+  const { daysToPay, email } = yield* getCustomer(customerId)
+  const dueAt = DateTime.add(yield* DateTime.now, { days: daysToPay })
   const invoice = { customerId, cents, dueAt, remindAt: dueAt, status: "open" } as const
   yield* invoices.set(id, invoice)
   yield* mails.add({ to: email, subject: `Invoice ${id} for ${dollars(cents)}` })

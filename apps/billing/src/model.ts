@@ -1,10 +1,15 @@
 /** The Schemas that the store, the HTTP API and the customers' page share. */
+import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 
-export const Customer = Schema.Struct({
+export class Customer extends Schema.Class<Customer>("Customer")({
   name: Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(200)),
-  email: Schema.String.check(Schema.isPattern(/^[^@\s]+@[^@\s]+$/), Schema.isMaxLength(254))
-})
+  email: Schema.String.check(Schema.isPattern(/^[^@\s]+@[^@\s]+$/), Schema.isMaxLength(254)),
+  daysToPay: Schema.Int.check(Schema.isBetween({ minimum: 0, maximum: 365 })).pipe(
+    Schema.withDecodingDefaultKey(Effect.succeed(14)),
+    Schema.withConstructorDefault(Effect.succeed(14))
+  )
+}) {}
 
 export const Cents = Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: 100_000_000 }))
 

@@ -4,7 +4,7 @@ import { Array, DateTime, Effect, Logger } from "effect"
 import { Tx } from "@weft/domain"
 import { customers, invoices, lastCustomerId, lastInvoiceId, mails, paidCents } from "./data.ts"
 import { MailRejected } from "./mailer.ts"
-import type { Mail } from "./model.ts"
+import { Customer, type Mail } from "./model.ts"
 import { storeLayer } from "./store.ts"
 
 const firstNames = ["Ada", "Alan", "Barbara", "Edsger", "Grace", "Leslie", "Radia"]
@@ -21,7 +21,7 @@ const addCustomers = Tx.fn("addCustomers")(function* (count: number) {
   const last = yield* lastCustomerId.addAndGet(count)
   const nameOf = (id: number) => `${firstNames[id % firstNames.length]} ${lastNames[id % lastNames.length]}`
   const ids = Array.range(last - count + 1, last)
-  yield* customers.setMany(ids.map((id) => [id, { name: nameOf(id), email: emailOf(id) }]))
+  yield* customers.setMany(ids.map((id) => [id, new Customer({ name: nameOf(id), email: emailOf(id) })]))
 })
 
 const addInvoices = Tx.fn("addInvoices")(function* (count: number) {

@@ -10,13 +10,14 @@ import { issueInvoice, signUp } from "../src/billing.ts"
 import { charges, customers, invoices, mails, paidCents, receipts } from "../src/data.ts"
 import { login } from "../src/login.ts"
 import { Mailer, sendMails } from "../src/mailer.ts"
-import { Invoice } from "../src/model.ts"
+import { Customer, Invoice } from "../src/model.ts"
 import { CardDeclined, Cards, chargeInvoices, collect, sendReceipts } from "../src/payments.ts"
 import { portal } from "../src/portal.ts"
 import { remind } from "../src/reminders.ts"
 import { seed } from "../src/seed.ts"
 
-const ada = { name: "Ada", email: "ada@example.com" }
+const ada = new Customer({ name: "Ada", email: "ada@example.com" })
+const bob = new Customer({ name: "Bob", email: "bob@example.com" })
 
 const as = (customerId: number) => login.as({ user: String(customerId), expiresAtMillis: Infinity, customerId })
 
@@ -37,7 +38,7 @@ it.effect("an email belongs to one customer, and only that one gets a mail", () 
   Effect.gen(function* () {
     const api = yield* client
     yield* api.signUp({ payload: ada })
-    const error = yield* Effect.flip(api.signUp({ payload: { name: "Eve", email: "ADA@example.com" } }))
+    const error = yield* Effect.flip(api.signUp({ payload: new Customer({ name: "Eve", email: "ADA@example.com" }) }))
     assert.strictEqual(error._tag, "EmailTaken")
     assert.deepStrictEqual(yield* api.find({ query: { email: "Ada@Example.com" } }), [{ id: 1, ...ada }])
     assert.deepStrictEqual(yield* subjects, ["Welcome, Ada"])
@@ -54,7 +55,7 @@ it.effect("invoice numbers have no gaps, and a customer's invoices come in pages
   Effect.gen(function* () {
     const api = yield* client
     yield* signUp(ada)
-    yield* signUp({ name: "Bob", email: "bob@example.com" })
+    yield* signUp(bob)
     for (const id of [1, 1, 99, 2, 1])
       yield* Effect.ignore(api.issueInvoice({ params: { id }, payload: { cents: 100 } }))
 
@@ -68,6 +69,18 @@ it.effect("invoice numbers have no gaps, and a customer's invoices come in pages
     assert.isNull(second.next)
     assert.strictEqual((yield* Effect.flip(page("nonsense")))._tag, "BadRequest")
   }).pipe(Effect.scoped, Effect.provide(service))
+)
+
+it.effect("an invoice is due after its customer's days to pay, 14 by default", () =>
+  Effect.gen(function* () {
+    yield* signUp(ada)
+    yield* signUp(new Customer({ name: "Eve", email: "eve@example.com", daysToPay: 30 }))
+    const issued = [yield* issueInvoice(1, 100), yield* issueInvoice(2, 100)]
+    assert.deepStrictEqual(
+      issued.map(({ dueAt }) => DateTime.formatIsoDate(dueAt)),
+      ["1970-01-15", "1970-01-31"]
+    )
+  }).pipe(Effect.provide(Store.layerMemory))
 )
 
 it.effect("the receipt waits for all charges, and each invoice is paid once", () =>
@@ -118,7 +131,7 @@ it.effect("an invoice is charged and booked once, although somebody retries its 
 it.effect("a removed customer stops neither the reminders of others nor its own page", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
-    yield* signUp({ name: "Bob", email: "bob@example.com" })
+    yield* signUp(bob)
     for (const id of [1, 2]) yield* issueInvoice(id, 100)
     yield* customers.remove(1)
     assert.strictEqual((yield* as(1)(portal.account({}))).name, "(removed)")
@@ -131,7 +144,7 @@ it.effect("a removed customer stops neither the reminders of others nor its own 
 it.effect("a customer sees and pays only its own invoices", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
-    yield* signUp({ name: "Bob", email: "bob@example.com" })
+    yield* signUp(bob)
     for (const id of [1, 2, 1]) yield* issueInvoice(id, 100)
     for (const wrong of [
       { id: 2, cents: 100 },
