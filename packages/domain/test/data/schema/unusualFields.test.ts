@@ -75,6 +75,21 @@ it("encodes once, although a transformation gives other bytes each time", () => 
   expect([read(value).content, read(new Value(value.bytes)).content, nonce]).toEqual(["a 1", "a 1", 1])
 })
 
+it("skips the fast codec while a transformation returns effects, and then returns to it", () => {
+  let calls = 0
+  const lazily = SchemaGetter.transformEffect((text: string) => {
+    calls++
+    return text === "lazy" ? Effect.suspend(() => Effect.succeed(text)) : Effect.succeed(text)
+  })
+  const { read, write } = codecOf(
+    Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: lazily, encode: lazily }))
+  )
+  write("lazy")
+  calls = 0
+  expect([read(write("lazy")), calls]).toEqual(["lazy", 2])
+  expect([write("eager").decoded, write("eager").decoded]).toEqual([undefined, { x: "eager" }])
+})
+
 it("normalizes a decimal also for the process that wrote it, but checks it as it was given", () => {
   const { read, write } = codecOf(Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale <= 2)))
   expect(read(write(BigDecimal.make(150n, 2))).scale).toBe(1)
