@@ -9,7 +9,7 @@
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { identity } from "effect/Function"
 import * as Schema from "effect/Schema"
-import type * as SchemaAST from "effect/SchemaAST"
+import * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../../core/values/Shape.ts"
 import { hasReplacementCharacter } from "../../../core/values/WellFormed.ts"
 import { ordererOf } from "../fieldOrder.ts"
@@ -25,6 +25,10 @@ import { varintOf } from "./Writer.ts"
 
 /** Unlike other codecs, this one also writes and reads the id of the field. */
 export const delegatedCodec = (name: string, type: SchemaAST.AST): NodeCodec => {
+  // `SchemaBinary` ignores the `fieldId` of some declared types, so the struct would put such a field in the wrong place.
+  const encoded = SchemaAST.toEncoded(type)
+  const link = encoded._tag === "Declaration" ? Shape.linkOf(encoded) : undefined
+  if (link !== undefined && encoded.context?.annotations?.[Shape.fieldIdKey] !== undefined) decline()
   const struct = Schema.Struct({ [name]: schemaOf(type) })
   const binary = SchemaBinary.toCodec(withStrictRecords(struct, Shape.of(struct)))
   const { decode, encode } = parsersOf(withVisibleTags(binary))
