@@ -18,6 +18,7 @@ const takingLong = [
   "packages/domain/test/admin/archive.test.ts",
   "packages/domain/test/admin/checkUpdates.test.ts",
   "packages/domain/test/admin/fences.test.ts",
+  "packages/domain/test/core/fastCodec.test.ts",
   "packages/domain/test/data/collections/follow.test.ts",
   "packages/domain/test/data/collections/indexDeploys.test.ts",
   "packages/domain/test/data/collections/models.test.ts",
