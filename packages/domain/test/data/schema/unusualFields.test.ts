@@ -104,6 +104,28 @@ it("does not take a value without its defaulted field for valid", () => {
   expect(new Codec(Schema.Struct({ plan })).isValid({})).toBe(false)
 })
 
+it("gives a missing field to all of its transformations", () => {
+  const { bytes } = new Codec(Schema.Struct({ x: Schema.optionalKey(Schema.String) })).encode({}, 0, key)
+  const optional = Schema.optionalKey(Schema.String)
+  const defaulted = optional.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
+  expect(codecOf(defaulted.pipe(Schema.decodeTo(optional))).read(new Value(bytes))).toBe("free")
+  expect(() => codecOf(optional.pipe(Schema.decodeTo(Schema.String))).read(new Value(bytes))).toThrow("Missing key")
+})
+
+it("keeps the declared order of the fields inside a delegated field", () => {
+  const { read, write } = codecOf(Schema.Record(Schema.String, Schema.Struct({ b: Schema.Null, a: Schema.Null })))
+  expect(Object.keys(read(write({ entry: { a: null, b: null } })).entry)).toEqual(["b", "a"])
+})
+
+it("runs no code of a union's other members inside a delegated field", () => {
+  let checks = 0
+  const A = Schema.Struct({ n: Schema.Int.check(Schema.makeFilter(() => ++checks > 0)), kind: Schema.Literal("a") })
+  const B = Schema.Struct({ n: Schema.Int, kind: Schema.Literal("b") })
+  const { read, write } = codecOf(Schema.Record(Schema.String, Schema.Union([A, B, Schema.Null])))
+  const record = { entry: { n: 1, kind: "b" } }
+  expect([read(write(record)), checks]).toEqual([record, 0])
+})
+
 it("refuses what a delegated field would lose", () => {
   expect(() => codecOf(Schema.Unknown).write({ at: new Date(0) })).toThrow("would read back")
   expect(() => codecOf(SchemaBinary.int32).write(-0)).toThrow("would read back")

@@ -82,7 +82,7 @@ export class FastCodec implements LateEncoder {
       if (this.lossy !== undefined && findRoundTripDiff(this.lossy, input, this.handOut(cached))) return undefined
       const { at: size, bytes, sizeCount } = this.write(cached, schemaNumber)
       const isSmall = size <= maxLateBytes && sizeCount <= maxLateSizeCount
-      // Bytes can be made later only from a cached form that stays.
+      // If the first read replaces the cached form, it would have to write the bytes again.
       return typeof cached === "object" && cached !== null && isSmall && !this.sharesFirstRead
         ? new Value(undefined, this.cachedBy, cached, schemaNumber, size)
         : new Value(bytes.slice(0, size), this.cachedBy, cached)
