@@ -3,7 +3,7 @@
  * JSON, and declared types such as `URL` or `HashMap`. `NodeCodec.ts` defines its terms.
  *
  * Except in a row, the bytes of a field don't depend on the other fields. So `SchemaBinary` converts a struct that has
- * only this field. Its result is a *frame*: a size, the envelope byte, and the field with its id. That frame is the
+ * only this field. It writes a frame with a size, the envelope byte, and the field with its id. That frame is the
  * cached form, and is decoded for each reader.
  */
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
