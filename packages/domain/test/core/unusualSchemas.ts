@@ -93,6 +93,8 @@ export const presenceFields: ReadonlyArray<readonly [Schema.Top, ReadonlyArray<u
   [Schema.String.pipe(Schema.withDecodingDefaultKey(free, { encodingStrategy: "omit" })), ["paid"]],
   [Schema.optionalKey(Schema.String).pipe(Schema.withDecodingDefaultKey(free)), ["paid", absent]],
   [Schema.optionalKey(Schema.String).pipe(Schema.middlewareDecoding(() => Effect.succeedSome("x"))), ["a", absent]],
+  [Schema.FiniteFromString.pipe(Schema.withDecodingDefaultKey(Effect.succeed("7"))), [1, absent]],
+  [Schema.FiniteFromString.pipe(Schema.withDecodingDefaultTypeKey(Effect.succeed(7))), [1, absent]],
   [Schema.DateFromMillis.pipe(Schema.withDecodingDefaultKey(Effect.succeed(7))), [new Date(1), absent]],
   [Schema.Array(Schema.String).pipe(Schema.withDecodingDefaultKey(Effect.succeed(["d"]))), [["a", "a"], absent]],
   [

@@ -112,6 +112,15 @@ it("gives a missing field to all of its transformations", () => {
   expect(() => codecOf(optional.pipe(Schema.decodeTo(Schema.String))).read(new Value(bytes))).toThrow("Missing key")
 })
 
+it("runs the checks of a defaulted field and of a class", () => {
+  const short = codecOf(plan.check(Schema.isMaxLength(3)))
+  expect(() => short.write("paid")).toThrow("does not fit")
+  expect(() => short.read(codecOf(plan).write("paid"))).toThrow("does not decode")
+  class Account extends Schema.Class<Account>("Account")({ plan }) {}
+  const paying = codecOf(Account.check(Schema.makeFilter((account) => account.plan === "paid")))
+  expect(() => paying.write(new Account({ plan: "free" }))).toThrow("does not fit")
+})
+
 it("keeps the declared order of the fields inside a delegated field", () => {
   const { read, write } = codecOf(Schema.Record(Schema.String, Schema.Struct({ b: Schema.Null, a: Schema.Null })))
   expect(Object.keys(read(write({ entry: { a: null, b: null } })).entry)).toEqual(["b", "a"])

@@ -124,7 +124,7 @@ export const transformedCodec = (ast: SchemaAST.Declaration, position: Position,
   // `parse` below would also run the transformations inside an option, so an option that has any is declined.
   if (declaredLayoutOf(ast) === "option" && ast.typeParameters.some(isTransformed)) decline()
   const codec = codecOf(to, position)
-  const parse = parsersOf(schemaOf(SchemaAST.toType(ast))).decode
+  const parse = validatorOf(SchemaAST.toType(ast))
   const [decode, encode] = [functionOf(transformation.decode), functionOf(transformation.encode)]
   const { copy, handOut } = codec
   return {
@@ -132,6 +132,13 @@ export const transformedCodec = (ast: SchemaAST.Declaration, position: Position,
     copy: (input) => copy(encode(parse(input))),
     handOut: (cached) => parse(decode(handOut === undefined ? cached : handOut(cached)))
   }
+}
+
+/** A class without checks only tests that a value is an instance, and needs no parser around that test. */
+const validatorOf = (type: SchemaAST.Declaration): ((value: unknown) => unknown) => {
+  if (!isClass(type) || type.checks !== undefined) return parsersOf(schemaOf(type)).decode
+  const run = type.run(type.typeParameters)
+  return (value) => resultOf(run(value, type, parseOptions))
 }
 
 /** Returns one direction of a transformation. The function declines if the transformation fails or would suspend. */

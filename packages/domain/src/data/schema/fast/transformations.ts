@@ -6,12 +6,14 @@
  * and one that encrypts does not run again when a store asks for the bytes.
  */
 import { identity } from "effect/Function"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaParser from "effect/SchemaParser"
 import { schemaOf } from "../keyParts.ts"
-import { resultOf } from "./decline.ts"
-import { absent, type CodecOf, fieldOf, type NodeCodec, type Position, type Struct } from "./NodeCodec.ts"
+import { decline, resultOf } from "./decline.ts"
+import { absent, type CodecOf, fieldOf, type NodeCodec, parseOptions, type Position, type Struct } from "./NodeCodec.ts"
+import { quickTestOf } from "./quickTests.ts"
 
 /** Whether a node, or any node in it, has a transformation. */
 export const isTransformed = (ast: SchemaAST.AST): boolean => SchemaAST.toType(ast) !== ast
@@ -38,22 +40,55 @@ export const mayChangePresence = (field: SchemaAST.AST): boolean =>
 export const parsedFieldCodec = (ast: SchemaAST.AST, position: Position, codecOf: CodecOf): NodeCodec => {
   const codec = codecOf(SchemaAST.toEncoded(ast), position)
   const { copy, handOut = identity } = codec
-  // Only a struct can tell Effect's parser that a field is absent. But the parser of the field alone is faster.
-  const inStruct = parsersOf(Schema.Struct({ field: schemaOf(ast) }))
-  const [decodeField, encodeField] = [onField(inStruct.decode), onField(inStruct.encode)]
-  const decodePresent = SchemaAST.isOptional(ast) ? decodeField : parsersOf(schemaOf(ast)).decode
+  const { decode, encode } = primitiveDefaultOf(ast) ?? fieldParsersOf(ast)
   return {
     ...codec,
     handlesAbsence: true,
     copy: (input) => {
-      const encoded = encodeField(input)
+      const encoded = encode(input)
       return encoded === absent ? absent : copy(encoded)
     },
-    handOut: (cached) => (cached === absent ? decodeField(absent) : decodePresent(handOut(cached)))
+    handOut: (cached) => decode(cached === absent ? absent : handOut(cached))
   }
 }
 
 type Parser = (input: unknown) => unknown
+
+interface Parsers {
+  readonly decode: Parser
+  readonly encode: Parser
+}
+
+/**
+ * Converts the most common such field, a primitive with a default, without Effect's parser. Returns `undefined` for
+ * other fields. The caller validates the encoded side.
+ */
+const primitiveDefaultOf = (field: SchemaAST.AST): Parsers | undefined => {
+  const [{ to, transformation }, ...further] = field.encoding!
+  const isValid = quickTestOf(SchemaAST.toType(field))
+  if (isValid === undefined || further.length > 0 || isTransformed(to)) return undefined
+  if (transformation._tag === "Middleware" || SchemaAST.isOptional(field) || !SchemaAST.isOptional(to)) return undefined
+  const { decode, encode } = transformation
+  if (decode._tag !== "TransformOptionalEffect" || encode._tag !== "Passthrough") return undefined
+  return {
+    encode: (input) => (input === absent || isValid(input) ? input : decline()),
+    decode: (stored) => {
+      const decoded = resultOf(decode.transform(stored === absent ? Option.none() : Option.some(stored), parseOptions))
+      return Option.isSome(decoded) && isValid(decoded.value) ? decoded.value : decline()
+    }
+  }
+}
+
+/** Only a struct can tell Effect's parser that a field is absent. But the parser of the field alone is faster. */
+const fieldParsersOf = (field: SchemaAST.AST): Parsers => {
+  const inStruct = parsersOf(Schema.Struct({ field: schemaOf(field) }))
+  const decodeAny = onField(inStruct.decode)
+  const decodePresent = SchemaAST.isOptional(field) ? decodeAny : parsersOf(schemaOf(field)).decode
+  return {
+    encode: onField(inStruct.encode),
+    decode: (stored) => (stored === absent ? decodeAny(stored) : decodePresent(stored))
+  }
+}
 
 const onField =
   (parse: Parser): Parser =>
@@ -61,7 +96,7 @@ const onField =
     fieldOf(parse(field === absent ? {} : { field }) as Struct, "field")
 
 /** Returns both directions of a Schema. They decline if the Schema fails, or returns an effect that must be run. */
-export const parsersOf = (schema: Schema.Constraint): { readonly decode: Parser; readonly encode: Parser } => {
+export const parsersOf = (schema: Schema.Constraint): Parsers => {
   const [decode, encode] = [SchemaParser.decodeUnknownEffect(schema), SchemaParser.encodeUnknownEffect(schema)]
   return { decode: (input) => resultOf(decode(input)), encode: (input) => resultOf(encode(input)) }
 }
