@@ -73,10 +73,13 @@ const Plain = Schema.Struct({ n: Schema.Int, plan: Schema.String })
 
 class MailClass extends Schema.Class<MailClass>("Mail")({ n: Schema.Int, plan: withDefault }) {}
 
+class WithJson extends Schema.Class<WithJson>("Mail")({ n: Schema.Int, plan: Schema.fromJsonString(Schema.String) }) {}
+
 describe.for(Object.entries(consumers))("%s", ([, consumer]) => {
-  it("makes as few calls with a class that has a default as with a struct", async () => {
+  it("makes as few calls with a class, a default or JSON text as with a struct", async () => {
     const { calls } = await drain(consumer, Plain)
-    expect((await drain(consumer, MailClass)).calls).toBeLessThanOrEqual(1.1 * calls)
+    for (const value of [MailClass, WithJson])
+      expect((await drain(consumer, value)).calls).toBeLessThanOrEqual(1.1 * calls)
   })
 
   it.for([0, 2, 30])(
