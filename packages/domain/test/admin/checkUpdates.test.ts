@@ -212,6 +212,33 @@ it.effect("a store that has missed a change and its reversal opens, also with st
   }).pipe(inMemory)
 )
 
+const nestings: Record<string, readonly [(user: Any) => Any, unknown]> = {
+  "a struct": [(user) => user, noted],
+  "an array": [(user) => Schema.Struct({ all: Schema.Array(user) }), { all: [noted] }],
+  "a union": [(user) => Schema.Struct({ owner: Schema.NullOr(user) }), { owner: noted }]
+}
+
+for (const [name, [nest, value]] of Object.entries(nestings)) {
+  it.effect(`a \`from\` that misses only optional fields in ${name} is no reversal, and a real one has a way out`, () =>
+    Effect.gen(function* () {
+      yield* mapOf(nest(Noted)).set(0, value)
+      const Next = nest(Noted).annotate({ storedVersion: 2 })
+      const from = (fields: Record<string, Any>) =>
+        Migrations.migration(nest(Schema.Struct(fields)), () => assert.fail())
+      const unchanged = Migrations.migration(nest(Noted), (old) => old)
+      for (const note of [{}, { notes: Schema.optionalKey(text) }, { note: Schema.optional(text) }, { note: text }]) {
+        const migration = from({ name: text, ...note })
+        assert.match((yield* errorsOf(mapOf(Next, migration))).join(), /matches no stored schema/)
+        yield* fails(mapOf(Next, migration).get(0), "SchemaMismatch", /its reversal.* even if it changes nothing/)
+        yield* gives(errorsOf(mapOf(Next, migration, unchanged)), [])
+      }
+      for (const required of [{}, { title: text }, { name: Schema.Int }, { name: Schema.NonEmptyString }])
+        yield* gives(mapOf(Next, from({ note: Noted.fields.note, ...required })).values(), [value])
+      yield* gives(mapOf(Next, from(Named.fields), unchanged).values(), [value])
+    }).pipe(inMemory)
+  )
+}
+
 it.effect("a new meaning of a number with a wrong `from` is not taken for a reversal", () =>
   Effect.gen(function* () {
     yield* mapOf(Schema.Number).set(0, 1)

@@ -51,9 +51,16 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
  */
 export const jsonDifferences = (written: Shape, read: Shape, path: string): ReadonlyArray<string> => {
   if (equal(written, read)) return []
-  const comparison = new Comparison(written, read, true)
+  const comparison = new Comparison(written, read, { isJson: true })
   comparison.compareRoots(written, read, path)
   return [...comparison.found]
+}
+
+/** Whether `next` could read all values of `old`, apart from their optional fields and their `storedVersion`. */
+export const fitsInRequiredFields = (old: Shape, next: Shape): boolean => {
+  const comparison = new Comparison(old, next, { skipsOptional: true })
+  comparison.compareRoots(old, next, "value")
+  return comparison.found.size === 0
 }
 
 const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
@@ -123,12 +130,15 @@ class Comparison {
   readonly found = new Set<string>()
   private readonly layouts: Layouts
   private readonly isJson: boolean
+  /** Whether the fields that are optional in the old shape are left out. */
+  private readonly skipsOptional: boolean
   /** Pairs that are compared already. A recursive Schema comes back to them. */
   private readonly seen = new Map<Shape, Array<readonly [Shape, Position]>>()
 
-  constructor(old: Shape, next: Shape, isJson = false) {
+  constructor(old: Shape, next: Shape, { isJson = false, skipsOptional = false } = {}) {
     this.layouts = new Layouts(old, next)
     this.isJson = isJson
+    this.skipsOptional = skipsOptional
   }
 
   compareRoots(old: Shape, next: Shape, path: string): void {
@@ -204,6 +214,7 @@ class Comparison {
   private compareStructs(old: ShapeOf<"struct">, next: ShapeOf<"struct">, position: Position, path: string): void {
     const inner = position === "free" ? "free" : position === "row" ? "rowField" : "field"
     for (const [name, field] of Object.entries(old.fields)) {
+      if (field.optional && this.skipsOptional) continue
       // A field can have the name of something that every object inherits, such as "constructor".
       if (Object.hasOwn(next.fields, name)) this.compareFields(field, next.fields[name]!, inner, `${path}.${name}`)
       else if (!this.isJson || next.index.length > 0)
