@@ -7,25 +7,23 @@ import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { NeedsEffect } from "../../data/schema/Codec.ts"
 import type { Conversion } from "../../data/schema/CollectionValues.ts"
 import { isStoredAlike } from "../../data/schema/keptFields.ts"
-
-/** Ends the wait for the next millisecond if a test has stopped the clock. */
-const maxClockReads = 200_000
-
-/** A migration is a plain function, so it reads the process's own clock, and never Effect's. */
-const wallMillis = (): number => Date.now()
+import { waitPast, wallMillis } from "../../data/schema/laterMillisecond.ts"
 
 /** Collects the conversions of some values, and then runs each again in a later millisecond. */
 export class SecondConversions {
-  private readonly firsts: Array<{ readonly conversion: Conversion; readonly millis: number }> = []
+  private readonly firsts: Array<Conversion> = []
+  private lastMillis = 0
 
-  readonly add = (conversion: Conversion): void => void this.firsts.push({ conversion, millis: wallMillis() })
+  readonly add = (conversion: Conversion): void => {
+    this.firsts.push(conversion)
+    this.lastMillis = wallMillis()
+  }
 
   /** Returns an error for the first value whose two results differ. */
   get errors(): Effect.Effect<ReadonlyArray<StoreError>, never, unknown> {
     return Effect.gen({ self: this }, function* () {
-      let reads = 0
-      for (const { conversion, millis } of this.firsts) {
-        while (wallMillis() === millis && reads < maxClockReads) reads++
+      waitPast(this.lastMillis)
+      for (const conversion of this.firsts) {
         const { again, codec, result } = conversion
         let second = Result.try(again)
         if (Result.isFailure(second) && NeedsEffect.is(second.failure))

@@ -63,6 +63,13 @@ export const fitsInRequiredFields = (old: Shape, next: Shape): boolean => {
   return comparison.found.size === 0
 }
 
+/** Returns the fields of `next`, at any depth, that their struct lacks in `old`. */
+export const addedFields = (old: Shape, next: Shape): ReadonlySet<Field> => {
+  const comparison = new Comparison(old, next)
+  comparison.compareRoots(old, next, "value")
+  return comparison.added
+}
+
 const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
 
 /**
@@ -128,6 +135,7 @@ const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === 
 
 class Comparison {
   readonly found = new Set<string>()
+  readonly added = new Set<Field>()
   private readonly layouts: Layouts
   private readonly isJson: boolean
   /** Whether the fields that are optional in the old shape are left out. */
@@ -222,6 +230,7 @@ class Comparison {
     }
     for (const [name, field] of Object.entries(next.fields)) {
       if (Object.hasOwn(old.fields, name)) continue
+      this.added.add(field)
       const at = `${path}.${name}`
       if (!field.optional) this.report(at, "a new field must be optional, because stored values do not have it")
       else if (old.index.length > 0) this.report(at, "a field was added to a record, which may have a key of that name")

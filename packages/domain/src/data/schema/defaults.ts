@@ -1,18 +1,20 @@
-/** Finds the defaults of a Schema: what it makes of required fields that a stored value lacks. */
+/** Finds the defaults of a Schema: what it makes of fields that a stored value lacks. */
 import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import { rewriteAll } from "./astCopies.ts"
+import * as Shape from "../../core/values/Shape.ts"
+import { addedFields } from "../../core/values/ShapeDifference.ts"
 
 /** A struct with only one field, which shows what the Schema makes of it if it is missing. */
 export type InStruct = Schema.Codec<{ readonly field: unknown }, object>
 
+const structWith = (field: SchemaAST.AST): InStruct =>
+  Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(field) })
+
 /** Returns `undefined` unless the field is required, and its encoded form is optional. */
 export const inStructOf = (field: SchemaAST.AST): InStruct | undefined =>
-  !SchemaAST.isOptional(field) && SchemaAST.isOptional(SchemaAST.toEncoded(field))
-    ? Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(field) })
-    : undefined
+  !SchemaAST.isOptional(field) && SchemaAST.isOptional(SchemaAST.toEncoded(field)) ? structWith(field) : undefined
 
 /** Returns `None` if the field has no default, or one that needs a service or waits. */
 export const defaultOf = (inStruct: InStruct | undefined): Option.Option<unknown> => {
@@ -20,17 +22,44 @@ export const defaultOf = (inStruct: InStruct | undefined): Option.Option<unknown
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
 }
 
-/** Returns the fields that may have a default, at any depth, except behind `Schema.suspend`. */
-const defaultedIn = memoize((root: SchemaAST.AST): ReadonlyArray<InStruct> => {
-  const fields: Array<SchemaAST.PropertySignature> = []
-  rewriteAll(root, (ast) => {
-    if (ast._tag === "Objects") fields.push(...ast.propertySignatures)
-    return ast
-  })
-  return fields.flatMap(({ type }) => inStructOf(type) ?? [])
+/** Returns the shape of a Schema, and its fields that may have a default, at any depth. */
+const defaultedIn = memoize((root: SchemaAST.AST) => {
+  const { properties, shape } = Shape.withLinks({ ast: root })
+  const fields = [...properties]
+    .filter(([field]) => field.optional && field.shape.t === "coded")
+    .map(([field, property]) => ({ field, property, inStruct: structWith(property.type) }))
+  return { shape, fields }
 })
 
-export const hasDefault = (ast: SchemaAST.AST): boolean => defaultedIn(ast).length > 0
+export const hasDefault = (ast: SchemaAST.AST): boolean => defaultedIn(ast).fields.length > 0
 
-export const defaultsIn = (ast: SchemaAST.AST): ReadonlyArray<unknown> =>
-  defaultedIn(ast).flatMap((field) => Option.toArray(defaultOf(field)))
+export interface Default {
+  /** The name of its field. Several structs of a Schema may have a field of that name. */
+  readonly name: string
+  readonly value: unknown
+  readonly computeAgain: () => unknown
+  /** Whether the Schema itself may write a value without the field, as with `encodingStrategy: "omit"`. */
+  readonly mayBeOmitted: boolean
+  /** Whether a stored Schema lacks the field. */
+  readonly isMissingIn: (stored: Shape.Shape) => boolean
+}
+
+/** Computes the defaults of a Schema, at any depth. */
+export const defaultsIn = (ast: SchemaAST.AST): ReadonlyArray<Default> => {
+  const { fields, shape } = defaultedIn(ast)
+  const addedSince = memoize((stored: Shape.Shape) => addedFields(stored, shape))
+  return fields.flatMap(({ field, inStruct, property }) => {
+    const compute = () => Option.getOrUndefined(defaultOf(inStruct))
+    const value = compute()
+    if (value === undefined) return []
+    const encoded = Schema.encodeExit(inStruct)({ field: value })
+    const isWritten = encoded._tag === "Success" && "field" in encoded.value
+    return {
+      name: String(property.name),
+      value,
+      computeAgain: compute,
+      mayBeOmitted: !isWritten || SchemaAST.isOptional(property.type),
+      isMissingIn: (stored) => addedSince(stored).has(field)
+    }
+  })
+}

@@ -45,6 +45,8 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
+  /** The defaults of the code that was last allowed to write index cells. */
+  readonly defaults?: DefaultHashes | undefined
   /**
    * Set once unverified code may have changed index cells or values. While it is set, no fingerprint counts as
    * verified.
@@ -60,6 +62,9 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   /** Set if `migrate` has built this generation to replace another one, in which index cells were missing. */
   readonly mends?: Mending | undefined
 }
+
+/** A hash of the defaults for each name of a field. */
+export type DefaultHashes = Readonly<Record<string, number>>
 
 /** How far a build is. */
 export interface BuildProgress {
@@ -91,6 +96,8 @@ export interface Mending {
    * keys of these entries, finds that they differ, and so learns that it must not use the cells.
    */
   readonly witnesses: ReadonlyArray<Witness>
+  /** The defaults of the generation that is replaced. */
+  readonly defaults: DefaultHashes | undefined
 }
 
 export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: prefixEnd(prefix) })
@@ -158,10 +165,19 @@ export interface Declared<K, V> {
   readonly roots: ReadonlyArray<string> | undefined
   /** Whether code decides the cells: `of`, `sum`, a transformation, or a migration that may change one of `roots`. */
   readonly hasCode: boolean
-  /** The fingerprint of `of`, of `sum` and of the migrations that may change the cells. */
+  readonly fingerprintIn: (tx: TxView) => Fingerprint
+}
+
+/** What a store records of the code of an index (`indexCode.ts`). */
+export interface Fingerprint {
+  /** The fingerprint of `of`, of `sum`, and of the defaults and migrations that may change the cells. */
   readonly code: number
   /** The fingerprint that the next release has, if it only deletes the migrations. */
   readonly codeWithoutMigrations: number
+  /** Also those that no entry needs yet, because an older release may still write such an entry. */
+  readonly defaults: DefaultHashes
+  /** The names of the fields whose default an entry may need. */
+  readonly neededDefaults: ReadonlyArray<string>
 }
 
 /** The most fingerprints that a generation remembers. It keeps the latest ones. */
@@ -258,17 +274,24 @@ export class IndexRegistry {
   }
 
   /** Returns the generation that this process uses for an index, if there is one. */
-  find(tx: TxView, { definition, roots }: Declared<any, any>): Generation | undefined {
+  find(tx: TxView, declared: Declared<any, any>): Generation | undefined {
+    const { definition, roots } = declared
     const own = this.complete(tx, definition)
     const named = this.list(tx).filter(({ name, state }) => name === own.name && state !== "dropping")
     tx.prefetch(
       named.map(({ id }) => this.definitionKey(id)),
       []
     )
-    return named.find(({ id }) => {
+    const fitting = named.filter(({ id }) => {
       const stored = this.definitionOf(tx, id)
       return stored !== undefined && fits(stored, own, roots)
     })
+    // Only a complete generation can show whether a changed default matters. If this process joined a build, it could
+    // spoil the cells for the release that has begun it.
+    return (
+      fitting.find(({ id }) => this.changedDefaults(tx, id, declared).length === 0) ??
+      fitting.find(({ state }) => state === "ready")
+    )
   }
 
   /** Returns the generation that is to replace the one with this id, if an earlier `migrate` has added it. */
@@ -277,8 +300,9 @@ export class IndexRegistry {
   }
 
   /** Returns the generation that `add` would add, and its definition. */
-  plan(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending) {
-    const own = { ...this.complete(tx, declared), verifiedCode: [code], mends }
+  plan(tx: TxView, declared: Declared<any, any>, mends?: Mending) {
+    const { code, defaults } = declared.fingerprintIn(tx)
+    const own = { ...this.complete(tx, declared.definition), verifiedCode: [code], defaults, mends }
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
     let id = murmur3(JSON.stringify([this.base.name, own]))
@@ -289,8 +313,8 @@ export class IndexRegistry {
   }
 
   /** Adds a generation. From this commit on, each writer updates the generation or leaves pending entries in it. */
-  add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
-    const { definition, generation } = this.plan(tx, declared, code, mends)
+  add(tx: TxView, declared: Declared<any, any>, mends?: Mending): Generation {
+    const { definition, generation } = this.plan(tx, declared, mends)
     tx.set(this.listKey, jsonValue([...this.list(tx), generation]))
     tx.set(this.definitionKey(generation.id), jsonValue(definition))
     tx.delete(cellPrefix(this.base.meta, "build", generation))
@@ -299,14 +323,34 @@ export class IndexRegistry {
 
   // Verifications and states -----------------------------------------------------------------------------------------
 
-  isVerifiedFor(tx: TxView, id: number, code: number): boolean {
+  isVerifiedFor(tx: TxView, id: number, declared: Declared<any, any>): boolean {
+    const { code } = declared.fingerprintIn(tx)
     const stored = this.definitionOf(tx, id)
     return stored?.isOnTrial !== true && stored?.verifiedCode?.includes(code) === true
   }
 
   /** Whether a verification could find anything: code of this process or of another may have decided the cells. */
-  needsVerification(tx: TxView, id: number, { code, hasCode }: Declared<any, any>): boolean {
-    return hasCode || !this.isVerifiedFor(tx, id, code)
+  needsVerification(tx: TxView, id: number, declared: Declared<any, any>): boolean {
+    return declared.hasCode || !this.isVerifiedFor(tx, id, declared)
+  }
+
+  /** Returns the fields that an entry may lack, and whose default is not the one that a generation has recorded. */
+  changedDefaults(tx: TxView, id: number, declared: Declared<any, any>): ReadonlyArray<string> {
+    const { defaults, neededDefaults } = declared.fingerprintIn(tx)
+    const recorded = this.definitionOf(tx, id)?.defaults ?? {}
+    return neededDefaults.filter((name) => Object.hasOwn(recorded, name) && recorded[name] !== defaults[name])
+  }
+
+  /** Returns a field for which this process has the default that `migrate` has replaced with this generation. */
+  replacedDefault(tx: TxView, id: number, declared: Declared<any, any>): string | undefined {
+    const { defaults } = declared.fingerprintIn(tx)
+    const replaced = this.definitionOf(tx, id)?.mends?.defaults
+    return this.changedDefaults(tx, id, declared).find((name) => replaced?.[name] === defaults[name])
+  }
+
+  /** Records the defaults of code that may write index cells from now on. Keeps those of other fields. */
+  setDefaults(tx: TxView, id: number, declared: Declared<any, any>): void {
+    this.amend(tx, id, { defaults: { ...this.definitionOf(tx, id)?.defaults, ...declared.fingerprintIn(tx).defaults } })
   }
 
   /** Records that a generation fits this code. */
@@ -328,7 +372,7 @@ export class IndexRegistry {
   amend(
     tx: TxView,
     id: number,
-    change: Pick<Definition, "verifiedCode" | "mayHaveFlaws" | "isOnTrial" | "refutedCode">
+    change: Pick<Definition, "verifiedCode" | "defaults" | "mayHaveFlaws" | "isOnTrial" | "refutedCode">
   ): void {
     const stored = this.definitionOf(tx, id)
     if (stored === undefined) return

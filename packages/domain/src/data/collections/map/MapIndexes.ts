@@ -46,11 +46,12 @@ import { BackgroundWork } from "./BackgroundWork.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
 import { build, buildOnePage, type Overflows } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
+import { codeOfIndex } from "./indexCode.ts"
 import type { EntryCells } from "./IndexedEntry.ts"
 import * as Entries from "./indexEntries.ts"
 import type { Work } from "./indexPass.ts"
 import { type Declared, IndexRegistry } from "./IndexRegistry.ts"
-import { type Chosen, codeOfIndex, verifyRest, verifySample } from "./indexVerification.ts"
+import { type Chosen, needsNewVersion, verifyRest, verifySample } from "./indexVerification.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
 import { openCells, sweepIfNoted, TotalCounters } from "./TotalCells.ts"
@@ -455,21 +456,22 @@ export class MapIndexes<K, V> {
    * process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, a total's notes start the cleanup.
    */
   find(declared: Declared<K, V>, sweeps = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
-    const { code, definition, options } = declared
+    const { definition, options } = declared
     const find = (limit: number) =>
       this.operation((tx) => {
         if (sweeps && definition.isTotal === true) sweepIfNoted(tx, this.base, [this.registry.listKey])
         const generation = this.registry.find(tx, declared)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
-        if (this.registry.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
+        if (this.registry.isVerifiedFor(tx, generation.id, declared)) index.verified = "all"
         if (generation.state !== "ready") return index
         const { mends, refutedCode } = this.registry.definitionOf(tx, generation.id)!
-        const refuted = refutedCode?.find(([each]) => each === code)
+        const refuted = refutedCode?.find(([each]) => each === declared.fingerprintIn(tx).code)
         index.mismatch =
           (refuted && index.differsAt(refuted[1])) ??
           Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
           Entries.compareSample(index, tx, limit)
+        index.mismatch &&= needsNewVersion(tx, this, index, declared) ?? index.mismatch
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
@@ -480,8 +482,8 @@ export class MapIndexes<K, V> {
     declared: Declared<K, V>,
     indexes: InStore<K, V>["indexes"]
   ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
-    const { code, definition } = declared
-    const add = this.operation((tx) => this.registry.find(tx, declared) ?? this.registry.add(tx, definition, code))
+    const { definition } = declared
+    const add = this.operation((tx) => this.registry.find(tx, declared) ?? this.registry.add(tx, declared))
     return Effect.flatMap(this.find(declared, true), (index) => {
       if (index === undefined) return Effect.andThen(add, this.choose(declared, indexes))
       indexes.set(definition.name, index)
@@ -518,7 +520,7 @@ export class MapIndexes<K, V> {
       for (const declared of this.declared) yield* this.ifAllowed(this.choose(declared, indexes))
       const isBuilding = yield* this.ifAllowed(buildOnePage(this, [...indexes.values()]))
       if (isBuilding === true) background.schedule("build", this.build(inStore))
-      yield* this.verifyNewCode(indexes)
+      yield* this.verifyNewCode(inStore)
     })
     // Opening may take longer than the time limit of every request. So if a request is interrupted, an empty operation
     // is started in the background. Like any first operation, it opens the map.
@@ -544,21 +546,30 @@ export class MapIndexes<K, V> {
    * Verifies the indexes for which the store does not know the fingerprint of this process's code. Compares a sample of
    * the entries at once, and all others in the background.
    */
-  private verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
-    const chosen = (): Chosen =>
-      new Map(
-        this.declared.flatMap((declared) => {
-          const index = indexes.get(declared.definition.name)
-          return index === undefined ? [] : [[index, declared] as const]
-        })
-      )
-    return Effect.gen({ self: this }, function* () {
-      yield* verifySample(this, chosen())
+  private verifyNewCode(inStore: InStore<K, V>): Work<void> {
+    const { background, indexes } = inStore
+    return Effect.map(verifySample(this, this.chosen(indexes)), (leftOut) => {
+      if (leftOut.length > 0) background.schedule("verify unused", this.verifyUnused(inStore))
       if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
         return
-      const rest = Effect.suspend(() => verifyRest(this, chosen()))
-      yield* this.operation((tx) => this.inStore(tx).background.schedule("verify", rest))
+      const rest = Effect.suspend(() => verifyRest(this, this.chosen(indexes), "sample"))
+      background.schedule("verify", rest)
     })
+  }
+
+  /** Waits for the verification of the indexes for which a sample is not enough. They share one pass. */
+  private verifyUnused({ background, indexes }: InStore<K, V>): Work<void> {
+    const verify = Effect.suspend(() => verifyRest(this, this.chosen(indexes), "none"))
+    return background.join("verify unused", verify)
+  }
+
+  private chosen(indexes: InStore<K, V>["indexes"]): Chosen {
+    return new Map(
+      this.declared.flatMap((declared) => {
+        const index = indexes.get(declared.definition.name)
+        return index === undefined ? [] : [[index, declared] as const]
+      })
+    )
   }
 
   /** Indexes the pending entries, in short transactions. */
@@ -614,8 +625,9 @@ export class MapIndexes<K, V> {
         const overflow = (yield* this.build(inStore)).get(indexes.get(name)!.id)
         if (overflow !== undefined) return yield* overflow
       }
-      if (verifies) yield* this.verifyNewCode(indexes)
+      if (verifies) yield* this.verifyNewCode(inStore)
       const index = indexes.get(name)!
+      if (verifies && index.verified === "none") yield* this.verifyUnused(inStore)
       // If the verification has failed, this process has another `of`, and would spoil the index for the others.
       if (index.verified !== "none") yield* this.indexPending(index)
     })

@@ -56,8 +56,7 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
   const { base, key, registry } = map
   const stored = yield* map.find(declared)
   return yield* map.operation((tx) => {
-    const { code, definition, options } = declared
-    const index = stored ?? openCells(base, key, registry.plan(tx, definition, code).generation, options)
+    const index = stored ?? openCells(base, key, registry.plan(tx, declared).generation, declared.options)
     const isReady = registry.stateOf(tx, index.id) === "ready"
     const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
     const hasServed = isReady && registry.definitionOf(tx, index.id)?.mayHaveFlaws !== true
@@ -89,7 +88,7 @@ const isLeftBehind = (
     if (isBack === true) return false
     if (stored.fields !== undefined && stored.isTotal !== true) return true
     if (declared === undefined || !isDeclaredAlike(stored, declared.definition)) return true
-    if (stored.verifiedCode?.includes(declared.codeWithoutMigrations) !== true) return true
+    if (stored.verifiedCode?.includes(declared.fingerprintIn(tx).codeWithoutMigrations) !== true) return true
     const sample = tx.peek({ ...rangeWithin(base.items), limit })
     return (
       sample.length === 0 ||

@@ -18,7 +18,7 @@ import { checkFlaws, hasBacklog, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
 import { findProblems, type IndexProblem } from "./indexProblems.ts"
 import type { Declared } from "./IndexRegistry.ts"
-import { findDifferences, markVerified, type Verification, replace } from "./indexVerification.ts"
+import { findDifferences, markVerified, needsNewVersion, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
@@ -246,6 +246,8 @@ export class IndexUpkeep {
             continue
           }
           if (replaced === maxReplacements) return yield* neverAgrees(index)
+          const refusal = yield* indexes.operation((tx) => needsNewVersion(tx, indexes, index, declared))
+          if (refusal !== undefined) return yield* refusal
           yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
           yield* replace(indexes, declared, index, missing ?? [])
           again.push(declared)
@@ -263,7 +265,7 @@ export class IndexUpkeep {
   ): Work<void> {
     const indexes = this.indexes
     return Effect.gen({ self: this }, function* () {
-      yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
+      yield* markVerified(indexes, index, declared, true)
       yield* indexes.indexPending(index)
       if (index.kind === "index") yield* removeStaleCells(indexes, index, pace)
       yield* this.pruneFlaws(index)

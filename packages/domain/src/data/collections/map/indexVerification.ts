@@ -6,7 +6,8 @@
  *
  * An ordinary process verifies if the *fingerprint* of that code, a hash of its text, is new to the store. The text
  * mostly changes without a change of meaning, as by a bundler. So the process compares only a sample before it uses the
- * index, and the rest in the background.
+ * index, and the rest in the background. But a changed default does change the meaning of entries, and a sample may
+ * have none of them. The process then compares all entries before it uses the index.
  *
  * An entry's *suffix* is its key without the prefix of the map.
  *
@@ -16,23 +17,19 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
-import * as Formatter from "effect/Formatter"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { fromBytes, type Key, toBytes } from "../../../core/keys/Key.ts"
-import { murmur3 } from "../../../core/keys/murmur3.ts"
-import { fieldOf } from "../../../core/values/Shape.ts"
 import { thenPause } from "../../../stm/store/thenPause.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { defaultsIn } from "../../schema/defaults.ts"
+import { mismatchOf } from "../../schema/Comparison.ts"
 import { build } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
-import { areKept, type Declared, jsonOf, jsonValue, rootsOf } from "./IndexRegistry.ts"
-import type { Keyed } from "./MapTypes.ts"
+import { type Declared, jsonOf, jsonValue } from "./IndexRegistry.ts"
 import { Checksums, surplusPages } from "./staleCells.ts"
 import { openCells } from "./TotalCells.ts"
 
@@ -159,43 +156,24 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   return found
 })
 
-/**
- * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
- * not cover the functions that they call.
- */
-const codeOf = (functions: ReadonlyArray<unknown>): number =>
-  murmur3(
-    functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
-  )
-
-/** Returns what code the cells of an index depend on. */
-export const codeOfIndex = ({ codec, registration }: Indexes["base"], { fields, of, sum }: Keyed<any, any>) => {
-  const { schema, shape } = codec!
-  const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
-  const roots = functions.length === 0 ? rootsOf(fields!) : undefined
-  const migrations = registration.migrations.filter((each) => !areKept(roots, each.shape, shape)).map(({ up }) => up)
-  const isTransformed = (name: string) => JSON.stringify(fieldOf(shape, name) ?? shape).includes('"encoded":')
-  const mayUseDefault = roots === undefined || roots.some(isTransformed)
-  // A changed default changes the keys of the entries that don't store its field.
-  const defaults = mayUseDefault ? defaultsIn(schema.ast).map((each) => Formatter.format(each)) : []
-  return {
-    roots,
-    hasCode: mayUseDefault || migrations.length > 0,
-    code: codeOf([...functions, ...defaults, ...migrations]),
-    codeWithoutMigrations: codeOf([...functions, ...defaults])
-  }
-}
-
 /** Changes the registry of indexes, if this process may write. */
 const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore(map.operation(write))
 
 /**
- * Trusts an index from now on. Tells the store, so that the next process with one of these codes needs no verification.
+ * Trusts an index from now on. Tells the store, so that the next process with this code needs no verification. If no old
+ * value is left (`isMigrated`), that also holds for this code without its migrations.
  */
-export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<number>): Work<void> => {
+export const markVerified = (
+  map: Indexes,
+  index: Index,
+  declared: Declared<any, any>,
+  isMigrated = false
+): Work<void> => {
   index.verified = "all"
   return tryToRecord(map, (tx) => {
-    map.registry.setVerified(tx, index.id, codes)
+    const { code, codeWithoutMigrations } = declared.fingerprintIn(tx)
+    map.registry.setVerified(tx, index.id, isMigrated ? [code, codeWithoutMigrations] : [code])
+    map.registry.setDefaults(tx, index.id, declared)
     if (map.registry.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined)
       tx.delete(index.progress)
   })
@@ -211,16 +189,22 @@ const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, v
   const found = yield* map.operation((tx) =>
     wanted
       .filter(({ id }) => map.registry.stateOf(tx, id) === "ready")
-      .map((index) => ({ index, isKnown: map.registry.isVerifiedFor(tx, index.id, chosen.get(index)!.code) }))
+      .map((index) => ({ index, isKnown: map.registry.isVerifiedFor(tx, index.id, chosen.get(index)!) }))
   )
   for (const { index, isKnown } of found) if (isKnown) index.verified = "all"
   return found.filter(({ isKnown }) => !isKnown).map(({ index }) => index)
 })
 
-/** Compares the first entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. */
+/**
+ * Compares the first entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. Leaves out
+ * those with a changed default, and returns them.
+ */
 export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
-  const indexes = yield* withNewCode(map, chosen, "none")
-  if (indexes.length === 0) return
+  const unknown = yield* withNewCode(map, chosen, "none")
+  if (unknown.length === 0) return []
+  const indexes = yield* map.operation((tx) =>
+    unknown.filter((index) => map.registry.changedDefaults(tx, index.id, chosen.get(index)!).length === 0)
+  )
   const found = yield* findDifferences<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
   for (const index of indexes) {
     const missing = found.get(index)
@@ -228,44 +212,51 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
       // The sample fits, but the map has more entries. This process now begins to write to the index. Its code may
       // still turn out to differ, and the process may end before it finds out. So put the index on trial, which makes
       // the next process verify it.
-      yield* tryToRecord(map, (tx) => map.registry.amend(tx, index.id, { isOnTrial: true }))
+      yield* tryToRecord(map, (tx) => {
+        map.registry.amend(tx, index.id, { isOnTrial: true })
+        map.registry.setDefaults(tx, index.id, chosen.get(index)!)
+      })
       index.verified = "sample"
     } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
-    else yield* markVerified(map, index, [chosen.get(index)!.code])
+    else yield* markVerified(map, index, chosen.get(index)!)
   }
+  return unknown.filter((index) => !indexes.includes(index))
 })
 
 /** How far the verification for a fingerprint is. */
 type Progress = readonly [code: number, cursor: string]
 
 /**
- * Compares all entries with the indexes that only a sample has verified so far, and stops those that differ. The
+ * Compares all entries with the indexes that are in the state `verified`, and stops those that differ. The
  * progress is kept in the store, so the verification ends even if each process lives only for a short time.
  */
-export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
-  const indexes = yield* withNewCode(map, chosen, "sample")
+export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: "none" | "sample") {
+  const indexes = yield* withNewCode(map, chosen, verified)
+  const isInUse = verified === "sample"
   const resumeAt = yield* map.operation((tx) =>
     indexes.flatMap((index) => {
       const stored = map.registry.stateOf(tx, index.id) === "ready" ? tx.get(index.progress) : undefined
       const progress = stored && (jsonOf(stored) as Progress)
-      return progress?.[0] === chosen.get(index)!.code ? [progress[1]] : []
+      return progress?.[0] === chosen.get(index)!.fingerprintIn(tx).code ? [progress[1]] : []
     })
   )
   const onIndexProgress = ({ cursor, index: name }: IndexProgress) =>
     tryToRecord(map, (tx) => {
       const index = indexes.find((each) => each.name === name)!
       if (map.registry.stateOf(tx, index.id) !== "ready") return
-      tx.set(index.progress, jsonValue([chosen.get(index)!.code, cursor] satisfies Progress))
+      tx.set(index.progress, jsonValue([chosen.get(index)!.fingerprintIn(tx).code, cursor] satisfies Progress))
     })
   const found = yield* findDifferences(map, indexes, {
     maxEntries: Infinity,
-    pace: thenPause,
+    // Requests wait for an index that is not in use yet.
+    pace: isInUse ? thenPause : thenYield,
     resumeAt,
     onIndexProgress
   })
   for (const [index, [differing]] of found) {
-    const { code } = chosen.get(index)!
-    yield* differing === undefined ? markVerified(map, index, [code]) : stop(map, index, code, differing)
+    if (differing === undefined) yield* markVerified(map, index, chosen.get(index)!)
+    else if (isInUse) yield* stop(map, index, chosen.get(index)!, differing)
+    else index.mismatch = index.differsAt(differing)
   }
 })
 
@@ -273,9 +264,9 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
  * Stops using an index that differs from this process's code. This process has already written to it, so the store is
  * told that the index may not fit any other code either.
  */
-const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: number, entrySuffix: Key) {
+const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: Declared<any, any>, entrySuffix: Key) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))
-  yield* tryToRecord(map, (tx) => map.registry.setRefuted(tx, index.id, code, entrySuffix))
+  yield* tryToRecord(map, (tx) => map.registry.setRefuted(tx, index.id, declared.fingerprintIn(tx).code, entrySuffix))
   const { engine }: StoreShape = yield* map.base.store
   engine.reporter?.failed(`${map.base.name}.${index.name}`, Cause.fail(mismatch))
   yield* Effect.logError(
@@ -284,13 +275,32 @@ const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: numb
 })
 
 /**
+ * Returns the error for an index that differs, if `migrate` must not build it anew. Two releases with different defaults
+ * would otherwise do so in turns.
+ */
+export const needsNewVersion = (
+  tx: TxView,
+  { base, registry }: Indexes,
+  index: Index,
+  declared: Declared<any, any>
+): StoreError | undefined => {
+  const field = registry.replacedDefault(tx, index.id, declared)
+  if (field === undefined) return undefined
+  return mismatchOf(
+    base.name,
+    `The ${index.label} was built anew by a release with another default for ${JSON.stringify(field)}, so this process can't use it. It is unchanged. ` +
+      `Give the ${index.kind} \`version: ${declared.definition.version + 1}\`, and each release has its own`
+  )
+}
+
+/**
  * Replaces a generation that lacks the entries `missing`. It builds a new one beside it, and then marks the old one as
  * `dropping`, which makes all processes open the index again. Adding the missing cells to the old generation would be
  * cheaper. But a running process with the other `of` would never notice that, and would spoil the index again.
  */
 export const replace = Effect.fnUntraced(function* (
   indexes: Indexes,
-  { code, definition, options }: Declared<any, any>,
+  declared: Declared<any, any>,
   old: Index,
   missing: ReadonlyArray<Key>
 ): Effect.fn.Return<void, StoreError, any> {
@@ -299,11 +309,12 @@ export const replace = Effect.fnUntraced(function* (
     if (registry.stateOf(tx, old.id) !== "ready") return undefined
     const present = missing.slice(0, maxWitnesses).filter((each) => tx.get(base.items + each) !== undefined)
     const witnesses = present.map((entrySuffix) => witnessOf(old, tx, entrySuffix))
-    return registry.replacementOf(tx, old.id) ?? registry.add(tx, definition, code, { id: old.id, witnesses })
+    const { defaults } = registry.definitionOf(tx, old.id)!
+    return registry.replacementOf(tx, old.id) ?? registry.add(tx, declared, { id: old.id, witnesses, defaults })
   })
   if (generation === undefined) return
-  const index = openCells(base, key, generation, options)
-  if (yield* indexes.operation((tx) => registry.isVerifiedFor(tx, index.id, code))) index.verified = "all"
+  const index = openCells(base, key, generation, declared.options)
+  if (yield* indexes.operation((tx) => registry.isVerifiedFor(tx, index.id, declared))) index.verified = "all"
   const overflow = (yield* build(indexes, [index])).get(index.id)
   if (overflow !== undefined) return yield* overflow
   yield* indexes.operation((tx) => {

@@ -1,0 +1,93 @@
+/**
+ * Says what code the cells of an index depend on, and computes its fingerprint (`indexVerification.ts`).
+ *
+ * A default decides the index keys of the entries that don't store its field. So it counts only if a stored Schema may
+ * lack that field, and the same code can have another fingerprint in each store.
+ */
+import * as Formatter from "effect/Formatter"
+import { memoize } from "effect/Function"
+import * as Redacted from "effect/Redacted"
+import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { fieldOf } from "../../../core/values/Shape.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { Codec } from "../../schema/Codec.ts"
+import { type Default, defaultsIn, hasDefault } from "../../schema/defaults.ts"
+import { waitPast, wallMillis } from "../../schema/laterMillisecond.ts"
+import type { Collection } from "../base/Collection.ts"
+import { areKept, type DefaultHashes, type Fingerprint, rootsOf } from "./IndexRegistry.ts"
+import type { Keyed } from "./MapTypes.ts"
+
+/**
+ * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
+ * not cover the functions that they call.
+ */
+const codeOf = (functions: ReadonlyArray<unknown>): number =>
+  murmur3(
+    functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
+  )
+
+const textOf = (value: unknown): string => Formatter.format(Redacted.isRedacted(value) ? Redacted.value(value) : value)
+
+interface ComputedDefault extends Default {
+  readonly text: string
+  /** False for a random token or the current time. Their values differ in each process, although no code has changed. */
+  readonly isConstant: boolean
+}
+
+const defaultsOf = memoize(({ schema }: Codec<any>): ReadonlyArray<ComputedDefault> => {
+  const defaults = defaultsIn(schema.ast)
+  if (defaults.length > 0) waitPast(wallMillis())
+  return defaults.map((each) => {
+    const text = textOf(each.value)
+    return { ...each, text, isConstant: text === textOf(each.computeAgain()) }
+  })
+})
+
+const hashesOf = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
+  Object.fromEntries(
+    Array.from(
+      Map.groupBy(defaults, ({ name }) => name),
+      ([name, named]) => [name, codeOf(named.map(({ isConstant, text }) => (isConstant ? text : "varies")))]
+    )
+  )
+
+/** Returns the defaults that count in a store: those of the map's Schema, and those of its migrations' old Schemas. */
+const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) => {
+  const stored = registration.shapesInUse(tx)
+  const neededBy = (reader: Codec<any>) => {
+    const read = stored.filter(({ migration }) => (migration?.codec ?? codec) === reader)
+    if (read.length === 0 && reader !== codec) return []
+    return defaultsOf(reader).filter((each) => each.mayBeOmitted || read.some(({ shape }) => each.isMissingIn(shape)))
+  }
+  return { own: neededBy(codec!), old: registration.migrations.flatMap((each) => neededBy(each.codec)) }
+}
+
+export const codeOfIndex = (base: Collection<any>, { fields, of, sum }: Keyed<any, any>) => {
+  const { shape } = base.codec!
+  const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
+  const roots = functions.length === 0 ? rootsOf(fields!) : undefined
+  const { migrations } = base.registration
+  const conversions = migrations.filter((each) => !areKept(roots, each.shape, shape)).map(({ up }) => up)
+  const isTransformed = (name: string) => JSON.stringify(fieldOf(shape, name) ?? shape).includes('"encoded":')
+  const hasOwnCode = roots === undefined || roots.some(isTransformed)
+  const hasCode = hasOwnCode || conversions.length > 0
+  const withoutDefaults: Fingerprint = {
+    code: codeOf([...functions, ...conversions]),
+    codeWithoutMigrations: codeOf(functions),
+    defaults: {},
+    neededDefaults: []
+  }
+  const fingerprintIn = (tx: TxView): Fingerprint => {
+    if (!hasCode || ![base, ...migrations].some(({ codec }) => hasDefault(codec!.schema.ast))) return withoutDefaults
+    const { old, own } = neededDefaults(tx, base)
+    const lasting = hasOwnCode ? own : []
+    const needed = [...lasting, ...old]
+    return {
+      code: codeOf([...functions, ...needed.map(({ text }) => text), ...conversions]),
+      codeWithoutMigrations: codeOf([...functions, ...lasting.map(({ text }) => text)]),
+      defaults: { ...hashesOf(defaultsOf(base.codec!)), ...hashesOf(needed) },
+      neededDefaults: needed.map(({ name }) => name)
+    }
+  }
+  return { roots, hasCode, fingerprintIn }
+}

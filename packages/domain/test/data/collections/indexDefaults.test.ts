@@ -1,0 +1,163 @@
+/** What the defaults of a Schema mean for its indexes. Each step is a process of its own, and time is simulated. */
+import { Effect, Logger, Redacted, Schema } from "effect"
+import { expect, it } from "vitest"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import { DMap, Migrations, type Store } from "../../../src/index.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { fails, gives } from "../../support/collections/migrationLaws.ts"
+import * as FarStore from "../../support/FarStore.ts"
+
+type Any = Schema.Codec<any, any>
+type InProcess = <A, E>(work: Effect.Effect<A, E, Store>) => Effect.Effect<A, unknown>
+
+const [key, text] = [Schema.Int, Schema.String]
+/** No sample has the entry `oldKey`. */
+const [size, oldKey] = [800, 700]
+
+const test = (name: string, steps: (run: InProcess) => Generator<Effect.Effect<any, unknown>, void>) =>
+  it(name, () => {
+    const far = FarStore.remote(MemoryBackend.make())
+    const run: InProcess = (work) => Effect.scoped(Effect.flatMap(FarStore.openProcess(far), (each) => each.run(work)))
+    return new Sim({ seed: 1 }).run(Effect.gen(() => steps(run)).pipe(Effect.provide(Logger.layer([])), Effect.orDie))
+  })
+
+const Named = Schema.Struct({ name: text })
+const orElse = (plan: string) => Schema.withDecodingDefaultKey<Any>(Effect.succeed(plan))
+const planned = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(text) })
+const [ada, bob] = [{ name: "Ada" }, { name: "Bob", plan: "paid" }]
+
+let calls = 0
+const plain = (value: Any) => DMap.make("users", { key, value })
+
+const indexed = (
+  value: Any,
+  { keyOf = (user: any): string => user.plan, version = 1 } = {},
+  ...migrations: Array<Migrations.Migration<any, any>>
+) => {
+  const of = (user: unknown) => {
+    calls++
+    return [keyOf(user)]
+  }
+  return DMap.indexed("users", { key, value, migrations, indexes: { main: { key: text, of, version } } })
+}
+
+type Users = ReturnType<typeof indexed>
+
+const byName = { keyOf: (user: any) => user.name }
+const count = (users: Users, equals: string) => users.by.main.count({ equals })
+const refuses = <A>(work: Effect.Effect<A, any, Store>) => fails(work, "SchemaMismatch", /default .*`version: 2`/)
+const fill = (value: Any, user: unknown = bob) =>
+  plain(value).setMany(Array.from({ length: size }, (_, id) => [id, user]))
+const withOldEntry = Effect.suspend(() => Effect.andThen(fill(planned("free")), plain(Named).set(oldKey, ada)))
+
+/** Says when a process compares the whole map with its index. */
+const passOf = Effect.fnUntraced(function* (request: Effect.Effect<unknown, unknown, Store>) {
+  calls = 0
+  yield* request
+  if (calls >= size) return "first"
+  yield* Effect.sleep("5 seconds")
+  return calls >= size ? "later" : "never"
+})
+
+const tree = (user: Any): Any => {
+  const Tree: Any = Schema.Struct({ user, children: Schema.Array(Schema.suspend(() => Tree)) })
+  return Tree
+}
+
+const same = (value: unknown) => value
+const nestings: Record<string, readonly [(user: Any) => Any, (user: unknown) => unknown, (value: any) => any]> = {
+  "a struct": [(user) => user, same, same],
+  suspend: [(user) => Schema.suspend(() => user), same, same],
+  "a recursive Schema": [tree, (user) => ({ user, children: [] }), ({ user }) => user],
+  "a union in an array": [(user) => Schema.Array(Schema.NullOr(user)), (user) => [user], ([user]) => user],
+  "JSON text": [(user) => Schema.fromJsonString(user), same, same]
+}
+
+for (const [name, [nest, wrap, unwrap]] of Object.entries(nestings)) {
+  test(`an index refuses a changed default in ${name} until its version is raised`, function* (run) {
+    const users = (plan: string, version = 1) =>
+      indexed(nest(planned(plan)), { keyOf: (each) => unwrap(each).plan, version })
+    yield* run(fill(nest(planned("free")), wrap(bob)))
+    yield* run(plain(nest(Named)).set(oldKey, wrap(ada)))
+    yield* run(gives(count(users("free"), "free"), 1))
+    yield* run(refuses(count(users("basic"), "basic")))
+    yield* run(gives(count(users("basic", 2), "basic"), 1))
+    yield* run(gives(passOf(gives(count(users("free"), "free"), 1)), "never"))
+  })
+}
+
+const omitted = (plan: string) => Schema.withDecodingDefaultKey<Any>(Effect.succeed(plan), { encodingStrategy: "omit" })
+
+test("a default counts if its own Schema does not store it, also if it is a secret", function* (run) {
+  const value = (plan: string) => Schema.Struct({ name: text, plan: omitted(plan)(Schema.RedactedFromValue(text)) })
+  const keyOf = (user: any) => (user.name === "Ada" ? Redacted.value<string>(user.plan) : "")
+  const plan = Redacted.make("")
+  yield* run(fill(value("free"), { ...bob, plan }))
+  yield* run(plain(value("free")).set(oldKey, { ...ada, plan }))
+  yield* run(gives(count(indexed(value("free"), { keyOf }), "free"), 1))
+  yield* run(refuses(count(indexed(value("basic"), { keyOf }), "basic")))
+})
+
+test("the default of an optional field counts", function* (run) {
+  const value = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(Schema.optionalKey(text)) })
+  yield* run(Effect.andThen(fill(value("free")), plain(value("free")).set(oldKey, ada)))
+  yield* run(gives(count(indexed(value("free")), "free"), 1))
+  yield* run(refuses(count(indexed(value("basic")), "basic")))
+})
+
+test("a default in the old Schema of a migration counts", function* (run) {
+  const users = (plan: string) =>
+    indexed(
+      Schema.Struct({ plan: text }),
+      {},
+      Migrations.migration(planned(plan), ({ plan }) => ({ plan }))
+    )
+  yield* run(withOldEntry)
+  yield* run(gives(count(users("free"), "free"), 1))
+  yield* run(refuses(count(users("basic"), "basic")))
+})
+
+test("a default counts if an older release first writes after the build", function* (run) {
+  const free = count(indexed(planned("free")), "free")
+  yield* run(Effect.all([fill(planned("free")), free, plain(Named).set(oldKey, ada), gives(free, 1)]))
+  yield* run(refuses(count(indexed(planned("basic")), "basic")))
+})
+
+let tokens = 0
+for (const [name, make] of Object.entries({ token: () => `${tokens++}`, time: () => `${Date.now()}` })) {
+  test(`a default ${name} costs no pass if each entry stores it, and otherwise delays no request`, function* (run) {
+    const value = Schema.Struct({ name: text, plan: text.pipe(Schema.withDecodingDefaultKey(Effect.sync(make))) })
+    const start = Effect.suspend(() => run(passOf(count(indexed(value, byName), "Ada"))))
+    yield* run(fill(value))
+    yield* run(plain(Schema.Struct({ ...value.fields, note: Schema.optionalKey(text) })).set(0, bob))
+    expect([yield* start, yield* start]).toEqual(["first", "never"])
+    yield* run(plain(Named).set(oldKey, ada))
+    expect(yield* start).toBe("later")
+  })
+}
+
+test("only requests to the index wait for a changed default, once, and none waits for a new one", function* (run) {
+  const read = (value: Any) => gives(count(indexed(value, byName), "Ada"), size)
+  yield* run(Effect.andThen(fill(Named, ada), read(Named)))
+  calls = 0
+  yield* run(read(planned("free")))
+  expect(calls).toBeLessThan(size)
+  yield* run(gives(passOf(read(planned("basic"))), "first"))
+  yield* run(gives(passOf(indexed(planned("free"), byName).get(0)), "later"))
+  for (const plan of ["basic", "free"]) yield* run(gives(passOf(read(planned(plan))), "never"))
+})
+
+test("a release with another default does not join a build", function* (run) {
+  yield* run(withOldEntry)
+  yield* run(indexed(planned("free")).get(0))
+  for (const plan of ["basic", "free", "basic"]) yield* run(gives(count(indexed(planned(plan)), plan), 1))
+})
+
+test("two releases that migrate do not rebuild an index in turns", function* (run) {
+  yield* run(withOldEntry)
+  for (const plan of ["free", "basic"]) yield* run(Migrations.migrate(indexed(planned(plan))))
+  yield* run(refuses(Migrations.migrate(indexed(planned("free")))))
+  yield* run(fails(count(indexed(planned("free")), "free"), "SchemaMismatch", /another default for "plan"/))
+  yield* run(gives(count(indexed(planned("free"), { version: 2 }), "free"), 1))
+  yield* run(gives(passOf(gives(count(indexed(planned("basic")), "basic"), 1)), "never"))
+})
