@@ -12,6 +12,7 @@ import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { temporaryDirectory } from "../../packages/backends/test/services/kit.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import type { Result } from "../../packages/server/test/support/runWeft.ts"
+import { accepted, refused, usesOfQuotient } from "../../packages/server/test/support/quotients.ts"
 
 const seed = chooseSeed()
 const program = join(import.meta.dirname, "askWorker.ts")
@@ -233,6 +234,30 @@ onPostgres("beside PostgreSQL", ({ url }) => {
       const refusals = await compare(questions, zone, comparable)
       expect([...refusals.keys()]).toEqual(questions.filter((sql) => /to_char|n \/ 0/.test(sql)))
     }
+  })
+
+  it("a compared quotient gives the same rows, or a refusal whose advice works", { timeout: 600_000 }, async () => {
+    const compare = await bothWithOrders(url())
+    const wrong = [
+      // `queryGuards.test.ts` has the other refusals.
+      refused[0]!,
+      usesOfQuotient("total / quantity")[0]!,
+      // These depend on the digits that the copy has counted.
+      "SELECT key FROM orders WHERE big > (SELECT avg(big) FROM orders)",
+      "SELECT key FROM orders WHERE round(big / 3.0, 2) > n"
+    ]
+    const refusals = await compare(
+      [
+        ...wrong,
+        ...accepted,
+        "SELECT count(*) FROM orders WHERE round(big / 1e12, 4) > round(big * 1.0 / big, 4)",
+        ...usesOfQuotient("round(total / quantity, 4)")
+      ],
+      "UTC",
+      comparable
+    )
+    expect.soft([...refusals.keys()]).toEqual(wrong)
+    for (const [sql, why] of refusals) expect.soft(why, sql).toContain("round(a / b, 4)")
   })
 
   it("generated expressions of decimals keep each digit, or are refused", { timeout: 600_000 }, async () => {

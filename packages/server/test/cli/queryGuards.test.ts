@@ -4,12 +4,14 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { Effect, Exit } from "effect"
 import { expect, it } from "vitest"
+import { comparedQuotientIn } from "../../src/cli/query/comparisons.ts"
 import { type Database, open } from "../../src/cli/query/duckdb.ts"
 import { newFile, privateFolder } from "../../src/cli/query/files.ts"
 import { parsed } from "../../src/cli/query/formats.ts"
 import { plan } from "../../src/cli/query/plan.ts"
 import { unaskedRoundingIn } from "../../src/cli/query/rounding.ts"
 import { planOf, syntaxOf } from "../../src/cli/query/trees.ts"
+import { accepted, refused, usesInDuckDb, usesOfQuotient } from "../support/quotients.ts"
 
 const inDatabase = (test: (database: Database) => Promise<void>) =>
   Effect.runPromise(Effect.scoped(Effect.flatMap(open, (database) => Effect.promise(() => test(database)))))
@@ -57,6 +59,22 @@ it("refuses what DuckDB would round, or read otherwise than PostgreSQL", () =>
       "sum(total) % sum(fee)": "with doubles"
     })) {
       expect(String(await refusalOf(database, `SELECT ${columns} FROM t`)), columns).toContain(advice)
+    }
+  }))
+
+it("follows a quotient to each place that compares it", () =>
+  inDatabase(async ({ connection }) => {
+    await connection.run(
+      "CREATE TABLE orders (key BIGINT, n BIGINT, price DECIMAL(21, 2), rate DECIMAL(26, 7), weight DOUBLE, placed TIMESTAMPTZ)"
+    )
+    const uses = (quotient: string) => [...usesOfQuotient(quotient), ...usesInDuckDb(quotient)]
+    const wrong = [...refused, ...uses("total / quantity")]
+    for (const sql of [...wrong, ...accepted, ...uses("round(total / quantity, 4)")]) {
+      const planned = await planOf(connection, sql)
+      expect.soft(planned["error_message"], sql).toBeUndefined()
+      expect
+        .soft(comparedQuotientIn(await syntaxOf(connection, sql), planned, []) !== undefined, sql)
+        .toBe(wrong.includes(sql))
     }
   }))
 

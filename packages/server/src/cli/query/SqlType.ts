@@ -100,6 +100,9 @@ const typeOf = (kind: string, members: ReadonlyArray<Member>, above: ReadonlyArr
   return [{ is: kind === "list" ? "list" : "map", of: fields.length === 1 ? fields[0]!.type : struct }, isDirect]
 }
 
+/** Each integer of so many digits fits into a `BIGINT`. */
+export const bigintDigits = 18
+
 /** The most digits of DuckDB's `DECIMAL`. */
 export const maxDigits = 38
 
@@ -127,7 +130,7 @@ export const sqlOf = (type: SqlType, nameOf = written, bytes = "BLOB"): string =
   if ("of" in type) return type.is === "list" ? `${below(type.of)}[]` : `MAP(VARCHAR, ${below(type.of)})`
   if (!("whole" in type)) return type.is === "bytes" ? bytes : scalars[type.is]
   if (type.whole + type.scale > maxDigits) return "DOUBLE"
-  if (type.is === "bigint" && type.whole <= 18) return "BIGINT"
+  if (type.is === "bigint" && type.whole <= bigintDigits) return "BIGINT"
   return `DECIMAL(${Math.min(maxDigits, Math.max(minWholeDigits, type.whole) + type.scale)}, ${type.scale})`
 }
 

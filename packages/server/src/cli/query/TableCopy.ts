@@ -9,7 +9,7 @@ import * as BigDecimal from "effect/BigDecimal"
 import { digitsOf, hidden, jsonText, type Plain } from "./cells.ts"
 import type { Database } from "./duckdb.ts"
 import { quoted } from "./names.ts"
-import { type Digits, type Field, isShown, kindOf, maxDigits, sqlOf, type SqlType } from "./SqlType.ts"
+import { bigintDigits, type Digits, type Field, isShown, kindOf, maxDigits, sqlOf, type SqlType } from "./SqlType.ts"
 import type { Column, Table } from "./Table.ts"
 
 /**
@@ -140,7 +140,7 @@ export class TableCopy {
     const [whole, fraction = ""] = text.replace(/^-?0?/, "").split(".")
     // Some integers of 19 digits fit into a `BIGINT`, too.
     const isSmall = typeof value === "bigint" && most.is === "bigint" && BigInt.asIntN(64, value) === value
-    most.whole = Math.max(most.whole, isSmall ? 0 : whole!.length)
+    most.whole = Math.max(most.whole, isSmall ? Math.min(bigintDigits, whole!.length) : whole!.length)
     most.scale = Math.max(most.scale, fraction.length)
     if (most.whole + most.scale > maxDigits) this.report("long")
     return text

@@ -12,9 +12,11 @@ import { refuse } from "../common.ts"
 import { escaped } from "../output.ts"
 import { writeStdout } from "../stdout.ts"
 import { type Cell, jsonOf } from "./cells.ts"
+import { comparedQuotientIn } from "./comparisons.ts"
 import { attempt, type Database, seal } from "./duckdb.ts"
 import { type Format, type Heading, parsed, type Rows } from "./formats.ts"
 import { unaskedRoundingIn } from "./rounding.ts"
+import type { Table } from "./Table.ts"
 import { planOf, syntaxOf } from "./trees.ts"
 
 /** Few enough that one string can hold the lines of large values. */
@@ -68,12 +70,18 @@ const nestedOf = (value: DuckDb.DuckDBValue, type: DuckDb.DuckDBType): unknown =
 const withAdvice = (why: string): string =>
   why.startsWith("Out of Memory") ? `${why.split("\n")[0]} Raise --memory` : why
 
-/** Runs a query that `plan` has accepted, unless it would round the numbers that the copy has. */
-export const printResult = Effect.fnUntraced(function* (format: Format, database: Database, sql: string) {
+/** Runs a query that `plan` has accepted, unless it would round the numbers that the copy has, or compare them wrongly. */
+export const printResult = Effect.fnUntraced(function* (
+  format: Format,
+  database: Database,
+  sql: string,
+  tables: ReadonlyArray<Table>
+) {
   const { connection } = database
   const started = attempt(database, async () => {
     await connection.run(`${seal}; SET lock_configuration = true`)
-    return unaskedRoundingIn(await syntaxOf(connection, sql), await planOf(connection, sql)) ?? connection.stream(sql)
+    const [syntax, plan] = [await syntaxOf(connection, sql), await planOf(connection, sql)]
+    return unaskedRoundingIn(syntax, plan) ?? comparedQuotientIn(syntax, plan, tables) ?? connection.stream(sql)
   })
   const result = yield* Effect.catch(started, (why) => refuse(`The query has failed: ${withAdvice(why)}`))
   if (typeof result === "string") return yield* refuse(result)

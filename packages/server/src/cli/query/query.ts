@@ -127,7 +127,7 @@ export const query = Command.make(
         return yield* onModule(module.value, options, (all) => Effect.scoped(Effect.flatMap(all.openAll(), copyFrom)))
       }).pipe(Effect.provideService(ReadCacheBytes, cacheBytes))
       if (file !== undefined) yield* Effect.andThen(save(database!, tables, file.partial, file.isFolder), file.complete)
-      yield* Option.isSome(sql) ? printResult(format, database!, sql.value) : printTables(format, tables)
+      yield* Option.isSome(sql) ? printResult(format, database!, sql.value, tables) : printTables(format, tables)
     },
     Effect.scoped,
     showStoreError

@@ -9,15 +9,15 @@ import { folded } from "./names.ts"
 import { maxDigits } from "./SqlType.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
-const typeOf = (expression: Node): Node => expression["return_type"] ?? expression["value"].type
+export const typeOf = (expression: Node): Node => expression["return_type"] ?? expression["value"].type
 
 const isInteger = (type: Node): boolean => /INT$|^U?INTEGER$/.test(type["id"])
 
 /** Returns the digits after the point that a type can have. A double or a string can have any number. */
-const scaleOf = (type: Node): number =>
+export const scaleOf = (type: Node): number =>
   type["id"] === "DECIMAL" ? type["type_info"].scale : /^(DOUBLE|FLOAT|VARCHAR)$/.test(type["id"]) ? Infinity : 0
 
-const isExact = (type: Node): boolean => type["id"] === "DECIMAL" || isInteger(type)
+export const isExact = (type: Node): boolean => type["id"] === "DECIMAL" || isInteger(type)
 
 /** Returns the digits after the point that a literal needs, such as 1 for `0.50`. `undefined` if only its type tells. */
 const scaleOfLiteral = (expression: Node): number | undefined => {
@@ -60,7 +60,7 @@ const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> =
   const here = syntax.filter((node) => node["query_location"] === cast["query_location"])
   const aliases = here
     .flatMap(({ column_names: parts }) => (parts?.length === 1 ? [folded(parts[0])] : []))
-    .filter((name) => name !== folded(cast["children"][0].alias))
+    .filter((name) => name !== folded(cast["children"]?.[0].alias ?? ""))
   const select = syntax.findLast((node) => node["select_list"] && nodesOf(node).includes(here[0]!))
   const listed: ReadonlyArray<Node> = select?.["select_list"] ?? []
   const named = listed.filter(({ alias }) => aliases.includes(folded(alias)))
@@ -68,14 +68,14 @@ const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> =
 }
 
 /** Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must fit, too. */
-const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
+export const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
   // SUMMARIZE rounds its own figures, with casts that have no location.
   if (!Number.isSafeInteger(cast["query_location"])) return syntax.some((node) => node["show_type"] === "SUMMARY")
   const types = castsAt(cast, syntax).flatMap((written) => nodesOf(written["type_expr"]))
   return types.some((written) => names(written, to))
 }
 
-const isRounding = (expression: Node): boolean => /^(round|trunc|floor|ceil|ceiling)$/.test(calledBy(expression))
+export const isRounding = (expression: Node): boolean => /^(round|trunc|floor|ceil|ceiling)$/.test(calledBy(expression))
 
 const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefined => {
   const operand: Node = cast["children"][0]
@@ -127,7 +127,7 @@ const roundingIn = (node: Node, syntax: ReadonlyArray<Node>): string | undefined
 }
 
 /** Whether a node is the view of a copied table. Its casts keep all digits, because `TableCopy` has counted them. */
-const isView = (node: Node): boolean => node["children"]?.[0]?.function_data?.schema === "stored"
+export const isView = (node: Node): boolean => node["children"]?.[0]?.function_data?.schema === "stored"
 
 /** Returns a refusal if the plan of a query rounds a number by itself. */
 export const unaskedRoundingIn = (syntax: Node, plan: Node): string | undefined => {

@@ -1,0 +1,140 @@
+/**
+ * Says how close the numbers of an expression are to PostgreSQL's, for `comparisons.ts`. Pure.
+ *
+ * `/` and `avg` of exact numbers give a double. That does no harm if it is the double nearest to the exact result: equal
+ * numbers then have equal doubles. One operation on whole numbers gives that double. But 3.27 / 3 rounds twice, first
+ * the dividend and then the result, so it may differ from 1.09.
+ */
+
+export interface Accuracy {
+  /** A `quotient` is exact in PostgreSQL, and a double here. A `double` is one in both. All else is `exact`. */
+  readonly kind: "exact" | "double" | "quotient"
+  /** Whether its double is the nearest to PostgreSQL's number, so that it can be compared with any other such number. */
+  readonly isNearest: boolean
+  /** Whether rows with equal numbers have equal doubles, so that it can be grouped and sorted. */
+  readonly keepsTies: boolean
+  /** Whether it can be compared with zero. */
+  readonly keepsSign: boolean
+  /** Whether, although not `isNearest`, it is exact in the rows in which it is a whole number, or a half, a quarter and so on of one. */
+  readonly keepsWholes: boolean
+  readonly isWhole: boolean
+  /** About how many digits it has before the point, by the literals and the stored decimals that it comes from. */
+  readonly wholeDigits: number
+  /** Whether it is the same in all rows in which it is not NULL. */
+  readonly isConstant: boolean
+  readonly literal?: number | null | undefined
+}
+
+/** The digits that each double keeps. */
+export const doubleDigits = 15
+
+/**
+ * DuckDB divides the exact sum of `avg` with 11 more bits than a double has, and rounds again. That can miss the nearest
+ * double of a decimal that has more digits after the point than this.
+ */
+const maxAverageScale = 5
+
+/** Rounding to more digits after the point than this may keep the error of a double. */
+const maxRoundedScale = 12
+
+export const exact: Accuracy = {
+  kind: "exact",
+  isNearest: true,
+  keepsTies: true,
+  keepsSign: true,
+  keepsWholes: false,
+  isWhole: false,
+  wholeDigits: 0,
+  isConstant: false
+}
+
+export const isQuotient = ({ kind }: Accuracy): boolean => kind === "quotient"
+
+const areNearest = (all: ReadonlyArray<Accuracy>): boolean => all.every(({ isNearest }) => isNearest)
+
+const isZeroOrNull = ({ literal }: Accuracy): boolean => literal === 0 || literal === null
+
+const isPowerOfTwo = ({ literal }: Accuracy): boolean => Number.isInteger(Math.log2(Math.abs(literal ?? 0)))
+
+/** Whether a double holds a number exactly, as it does 5 and 2.75. */
+const isBinary = ({ isNearest, isWhole, literal }: Accuracy): boolean =>
+  isNearest && (isWhole || Number.isInteger((literal ?? NaN) * 1024))
+
+const isExactIfWhole = (number: Accuracy): boolean => number.isNearest || number.keepsWholes
+
+const isExactAt = (number: Accuracy, other: Accuracy): boolean =>
+  (number.keepsSign && isZeroOrNull(other)) || (isExactIfWhole(number) && isBinary(other))
+
+export const areComparable = (a: Accuracy, b: Accuracy): boolean =>
+  ![a, b].some(isQuotient) || areNearest([a, b]) || isExactAt(a, b) || isExactAt(b, a)
+
+/** Returns the result of an operation. If that is a quotient, it has only the qualities that `kept` names. */
+export const resultOf = (operands: ReadonlyArray<Accuracy>, kept: Partial<Accuracy> = {}): Accuracy => {
+  const result: Accuracy = {
+    ...exact,
+    isWhole: kept.isWhole ?? false,
+    wholeDigits: kept.wholeDigits ?? Math.max(0, ...operands.map(({ wholeDigits }) => wholeDigits)),
+    isConstant: kept.isConstant ?? (operands.length > 0 && operands.every(({ isConstant }) => isConstant))
+  }
+  const quotients = operands.filter(isQuotient)
+  // Where a decimal meets a double, PostgreSQL takes the nearest double, too.
+  if (operands.some(({ kind }) => kind === "double") && areNearest(quotients)) return { ...result, kind: "double" }
+  const { isNearest = false, keepsSign = false, keepsTies = false, keepsWholes = false } = kept
+  if (quotients.length === 0 && kept.kind !== "quotient")
+    return { ...result, isNearest: isNearest || areNearest(operands) }
+  return isNearest
+    ? { ...result, kind: "quotient" }
+    : { ...result, kind: "quotient", isNearest, keepsSign, keepsTies, keepsWholes }
+}
+
+/** Returns what is one of several numbers, as in a CASE or a UNION. */
+export const oneOf = (all: ReadonlyArray<Accuracy>): Accuracy => {
+  const present = [...new Set(all)].filter(({ literal }) => literal !== null)
+  if (present.length === 1) return present[0]!
+  const nonZero = present.filter((each) => !isZeroOrNull(each))
+  const keepsSign = present.every((each) => each.keepsSign)
+  return resultOf(present, {
+    isNearest: areNearest(present),
+    keepsTies: keepsSign && nonZero.length === 1 && nonZero[0]!.keepsTies,
+    keepsSign,
+    keepsWholes: present.every(isExactIfWhole),
+    isWhole: present.every(({ isWhole }) => isWhole),
+    isConstant: false
+  })
+}
+
+/** Returns the result of an operator. `/` is that of doubles. */
+export const arithmetic = (operator: "+" | "-" | "*" | "/" | "%", a: Accuracy, b: Accuracy): Accuracy => {
+  const areWhole = a.isWhole && b.isWhole
+  const scales = operator === "*" || operator === "/"
+  const roundsOnce = areWhole || (scales && isPowerOfTwo(b)) || (operator === "*" && isPowerOfTwo(a))
+  return resultOf([a, b], {
+    ...(operator === "/"
+      ? { kind: "quotient", keepsWholes: isExactIfWhole(a) && isBinary(b), wholeDigits: a.wholeDigits - b.wholeDigits }
+      : { isWhole: areWhole }),
+    isNearest: roundsOnce && areNearest([a, b]),
+    keepsTies: operator !== "%" && ((a.keepsTies && b.isConstant) || (b.keepsTies && a.isConstant)),
+    keepsSign: scales ? a.keepsSign && b.keepsSign : operator !== "%" && areNearest([a, b])
+  })
+}
+
+export const sum = (each: Accuracy): Accuracy =>
+  resultOf([each], { isWhole: each.isWhole, isNearest: each.isWhole && each.isNearest })
+
+/** `scale` is that of the argument's type. */
+export const average = (each: Accuracy, scale: number): Accuracy =>
+  resultOf([each], {
+    kind: "quotient",
+    isNearest: each.isNearest && (each.isWhole || scale <= maxAverageScale),
+    keepsTies: !isQuotient(each),
+    keepsSign: !isQuotient(each),
+    keepsWholes: !isQuotient(each) && each.isNearest
+  })
+
+/** Returns the result of a rounding macro of `dialect.ts`, to `scale` digits after the point. */
+export const rounded = (number: Accuracy, scale = maxRoundedScale): Accuracy =>
+  resultOf([number], {
+    isNearest: scale <= Math.min(maxRoundedScale, doubleDigits - number.wholeDigits),
+    keepsTies: number.keepsTies,
+    isWhole: scale <= 0
+  })
