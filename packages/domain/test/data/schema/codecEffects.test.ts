@@ -1,15 +1,19 @@
 /** An operation whose codec has transformations means the same as one with a plain Schema. */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DRef from "../../../src/data/collections/DRef.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import { migration } from "../../../src/data/schema/Migration.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { farStore } from "../../stm/verify/support/farStore.ts"
 import { kindNames, lostUpdateLaw } from "../../support/collections/lostUpdateLaw.ts"
+import { openProcess } from "../../support/FarStore.ts"
 import { waiting, withDefault } from "../../support/schemas/schemaKinds.ts"
 
 const simulate = (body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, any>) =>
@@ -80,4 +84,23 @@ it("a migration that changes a kept field in place is refused", () =>
       migrations: [migration(from, (value) => ({ n: increment(value).n, plan: value.old }))]
     })
     expect((yield* Effect.flip(run(map.get("a")))).message).toContain('changes the field "n"')
+  }))
+
+it("an operation that runs in the middle of another does not use its memo", () =>
+  simulate(function* () {
+    const { run } = yield* openProcess(MemoryBackend.make())
+    const map = DMap.make("map", { key, value: waiting(Schema.String) })
+    yield* run(map.set("a", "old"))
+    const signal = Deferred.makeUnsafe<void>()
+    const other = yield* Effect.forkChild(run(Effect.andThen(Deferred.await(signal), map.set("b", "other"))), {
+      startImmediately: true
+    })
+    // This resumes the other fiber synchronously, as a read does that releases a contended key.
+    const resumeOther = () => {
+      Deferred.doneUnsafe(signal, Effect.void)
+      return "new"
+    }
+    yield* run(map.update("a", resumeOther))
+    yield* Fiber.join(other)
+    expect(yield* run(map.values())).toEqual(["new", "other"])
   }))
