@@ -29,6 +29,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import { TransactionEnded } from "./defects.ts"
+import { Draws } from "./Draws.ts"
 import { type Abort, conflictOn, newEpoch } from "./Ending.ts"
 import type { EngineParts, ReadSource } from "./EngineParts.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
@@ -120,6 +121,8 @@ export class Attempt implements TxView, TransactionHandle {
   wakes: WakeFilter | undefined = undefined
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
+  /** What the running operation has drawn, also in its earlier runs. */
+  private draws: Draws | undefined = undefined
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
   /** The version and position that the snapshot had at the first call of `nowMillis`. */
@@ -258,11 +261,14 @@ export class Attempt implements TxView, TransactionHandle {
   perform<A>(
     operation: (tx: Attempt) => A,
     fiber: Fiber.Fiber<any, any>,
-    opening?: Opening<unknown>
+    opening?: Opening<unknown>,
+    earlierDraws?: Draws
   ): Effect.Effect<A, StoreError> {
     const { guard, options } = this.transaction
     const refused = guard.refuseUse(fiber, this) ?? options.refuse?.(fiber.context)
     if (refused !== undefined) return refused
+    const { nextFreeIndex } = this
+    this.draws = earlierDraws
     try {
       this.begin()
       const { changeCount } = this.journal
@@ -284,7 +290,9 @@ export class Attempt implements TxView, TransactionHandle {
         // The fetch must not run with the attempt in its context, so `asStoreWork` takes the attempt out. An operation
         // that is called directly, without a body, never had the attempt in its context.
         const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
-        return Effect.flatMap(wait, () => this.perform(operation, fiber, opening))
+        const { draws } = this
+        this.nextFreeIndex = nextFreeIndex
+        return Effect.flatMap(wait, () => this.perform(operation, fiber, opening, draws?.rewind()))
       }
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
@@ -659,6 +667,10 @@ export class Attempt implements TxView, TransactionHandle {
     if (index > maxAppendIndex) throw tooManyAppends(index)
     this.nextFreeIndex = index + 1
     return index
+  }
+
+  draw<A>(source: (tx: TxView) => A): A {
+    return (this.draws ??= new Draws()).next(source, this)
   }
 
   startOver(): never {

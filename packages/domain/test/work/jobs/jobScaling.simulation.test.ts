@@ -439,7 +439,11 @@ it("the end of the grace is no failure of a job, also if the worker still undoes
 
 it("runs have different names, also if an older transaction goes on between them", () => {
   const store = { clientId: "engine" }
-  // `startMillis` uses only these two members.
-  const at = (millis: number) => startMillis({ store, nowMillis: () => millis } as unknown as TxView)
+  // `startMillis` uses only these three members.
+  const at = (millis: number) => {
+    const draw: TxView["draw"] = (source) => source(tx)
+    const tx = { store, nowMillis: () => millis, draw } as unknown as TxView
+    return startMillis(tx)
+  }
   expect(new Set([at(2_000), at(1_999), at(2_000)]).size).toBe(3)
 })

@@ -1,0 +1,68 @@
+/** An operation runs again after each fetch, and must then generate the same keys. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
+import { describe, expect, it } from "vitest"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { DJobs, Store, Tx } from "../../src/index.ts"
+import * as Operation from "../../src/stm/operations/Operation.ts"
+import { Sim } from "../../testing/Sim.ts"
+import * as FarStore from "../support/FarStore.ts"
+
+/** The time limit allows 50 round trips. */
+const farAway = <A>(work: Effect.Effect<A, unknown, Store>) =>
+  FarStore.openProcess(FarStore.remote(MemoryBackend.make())).pipe(
+    Effect.flatMap(({ run }) => run(Effect.timeout(work, 100))),
+    Effect.scoped,
+    (self) => new Sim({ idleIterations: 1 }).run(self)
+  )
+
+const later = SchemaGetter.transformEffect((text: string) => Effect.delay(Effect.succeed(text), 1))
+const waiting = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: later, encode: later }))
+
+describe.each([
+  ["a plain Schema", DJobs.make("jobs", { value: Schema.String })],
+  ["a codec that waits", DJobs.make("jobs", { value: waiting })]
+])("addMany with %s ends, although it reads under ids that it has generated", (_, jobs) => {
+  it("in a group", async () => {
+    const reindex = { id: "reindex", group: "ada" }
+    const batch = jobs.addMany([
+      { value: "created", group: "ada" },
+      { value: "reindex", ...reindex, onDuplicate: "debounce", delay: "1 second" },
+      { value: "paid", group: "ada" }
+    ])
+    const [, , counts] = await farAway(Effect.all([jobs.add("reindex", reindex), batch, jobs.counts]))
+    expect(counts).toMatchObject({ waiting: 1, blocked: 1, delayed: 1 })
+  })
+
+  it("in a flow, and in a transaction", async () => {
+    const report = { value: "report", id: "report", children: [jobs.ref("load")] }
+    const mail = { value: "mail", children: [jobs.ref("report")] }
+    const first = jobs.addMany([{ value: "load", id: "load" }, report])
+    const second = Tx.transact(jobs.addMany([report, mail, report, mail]))
+    const [, , counts] = await farAway(Effect.all([first, second, jobs.counts]))
+    expect(counts).toMatchObject({ waiting: 1, blocked: 3 })
+  })
+})
+
+it("concurrent operations of one transaction each keep their own draws", async () => {
+  let count = 0
+  const next = () => count++
+  const drawAround = (key: string) =>
+    Operation.make(Store, "draw", (tx) => {
+      const first = tx.draw(next)
+      tx.get(key)
+      return [first, tx.draw(next)]
+    })
+  const drawn = await farAway(Tx.transact(Effect.forEach(["a", "b"], drawAround, { concurrency: 2 })))
+  expect(drawn.flat().toSorted()).toEqual([0, 1, 2, 3])
+})
+
+it("a fetch uses up no append index", async () => {
+  const indexBeforeFetch = Operation.make(Store, "index", (tx) => {
+    const index = tx.nextIndex()
+    tx.get("a")
+    return index
+  })
+  expect(await farAway(indexBeforeFetch)).toBe(0)
+})
