@@ -37,6 +37,7 @@ import type { Conflict } from "../kernel/TransactOptions.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { HeldPriority } from "./HeldPriority.ts"
 import { averageWindow, type Spot } from "./HotSpots.ts"
+import { awaitedBy, donorsOf } from "./inheritance.ts"
 import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
 import type { Line } from "./Line.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
@@ -77,6 +78,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   readonly heldKeys: Array<Key> = []
   private place: Place | undefined = undefined
   priority: HeldPriority | undefined = undefined
+  /** The attempt that has called `pausePriority`. */
+  private pausedIn: Attempt | undefined = undefined
   /** Set while the transaction waits in line. The effect ends when the transaction may go on. */
   wait: Effect.Effect<void> | undefined = undefined
   /** `History` in `nextMove.ts` explains these counts. */
@@ -139,6 +142,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private get limit(): History["limit"] {
     const { context, options } = this.transaction
     if (Context.get(context, IsYielding)) return "optimistic"
+    // A priority of its own would come after the inherited one, and so wait for the transaction that waits for it.
+    if (donorsOf(this.transaction).length > 0) return "optimistic"
     if (options.external !== undefined && this.escalate !== true) return "inLine"
     return this.escalate === false ? "localPriority" : "sharedPriority"
   }
@@ -488,6 +493,25 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     this.footprints = { reads: all, contested: all }
     this.standing = "sharedPriority"
     return (this.priority = new HeldPriority(this.engine)).acquireShared(all, all, 0, false)
+  }
+
+  /** Lets other writers continue while the attempt waits for long work. The priority returns if the attempt restarts. */
+  pausePriority(): void {
+    if (!this.isPrioritized) return
+    this.pausedIn = this.transaction.attempt
+    this.priority!.release()
+  }
+
+  beforeRestart(first: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
+    const { transaction } = this
+    const awaited = Effect.updateContext(first, (context: Context.Context<never>) => awaitedBy(context, transaction))
+    if (this.pausedIn !== transaction.attempt) return awaited
+    const { contested, reads } = this.footprints!
+    return Effect.flatMap(awaited, () =>
+      this.standing === "sharedPriority"
+        ? this.priority!.acquireShared(reads, contested, 0, false)
+        : this.priority!.acquireLocal(reads, contested)
+    )
   }
 
   releaseAll(): void {

@@ -15,6 +15,7 @@ import type { Attempt } from "../kernel/Attempt.ts"
 import type { LineUp } from "../kernel/Ending.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { changes, type ContendedEngine, contenderIn, obeysTurns } from "./Contender.ts"
+import { donorsOf } from "./inheritance.ts"
 
 /**
  * Returns what a transaction must wait for before its first read fixes its snapshot: a turn, or the earlier
@@ -94,7 +95,10 @@ export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: At
 export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
   if (!engine.localPriority.isInUse) return false
   const { priority, turn } = engine.contenderOf(transaction)
-  const isBlocked = engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, journal.writes())
+  const writes = journal.writes()
+  const isBlocked =
+    engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, writes) &&
+    donorsOf(transaction).every((donor) => engine.localPriority.blocks(contenderIn(donor)!.priority, writes))
   // A transaction's own priority has a time limit, which does not run while another priority holds it back.
   if (isBlocked) priority?.stopTimer()
   else priority?.startTimer()

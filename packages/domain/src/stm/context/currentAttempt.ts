@@ -17,7 +17,7 @@ import { NamespaceMismatch } from "./NamespaceMismatch.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
-const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
+export const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
   // The cast is right: only the guard and `branch` provide this service, and both provide an `Attempt`.
   const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
   // `sql.afterCommit` runs its effect with the context of its caller, which still has the attempt that has ended. That

@@ -5,6 +5,8 @@ import { withoutEffectTx } from "../interop/effectTx.ts"
 import { IsOutside } from "../interop/sharedWork.ts"
 import { hideForeignTransactions } from "../interop/strayWrites.ts"
 import { Transaction } from "../kernel/Transaction.ts"
+import { awaitedBy } from "../contention/inheritance.ts"
+import { attemptIn } from "./currentAttempt.ts"
 import { InWorkflow } from "./inWorkflow.ts"
 
 /** Returns the context of a body without its transaction. `omit` would copy even a context that has none. */
@@ -27,6 +29,8 @@ export const outsideTransactions = <A, E, R>(self: Effect.Effect<A, E, R>): Effe
  * a workflow, so this also removes `InWorkflow`.
  */
 export const outsideContext = <R>(context: Context.Context<R>): Context.Context<R> => {
-  const outside = Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)
+  const caller = attemptIn(context)?.transaction
+  const awaited = caller === undefined ? context : awaitedBy(context, caller)
+  const outside = Context.add(hideForeignTransactions(withoutTransaction(awaited)), IsOutside, true)
   return Context.get(context, InWorkflow) === undefined ? outside : Context.add(outside, InWorkflow, undefined)
 }

@@ -104,6 +104,8 @@ export interface Contender {
   afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown>
   /** Waits for the transaction's turn. */
   lineUp(attempt: Attempt, ending: LineUp): Effect.Effect<void>
+  /** Runs the work that precedes a restart, so that the transaction's own priority does not block it. */
+  beforeRestart(first: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError>
   /**
    * Called before each read. If the transaction has priority, adds the key or range to what the priority protects, so
    * that no commit changes it while it is being fetched. May throw `suspend`.

@@ -163,10 +163,12 @@ export class RunLoop<A, E, R> {
         return this.beginAfter(ending, transaction.engine.contenderOf(transaction).afterLoss(attempt, ending))
       case "LineUp":
         return this.beginAfter(ending, transaction.engine.contenderOf(transaction).lineUp(attempt, ending))
-      case "Restart":
+      case "Restart": {
         if (++this.restarts > maxRestarts) return Exit.fail(tooManyRestarts(attempt.label, ending.reason, maxRestarts))
         // The cast is right, because this fiber has the services of the caller.
-        return this.beginAfter(ending, (ending.first ?? Effect.void) as Effect.Effect<void, StoreError>)
+        const first = (ending.first ?? Effect.void) as Effect.Effect<void, StoreError>
+        return this.beginAfter(ending, transaction.contender?.beforeRestart(first) ?? first)
+      }
       case "Refused":
         return Exit.die(ending.defect)
     }

@@ -5,12 +5,14 @@
  * If the work ran in the fiber of a request, the request's time limit would end it, and each later request would begin
  * it again. So requests only wait for the work.
  */
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { unavailable } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { inBackground } from "../../../backend/time/timers.ts"
+import { AwaitedBy } from "../../../stm/contention/inheritance.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import { patiently } from "../../../stm/context/patiently.ts"
@@ -26,6 +28,9 @@ export class BackgroundWork {
   private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
   /** The chores that run. A chore is `true` if it must run once more. */
   private readonly chores = new Map<string, boolean>()
+  /** The callers that wait in `join`. One work may wait for another, so each inherits the priority of all callers. */
+  private readonly callers = new Set<{ readonly awaitedBy: AwaitedBy }>()
+  private readonly awaitedBy: AwaitedBy = () => [...this.callers].flatMap(({ awaitedBy }) => awaitedBy())
 
   constructor(engine: Engine, store: StoreKey<any>) {
     this.engine = engine
@@ -40,7 +45,18 @@ export class BackgroundWork {
 
   /** Starts work, unless work of this name is running, and waits for the result. An interruption ends only the wait. */
   join<A>(name: string, work: Work<A>): Effect.Effect<A, StoreError> {
-    return Effect.suspend(() => Deferred.await(this.results.get(name) ?? this.start(name, work)))
+    const wait = Effect.suspend(() => Deferred.await(this.results.get(name) ?? this.start(name, work)))
+    return Effect.flatMap(AwaitedBy, (awaitedBy) => {
+      if (awaitedBy === this.awaitedBy) return wait
+      const caller = { awaitedBy }
+      const enter = Effect.sync(() => {
+        this.callers.add(caller)
+        // The work may be waiting for this caller's priority already.
+        this.engine.localPriority.wakeBlocked()
+      })
+      const leave = Effect.sync(() => this.callers.delete(caller))
+      return Effect.ensuring(Effect.andThen(enter, wait), leave)
+    })
   }
 
   private start<A>(name: string, work: Work<A>): Deferred.Deferred<A, StoreError> {
@@ -52,7 +68,7 @@ export class BackgroundWork {
       return Deferred.done(result, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
     }
     const run = Effect.andThen(Effect.yieldNow, Effect.mapError(this.withStore(work), withoutCommitId))
-    engine.forkWith(engine.context, Effect.exit(Effect.onExit(run, end)))
+    engine.forkWith(Context.add(engine.context, AwaitedBy, this.awaitedBy), Effect.exit(Effect.onExit(run, end)))
     return result
   }
 

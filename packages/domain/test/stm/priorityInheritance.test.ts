@@ -1,0 +1,99 @@
+/** A transaction with priority does not block the work that it waits for. All times are simulated. */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { DCounter, DMap, Migrations, Store, Tx } from "../../src/index.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore } from "./verify/support/farStore.ts"
+
+type Work = Effect.Effect<unknown, unknown, Store>
+type Run = <A, E>(work: Effect.Effect<A, E, Store>) => Effect.Effect<A, E>
+
+const types = { key: Schema.Int, value: Schema.Struct({ shop: Schema.Int }) }
+const oldOrders = DMap.make("orders", types)
+const orders = DMap.indexed("orders", { ...types, indexes: { shop: { fields: ["shop"] } } })
+const count = orders.by.shop.count({ equals: 1 })
+const visits = DCounter.make("visits")
+const oldPrices = DMap.make("prices", { key: Schema.Int, value: Schema.Int })
+const migrations = [Migrations.migration(Schema.Int, (euros) => euros * 100)]
+const prices = DMap.make("prices", { key: Schema.Int, value: Schema.NullOr(Schema.Int), migrations })
+
+const writeOrders = (length: number) => oldOrders.setMany(Array.from({ length }, (_, id) => [id, { shop: 1 }] as const))
+const keepDoing = (work: Work) => Effect.forever(Effect.delay(work, 5))
+
+/** Runs a test with two processes. It must end long before `maxPriorityMillis`. */
+const test = (name: string, body: (one: Run, other: Run) => Effect.gen.Return<void, unknown>) =>
+  it(name, () =>
+    Effect.gen(function* () {
+      const open = farStore()({ hasCache: true })
+      yield* body((yield* open).run, (yield* open).run)
+    }).pipe(Effect.timeout("2 seconds"), Effect.scoped, (self) => new Sim({ idleIterations: 1 }).run(self))
+  )
+
+test("runLocked opens a map with a new index, in its first attempt", function* (one, other) {
+  yield* other(writeOrders(3))
+  expect(yield* one(Store.runLocked(Effect.all([count, Tx.attempt])))).toMatchObject([3, { number: 1 }])
+})
+
+test("runLocked joins an opening that it has blocked so far", function* (one, other) {
+  yield* other(writeOrders(3))
+  const reader = yield* Effect.forkChild(one(Effect.delay(count, 20)))
+  expect(yield* one(Store.runLocked(Effect.delay(count, 100)))).toBe(3)
+  expect(yield* Fiber.join(reader)).toBe(3)
+})
+
+test("an opening passes the priority of another process that waits in line", function* (one, other) {
+  yield* other(writeOrders(3))
+  const locked = Store.runLocked(Effect.delay(count, 100))
+  expect(yield* Effect.all([one(locked), other(locked)], { concurrency: 2 })).toEqual([3, 3])
+})
+
+test("runLocked records a new migration", function* (one, other) {
+  yield* other(oldPrices.set(1, 1))
+  expect(yield* one(Store.runLocked(prices.values()))).toEqual([100])
+})
+
+test("runLocked opens a collection again between two attempts", function* (one, other) {
+  yield* one(prices.size)
+  yield* other(oldPrices.set(1, 1))
+  expect(yield* one(Store.runLocked(prices.values()))).toEqual([100])
+})
+
+test("Tx.outside writes under the runLocked of its caller, but not under another one", function* (one) {
+  const write = Tx.outside(visits.increment)
+  yield* Effect.forkChild(one(Effect.delay(Tx.transact(write), 20)))
+  expect(yield* one(Store.runLocked(Effect.andThen(write, Effect.delay(Tx.outside(visits.get), 100))))).toBe(1)
+})
+
+test("other writers continue while runLocked waits for a build, and then wait again", function* (one, other) {
+  yield* other(writeOrders(1_500))
+  let writes = 0
+  yield* Effect.forkChild(one(keepDoing(Effect.map(visits.increment, () => writes++))))
+  const seen: Array<number> = []
+  const note = Effect.map(Effect.sleep(20), () => seen.push(writes))
+  yield* one(Store.runLocked(Effect.all([note, count, note])))
+  const [beforeBuild, afterBuild, atEnd] = seen
+  expect(afterBuild).toBeGreaterThan(beforeBuild!)
+  expect(atEnd).toBe(afterBuild)
+})
+
+test("runLocked catches up with an old release that keeps writing batches", function* (one, other) {
+  yield* one(count)
+  yield* other(writeOrders(600))
+  yield* Effect.forkChild(other(keepDoing(writeOrders(600))))
+  expect(yield* one(Store.runLocked(Effect.delay(count, 20)))).toBe(600)
+})
+
+test("a transaction that has earned priority catches up with a batch of an old release", function* (one, other) {
+  yield* one(count)
+  let attempts = 0
+  const body = Effect.gen(function* () {
+    const found = yield* count
+    if (++attempts <= 2) yield* Tx.outside(other(writeOrders(attempts === 1 ? 1 : 600)))
+    yield* visits.set(found)
+  })
+  yield* one(Tx.transactWith(body, { retry: Schedule.recurs(2) }))
+  expect(yield* one(visits.get)).toBe(600)
+})
