@@ -72,7 +72,7 @@ const metadata = {
   maxAttempts: optionalCount,
   keepResult: optionalMillis,
   hasNext: flag,
-  follows: Schema.optionalKey(Schema.Struct({ isDelayed: flag, isDebounced: flag })),
+  follows: Schema.optionalKey(Schema.Struct({ isDelayed: flag, replaces: flag })),
   group: Schema.optionalKey(Group),
   permit: optionalCount,
   position: optionalCount,

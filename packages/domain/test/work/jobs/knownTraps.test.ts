@@ -3,6 +3,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect, Fiber, Logger, Option, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { DJobs, Store } from "../../../src/index.ts"
+import { WakeUps } from "../../../src/tenants/WakeUps.ts"
 import { drain, expectStates, failNext } from "../../support/jobs/support.ts"
 
 const make = (options?: Partial<DJobs.MakeOptions<typeof Schema.Int, number, never>>) =>
@@ -65,6 +66,30 @@ test("a value that is debounced during the run of its id runs after its delay", 
     yield* Effect.all([save(1), TestClock.adjust(100), jobs.process((n) => Effect.as(save(2), n))])
     yield* Effect.andThen(expectStates(jobs, { a: "delayed" }), TestClock.adjust(100))
     expect(yield* jobs.process(Effect.succeed)).toBe(2)
+  }))
+
+for (const [ending, backoff, end] of [
+  ["fails", 1_000, Effect.fail("no such host")],
+  ["fails without a backoff", 0, Effect.fail("no such host")],
+  ["is interrupted", 1_000, Effect.interrupt]
+] as const)
+  test(`a value that is replaced during a run that ${ending} gets no further attempt`, () =>
+    Effect.gen(function* () {
+      const jobs = make({ retry: Schedule.spaced(backoff) })
+      const save = (n: number) => jobs.add(n, { id: "a", group: "g", onDuplicate: "replace" })
+      yield* save(1)
+      yield* Fiber.await(yield* Effect.forkChild(jobs.process(() => Effect.andThen(save(2), end))))
+      expect(yield* jobs.counts).toMatchObject({ waiting: 1, delayed: 0, blocked: 0 })
+      expect(yield* jobs.process(Effect.succeed)).toBe(2)
+    }))
+
+test("a tenant's wake-up that fails is retried, although later ones were set during its run", () =>
+  Effect.gen(function* () {
+    const wakeUps = new WakeUps("Tenants", Store)
+    const setLater = Effect.forEach([2e9, 1e9], (at) => wakeUps.wakeBy("acme", at))
+    yield* wakeUps.wakeBy("acme")
+    yield* Effect.flip(wakeUps.jobs.process(() => Effect.andThen(setLater, Effect.fail("down"))))
+    expect(yield* wakeUps.jobs.counts).toMatchObject({ delayed: 1, blocked: 1 })
   }))
 
 test("a due retry and a freed parent start behind the jobs that were ready before them", () =>

@@ -127,8 +127,8 @@ export interface JobMetadata {
 export interface Follows {
   /** Whether it has a delay. It then joins its group only after the job before it is done. */
   readonly isDelayed?: boolean | undefined
-  /** Whether it replaces the job before it, if the run of that job ends in a delay. */
-  readonly isDebounced?: boolean | undefined
+  /** Whether it replaces the job before it, if that job is not done after its run. */
+  readonly replaces?: boolean | undefined
 }
 
 export type Group = typeof JobSchemas.Group.Type

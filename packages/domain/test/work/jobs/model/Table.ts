@@ -33,7 +33,7 @@ export interface Job extends Omit<Given, "keepsResult"> {
   failures: number
   interruptions: number
   mark: "cancelled" | "removed" | "putOff" | "woken" | undefined
-  isDebounced: boolean
+  replaces: boolean
   /** Whether only its id or its result is kept. */
   isGone: boolean
   waiters: Array<(answer: Answer) => void>
@@ -94,7 +94,7 @@ export class Table {
     const keepsTime = onDuplicate === "replace" && !hasAt
     if (follows) {
       if (keepsTime && next !== undefined) job.phase = next.phase
-      job.isDebounced = isDebounced || next?.isDebounced === true
+      job.replaces = onDuplicate !== "keep" || next?.replaces === true
       this.byId.set(given.id, [first, job])
       if (next === undefined) this.join(job)
       else this.replace(next, job, !isDebounced && next.phase === "ready" && job.phase === "ready")
@@ -131,7 +131,7 @@ export class Table {
       failures: 0,
       interruptions: 0,
       mark: undefined,
-      isDebounced: false,
+      replaces: false,
       isGone: false,
       waiters: []
     }
@@ -178,7 +178,7 @@ export class Table {
   private waitAgain(job: Job, isDelayed: boolean): void {
     job.phase = isDelayed ? "delayed" : "ready"
     const [, next] = this.jobsOf(job.id)
-    if (job.phase === "ready" || !next?.isDebounced || next.mark !== undefined) return
+    if (!next?.replaces || next.mark !== undefined) return
     this.byId.set(job.id, [next])
     this.replace(job, next, false)
   }
