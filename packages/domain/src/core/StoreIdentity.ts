@@ -61,6 +61,8 @@ export interface Origin {
   readonly upTo: Version
   /** Whether it has replaced other data. */
   readonly hasReplaced: boolean
+  /** Only after a move: since this epoch, the store has done nothing but move. It was not restored, and has lost nothing. */
+  readonly movedSince?: number | undefined
 }
 
 /** A store whose data and stored outcomes `copyFrom` has taken, as of the version `upTo`. */

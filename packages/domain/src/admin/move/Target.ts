@@ -130,7 +130,9 @@ export class Target {
         // The target holds all commits of the store up to `upTo`. That is the last possible version before `epoch`, so
         // it is above every version of the old place, even those of the epoch that the handover begins there.
         const upTo = makeVersion(epoch - 1, maxNumber)
-        const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false }
+        const lastEpoch = epochOf(source.fenceVersion)
+        const movedSince = (found.origin?.epoch === lastEpoch ? found.origin.movedSince : undefined) ?? lastEpoch
+        const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false, movedSince }
         return this.writeMarker(source.fence!, true, { key: originKey, value: jsonValue(origin) })
       })
     )

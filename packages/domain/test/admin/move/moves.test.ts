@@ -466,3 +466,30 @@ test("a forced backup fails if a move back overwrites the old place", function* 
   yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
   expect(yield* refusalOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old place")
 })
+
+const restoreItself = Effect.flatMap(Stream.runCollect(Backup.stream()), (chunks) =>
+  Backup.restore(Stream.fromIterable(chunks), { replace: true })
+)
+
+for (const [events, expected] of [
+  [["move to b"], "Updated"],
+  [["move to b", "move to c"], "Updated"],
+  [["restore"], "Snapshot"],
+  [["restore", "move to b"], "Snapshot"],
+  [["move to b", "restore"], "Snapshot"],
+  [["move to b", "restore", "move to c"], "Snapshot"]
+] as const)
+  test(`a follower that is behind during ${events.join(", ")} continues with ${expected}`, function* (world, run) {
+    const follow = Effect.gen(function* () {
+      const pull = yield* Stream.toPull(notes.follow())
+      yield* Effect.all([pull, notes.set(0, "new"), Effect.sleep(10)])
+      let place = "a"
+      for (const event of events) {
+        if (event === "restore") yield* (yield* world.start("operator", { first: place }))(restoreItself)
+        else yield* world.move(place, (place = event.at(-1)!))
+        yield* visits.add(1)
+      }
+      expect((yield* pull)[0]._tag).toBe(expected)
+    })
+    yield* run(follow)
+  })

@@ -11,6 +11,7 @@
  *    snapshot has entries. If the consumer is further behind, a new snapshot is cheaper.
  */
 import * as Arr from "effect/Array"
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
 import * as Result from "effect/Result"
@@ -19,7 +20,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import { storeNow } from "../../../backend/time/storeTime.ts"
 import { sleepUntil } from "../../../backend/time/timers.ts"
 import type { Change, Entry } from "../../../core/commits/Commit.ts"
-import type { Version } from "../../../core/commits/Version.ts"
+import { epochOf, type Version } from "../../../core/commits/Version.ts"
 import type { Key, KeySpan } from "../../../core/keys/Key.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { expiryOf } from "../../../core/values/ValueMetadata.ts"
@@ -152,7 +153,9 @@ class Follower<K, V> {
           ))
         const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
         if (this.mayBeDropped) yield* this.checkNotDropped()
-        for (const change of hasChange ? yield* this.decodeChanges(stored) : []) elements.push(...copy.apply(change))
+        const changes = hasChange ? yield* this.decodeChanges(stored) : []
+        if (changes.some((change) => this.isOutdated(change))) return yield* Cause.done()
+        for (const change of changes) elements.push(...copy.apply(change))
         // A change that still waits in the queue may extend the life of an entry. So entries expire only up to the
         // commit time of the last change that was handled here.
         const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity
@@ -161,6 +164,15 @@ class Follower<K, V> {
       }
     })
     return next
+  }
+
+  /**
+   * Whether a change can't be read, and is from an earlier epoch. After a restore, that says nothing about the entry,
+   * which may be healthy. A new snapshot follows each new epoch anyway, so the follower skips to it.
+   */
+  private isOutdated({ after, before, commit }: RowChange<K, V>): boolean {
+    if (epochOf(commit.version) >= this.engine.epoch) return false
+    return [before, after].some((row) => row !== undefined && Result.isFailure(row.entry))
   }
 
   private rowOf(tx: TxView, at: Key, stored: Value, version: Version): Row<K, V> {
