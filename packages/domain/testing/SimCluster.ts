@@ -260,8 +260,12 @@ class Connection {
   wrap(inner: BackendService): BackendService {
     const { await: open } = this.openLatch
     const whileConnected = <A, E>(call: Effect.Effect<A, E>) => Effect.tap(Effect.andThen(open, call), open)
+    const { raiseEpoch } = inner
     return Backend.of({
-      capabilities: inner.capabilities,
+      ...inner,
+      // The synchronous methods would reach the store without the connection.
+      sync: undefined,
+      raiseEpoch: raiseEpoch && ((above) => whileConnected(raiseEpoch(above))),
       read: (request) => whileConnected(inner.read(request)),
       commit: (requests) => whileConnected(inner.commit(requests)),
       outcome: (id) => whileConnected(inner.outcome(id)),

@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
-import { DCounter, DJobs, DMap, Tx } from "../../src/index.ts"
+import { DCounter, DJobs, DMap, Namespaces, Store, Tx } from "../../src/index.ts"
 import * as SimCluster from "../../testing/SimCluster.ts"
 import { isFullScale } from "../../testing/scale.ts"
 
@@ -115,4 +115,17 @@ describe("SimCluster", () => {
     const before = await sequence()
     expect(await sequence()).toBe(before)
   })
+})
+
+it("a node can remove a tenant, which begins a new epoch", async () => {
+  class Shared extends Store.named<Shared>()("shared") {}
+  class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend: SimCluster.backend }) {}
+  const outcomes: Array<string> = []
+  const life = Effect.andThen(Tenants.create("acme"), Tenants.remove("acme")).pipe(
+    Effect.provide(Shared.layer(SimCluster.backend("directory"))),
+    Effect.match({ onSuccess: () => "removed", onFailure: String }),
+    Effect.map((outcome) => outcomes.push(outcome))
+  )
+  await SimCluster.run({ seed: 1, nodes: 1, kills: 0, cuts: 0, network: {}, node: () => life, check: Effect.void })
+  expect(outcomes).toEqual(["removed"])
 })

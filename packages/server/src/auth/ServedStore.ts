@@ -6,10 +6,16 @@
  * on `recentKeys` alone.
  */
 import type { Backend, ReadCache } from "@weft/domain/Backend"
+import type { Wrapper } from "@weft/domain/internal"
 
 type RecentKeysOf = NonNullable<ReadCache["recentKeys"]>
 
 export type ServedStore = Backend["Service"] & { readonly recentKeys?: RecentKeysOf }
+
+/** What a wrapper returns. It must name each member, except those that only the server's own process uses. */
+export type ServedWrapper = Omit<Wrapper, "sync" | "readCache" | "external" | "inbox" | "hasWriterLease" | "place"> & {
+  readonly recentKeys: RecentKeysOf
+}
 
 /** Returns `ReadCache.recentKeys` of a store, wrapped or not. */
 export const recentKeysOf =

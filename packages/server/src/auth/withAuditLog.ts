@@ -25,7 +25,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller } from "./Caller.ts"
 import { audit, type Commit } from "./Rights.ts"
-import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
+import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 const { base } = Description.of(audit)!
 
@@ -92,7 +92,7 @@ export const withAuditLog = (
   backend: Backend["Service"],
   user: string | undefined,
   schemaNumber: number
-): ServedStore => {
+): ServedWrapper => {
   const recorded = (request: CommitRequest, atMillis: number): CommitRequest => {
     const { id, writes } = request
     // A request without an id gets no record. If it has writes, the store refuses it anyway.

@@ -8,10 +8,10 @@ import { createHash } from "node:crypto"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
-import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
+import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 /** Returns the store with client ids of its own for `user`. The user does not notice it. */
-export const withOwnIds = (backend: Backend["Service"], user: string): ServedStore => {
+export const withOwnIds = (backend: Backend["Service"], user: string): ServedWrapper => {
   // All servers of a store must compute the same prefix, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
   const toStored = <Id extends Pick<CommitId, "client">>(id: Id): Id => ({ ...id, client: prefix + id.client })
@@ -25,6 +25,8 @@ export const withOwnIds = (backend: Backend["Service"], user: string): ServedSto
     commit: (requests) => backend.commit(requests.map((each) => ({ ...each, id: each.id && toStored(each.id) }))),
     changes: (request) => Stream.map(backend.changes(request), toGiven),
     recentKeys: recentKeysOf(backend),
+    // Only an administrator may begin an epoch.
+    raiseEpoch: undefined,
     outcome: (id) => backend.outcome(toStored(id))
   }
 }

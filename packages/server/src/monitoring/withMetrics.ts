@@ -11,7 +11,7 @@ import type { Reply } from "@weft/domain/core/commits/Commit"
 import { monotonicMillis, updateConflictMetrics } from "@weft/domain/internal"
 import type { Reason, StoreError } from "@weft/domain/StoreError"
 import { occasionally } from "../auth/throttledLog.ts"
-import { recentKeysOf, type ServedStore } from "../auth/ServedStore.ts"
+import { recentKeysOf, type ServedWrapper } from "../auth/ServedStore.ts"
 
 const millisBoundaries = Metric.exponentialBoundaries({ start: 0.125, factor: 2, count: 18 })
 
@@ -76,7 +76,7 @@ const timed = <A>(
   })
 
 /** Returns the same store, with metrics. */
-export const withMetrics = (backend: Backend["Service"]): ServedStore => {
+export const withMetrics = (backend: Backend["Service"]): ServedWrapper => {
   const count = (replies: ReadonlyArray<Reply>, context: Context.Context<never>): void => {
     batchSize.updateUnsafe(replies.length, context)
     lastRefusal.updateUnsafe(0, context)

@@ -6,6 +6,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import { Backend } from "../../backend/Backend.ts"
+import type { Wrapper } from "../../backend/Wrapper.ts"
 import { withIndexNames } from "../../core/commits/Generations.ts"
 import { noReads, type Reads } from "../../core/commits/Reads.ts"
 import { IsOutside } from "../interop/sharedWork.ts"
@@ -33,13 +34,22 @@ const withoutCache = (backend: Backend["Service"]): Backend["Service"] =>
     commit: (requests) => backend.commit(requests),
     changes: (request) => backend.changes(request),
     outcome: (id) => backend.outcome(id),
+    // Each read must pass `read` to be counted.
+    sync: undefined,
+    readCache: undefined,
+    // An explained transaction changes nothing, and serves no client.
+    raiseEpoch: undefined,
+    external: undefined,
+    inbox: undefined,
+    hasWriterLease: undefined,
+    place: undefined,
     read: (request) =>
       Effect.withFiber((fiber) => {
         // Openings and background work read, too, but not in the attempt of the body.
         if (!fiber.getRef(IsOutside)) fiber.getRef(OnRead)?.(request)
         return backend.read(request)
       })
-  })
+  } satisfies Wrapper)
 
 /**
  * Runs the body, and returns what its attempt has read, fetched and written. `own` is the program's engine, which knows

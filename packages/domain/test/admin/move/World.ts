@@ -48,6 +48,7 @@ export class Link {
     const layer = Layer.succeed(Backend, {
       ...FarStore.delayed(place, route),
       capabilities: this.faults === undefined ? place.capabilities : { ...place.capabilities, reach: "network" },
+      readCache: this.faults === undefined ? place.readCache : undefined,
       changes: (request) => Stream.tap(place.changes(request), () => this.gate.await),
       raiseEpoch: (above) => FarStore.send(() => place.raiseEpoch!(above), route)
     })

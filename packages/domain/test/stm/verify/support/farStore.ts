@@ -119,5 +119,5 @@ export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server))
     })
     const backend = wrap(hasCache ? cached : plain)
     const faulty = faults && Context.get(yield* Layer.build(faults.layer(Layer.succeed(Backend, backend))), Backend)
-    return { ...(yield* FarStore.openProcess({ ...backend, ...faulty }, options)), counts }
+    return { ...(yield* FarStore.openProcess(faulty ?? backend, options)), counts }
   })
