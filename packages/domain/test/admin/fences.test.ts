@@ -68,9 +68,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   const setUp = Effect.suspend(() => {
     const memory = MemoryBackend.make()
     const start = Effect.map(
-      FarStore.openProcess(
-        where === "in memory" ? memory : { ...FarStore.remote(memory), raiseEpoch: memory.raiseEpoch! }
-      ),
+      FarStore.openProcess(where === "in memory" ? memory : FarStore.remote(memory)),
       ({ run }) => run
     )
     return Effect.map(Effect.all([start, start]), ([inOld, inNew]) => ({ inOld, inNew, start }))

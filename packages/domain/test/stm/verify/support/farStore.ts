@@ -5,7 +5,7 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { Backend } from "../../../../src/backend/Backend.ts"
-import { type CacheRequest, cacheUpdateOf, withValues } from "../../../../src/backend/cacheUpdates.ts"
+import type { CacheRequest } from "../../../../src/backend/cacheUpdates.ts"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import { ReadCache } from "../../../../src/backend/ReadCache.ts"
 import * as ReadBatcher from "../../../../src/backend/ReadBatcher.ts"
@@ -50,7 +50,7 @@ export const openWatched = Effect.fnUntraced(function* (server: Backend["Service
       return server.commit(requests)
     }
   })
-  return { ...(yield* FarStore.openProcess(FarStore.remote(watched))), calls }
+  return { ...(yield* FarStore.openProcess(FarStore.uncached(watched))), calls }
 })
 
 /** Gets the version before a batch, in the same step as its commit. */
@@ -91,9 +91,7 @@ export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server))
     }
     const updateTo = (version: number, asked: CacheRequest, missedUpTo?: number) => {
       counts.calls++
-      const sync = server.sync!
-      const commits = asked.since < 0 ? [] : sync.recentKeys!(asked.since, version)
-      return withValues(cacheUpdateOf(asked.channels, commits, version, missedUpTo), asked, (key) => sync.cell(key))
+      return FarStore.cacheUpdate(server.sync!, asked, version, missedUpTo)
     }
     const cached = Backend.of({
       ...plain,
