@@ -1,6 +1,7 @@
 /** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
 import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Latch, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
+import { TestClock } from "effect/testing"
 import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
 import { InspectInbox, OnWait } from "@weft/domain/internal"
 import { until } from "@weft/domain/test/until"
@@ -341,6 +342,25 @@ onPostgres("the inbox", (on) => {
     yield* Effect.all([mails.cancel(ids[1]!), t.add("mails", '"later"')])
     assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(4), ["direct", "first", "second", "later"])
   })
+
+  for (const how of ["import", "restore"])
+    test(`a waiting \`process\` gets a row that comes by ${how}, without a notification`, function* (t) {
+      yield* Effect.all([mails.add("first"), mails.process(Effect.succeed), t.add("mails", '"row"')])
+      const lines = Stream.fromIterable(yield* Stream.runCollect(Archive.export([mails])))
+      const chunks = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
+      yield* mails.process(Effect.succeed)
+      const relay = observeRelay("mails")
+      const waiting = Effect.gen(function* () {
+        const taken = yield* Effect.forkChild(mails.process(Effect.succeed))
+        const tick = Effect.andThen(TestClock.adjust(10), TestClock.withLive(Effect.sleep(10)))
+        return yield* Effect.raceFirst(Fiber.join(taken), Effect.forever(tick))
+      })
+      const taken = yield* Effect.forkChild(withoutTimers(t.place, relay.wrap)(waiting))
+      yield* Effect.provide(relay.untilAsleep, TestClock.layer())
+      if (how === "import") yield* Stream.runDrain(Archive.import([mails], lines))
+      else yield* Backup.restore(chunks, { replace: true })
+      assert.strictEqual(yield* Fiber.join(taken), "row")
+    })
 
   test("no row ends the worker, whatever it has", function* (t) {
     const any = DJobs.make("any", { value: Schema.Json })
