@@ -3,7 +3,7 @@ import { Effect, Option, Schema, Stream } from "effect"
 import { DBytes, DCounter, DDoc, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DTopic, Tx } from "@weft/domain"
 import type { Stamp } from "@weft/domain/Key"
 import type { Prng } from "../../packages/domain/testing/Prng.ts"
-import { type Calls, duration, expiry, several, small, someOf, subject } from "./subject.ts"
+import { type Calls, duration, expiry, several, small, someOf, subject, type ValueSchema } from "./subject.ts"
 
 const value = Schema.Int
 const next = (n: number) => (n + 1) % 4
@@ -65,7 +65,7 @@ const counters = subject({
 
 const list = subject({
   name: "a list",
-  make: () => DList.make("list", { value }),
+  make: (_, schema = value) => DList.make("list", { value: schema }),
   fills: ["appendAll", "prepend"],
   read: (h) => Effect.all([h.values(), h.size]),
   rows: {
@@ -93,7 +93,8 @@ const list = subject({
 
 const ref = subject({
   name: "a ref",
-  make: (r) => Object.assign(DRef.make("ref", { value, initial: 0, ...expiry(r) }), { loaded: 0 }),
+  make: (r, schema = value) =>
+    Object.assign(DRef.make("ref", { value: schema, initial: 0, ...expiry(r) }), { loaded: 0 }),
   fills: ["set", "compareAndSet"],
   prepare: (h) => Effect.map(h.getVersioned, ({ version }) => (h.loaded = version)),
   read: (h) => h.get,
@@ -144,9 +145,9 @@ const leaves = (r: Prng) => (r.chance(0.3) ? {} : { [field(r)]: small(r) })
 
 const doc = subject({
   name: "a document",
-  make: () =>
+  make: (_, schema = value) =>
     DDoc.make("doc", {
-      value: Schema.Record(Schema.String, Schema.Record(Schema.String, value)),
+      value: Schema.Record(Schema.String, Schema.Record(Schema.String, schema)),
       initial: { a: { a: 1 } }
     }),
   fills: ["set"],
@@ -167,7 +168,11 @@ const doc = subject({
 
 const offer = (r: Prng) => someOf(r, { delay: duration(r), timeToLive: duration(r) })
 const withPriority = (r: Prng) => ({ ...offer(r), priority: small(r) })
-const queueOptions = (r: Prng) => ({ value, maxDeliveries: r.between(1, 2), ...someOf(r, { capacity: 5 }, 0.5) })
+const queueOptions = (r: Prng, schema: ValueSchema = value) => ({
+  value: schema,
+  maxDeliveries: r.between(1, 2),
+  ...someOf(r, { capacity: 5 }, 0.5)
+})
 
 const queueCalls: Calls<DQueue.DQueue<number>> = {
   offer: (h, r) => h.offer(r.below(99), offer(r)),
@@ -200,9 +205,9 @@ const anyQueue = {
 const queue = subject<DQueue.DQueue<number>>({
   ...anyQueue,
   name: "a queue",
-  make: (r) => {
+  make: (r, schema) => {
     const strategy = r.pick(["dropping", "sliding"] as const)
-    return DQueue.make("queue", { ...queueOptions(r), ...(r.chance(0.5) && { capacity: 5, strategy }) })
+    return DQueue.make("queue", { ...queueOptions(r, schema), ...(r.chance(0.5) && { capacity: 5, strategy }) })
   },
   rows: { DQueue: queueCalls }
 })
@@ -210,7 +215,7 @@ const queue = subject<DQueue.DQueue<number>>({
 const priorities = subject<DPriorityQueue.DPriorityQueue<number>>({
   ...anyQueue,
   name: "a priority queue",
-  make: (r) => DPriorityQueue.make("priorities", queueOptions(r)),
+  make: (r, schema) => DPriorityQueue.make("priorities", queueOptions(r, schema)),
   rows: {
     DQueue: queueCalls,
     DPriorityQueue: {
@@ -277,14 +282,15 @@ const anyMap = {
 const map = subject<LoadedMap>({
   ...anyMap,
   name: "a map",
-  make: (r) => DMap.make("map", { key: value, value, ...expiry(r) }),
+  make: (r, schema = value) => DMap.make("map", { key: value, value: schema, ...expiry(r) }),
   read: (h) => Effect.all([h.entries(), h.size]),
   rows: { DMap: mapCalls(expiry), RangeReads: rangeCalls((h) => h) }
 })
 
 const byValue = { key: value, of: (n: number) => [n, next(n)] }
 const unique = { key: value, of: (n: number) => (n < 2 ? [n] : []), unique: true } as const
-const makeIndexed = () => DMap.indexed("indexed", { key: value, value, indexes: { n: byValue, id: unique } })
+const makeIndexed = (_: Prng, schema: ValueSchema = value) =>
+  DMap.indexed("indexed", { key: value, value: schema, indexes: { n: byValue, id: unique } })
 
 const indexed = subject<ReturnType<typeof makeIndexed>>({
   ...anyMap,
@@ -303,8 +309,13 @@ const indexed = subject<ReturnType<typeof makeIndexed>>({
   }
 })
 
-const makeTotals = () =>
-  DMap.indexed("totals", { key: value, value, indexes: {}, totals: { n: { ...byValue, sum: (n: number) => n } } })
+const makeTotals = (_: Prng, schema: ValueSchema = value) =>
+  DMap.indexed("totals", {
+    key: value,
+    value: schema,
+    indexes: {},
+    totals: { n: { ...byValue, sum: (n: number) => n } }
+  })
 
 const totals = subject<ReturnType<typeof makeTotals>>({
   ...anyMap,
@@ -332,7 +343,7 @@ const withReader = <A, E, R>(h: Topic, r: Prng, use: (reader: DTopic.Subscriptio
 
 const topic = subject<Topic>({
   name: "a topic",
-  make: (r) => DTopic.make("topic", { value, ...expiry(r) }),
+  make: (r, schema = value) => DTopic.make("topic", { value: schema, ...expiry(r) }),
   fills: ["publish", "publishAll"],
   prepare: (h) =>
     Stream.runForEach(Stream.take(h.messages({ from: { last: 2 } }), 1), ({ position }) =>

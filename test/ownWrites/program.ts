@@ -13,7 +13,7 @@ interface Operation {
   readonly call: Call<unknown>
 }
 
-interface Instruction extends Operation {
+export interface Instruction extends Operation {
   /** Determines the arguments. */
   readonly seed: number
   /** Whether it has a nested transaction, if it runs in the common one. */
@@ -65,7 +65,7 @@ export const draw = (subject: Subject, operation: Operation, random: Prng): Prog
  * Leaves out what depends on the number of attempts or commits: generated ids, fractions of milliseconds, and, after the
  * body, versions. Until then both runs have the same versions, because an operation may return only committed ones.
  */
-const shown = (result: unknown, hasVersions: boolean): string =>
+export const shown = (result: unknown, hasVersions: boolean): string =>
   JSON.stringify(result ?? null, (key, value: unknown) => {
     if (key === "session" || (!hasVersions && /^(version|position|stamp)$/.test(key))) return undefined
     return Predicate.isNumber(value) ? Math.floor(value) : value

@@ -1,4 +1,5 @@
 /** The form of the subjects in `collections.ts` and `work.ts`. */
+import type { Schema } from "effect"
 import type { Prng } from "../../packages/domain/testing/Prng.ts"
 import type { Step } from "../joins/rows.ts"
 
@@ -7,10 +8,12 @@ export type Call<H> = (handle: H, random: Prng) => Step
 
 export type Calls<H> = Record<string, Call<H>>
 
+export type ValueSchema = Schema.Codec<number, unknown>
+
 export interface Subject<H = any> {
   readonly name: string
-  /** Makes the handle for one run of a program. */
-  readonly make: (random: Prng) => H
+  /** Makes the handle for one run of a program. `schema` is that of its values, and `Schema.Int` by default. */
+  readonly make: (random: Prng, schema?: ValueSchema) => H
   /** The operations, by their interface. */
   readonly rows: Record<string, Calls<H>>
   /** The operations that add data. Programs have them more often, or the subject would be empty most of the time. */

@@ -3,7 +3,7 @@ import { Deferred, Effect, Fiber, Schedule, Schema } from "effect"
 import { DJobs, type Store } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
 import type { Prng } from "../../packages/domain/testing/Prng.ts"
-import { type Calls, duration, expiry, several, small, someOf, subject } from "./subject.ts"
+import { type Calls, duration, expiry, several, small, someOf, subject, type ValueSchema } from "./subject.ts"
 
 const value = Schema.Int
 const states = ["waiting", "delayed", "blocked", "active", "completed", "dead", "cancelled"] as const
@@ -56,9 +56,9 @@ const bulkActions: Calls<Jobs> = {
 }
 
 const anyJobs = {
-  make: (r: Prng): Jobs =>
+  make: (r: Prng, schema: ValueSchema = value): Jobs =>
     DJobs.make("jobs", {
-      value,
+      value: schema,
       result: value,
       checkpoint: value,
       retry: Schedule.spaced(1_500),
