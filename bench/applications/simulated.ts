@@ -36,7 +36,7 @@ const inWorld = async (processes: number, use: (world: World) => Promise<Measure
   const sim = new Sim({ taskMillis: 0.001 })
   const server = InprocBackend.make()
   const backend = Layer.succeed(Backend, {
-    ...FarStore.remote(server, { there: oneWay, back: oneWay }),
+    ...FarStore.uncached(server, { there: oneWay, back: oneWay }),
     changes: (request) =>
       server.changes(request).pipe(
         Stream.chunks,

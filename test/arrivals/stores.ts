@@ -84,7 +84,7 @@ export const ways: Readonly<Record<string, Way>> = {
   "without a cache": {
     rows: ["queue.take", "queue.offer with a capacity"],
     roundTripMillis: 2,
-    start: () => Effect.sync(() => FarStore.openProcess(FarStore.remote(MemoryBackend.make())))
+    start: () => Effect.sync(() => FarStore.openProcess(FarStore.uncached(MemoryBackend.make())))
   },
   "with a read cache and a batcher": {
     roundTripMillis: 2,

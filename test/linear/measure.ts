@@ -69,7 +69,7 @@ const counting = (server: Service): Service => {
 
 export const stores = {
   "in memory": counting,
-  "on a remote store": (server: Service) => FarStore.remote(counting(server))
+  "on a remote store": (server: Service) => FarStore.uncached(counting(server))
 }
 
 const shareOf = (n: number, own: ReadonlyArray<number>): Share => ({ n, own, one: own[own.length >> 1]! })

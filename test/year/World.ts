@@ -80,7 +80,7 @@ export class World {
         ownCalls++
         return Effect.sleep(this.latencyMillis)
       })
-      const opened = FarStore.openProcess(FarStore.remote(this.server, { there }))
+      const opened = FarStore.openProcess(FarStore.uncached(this.server, { there }))
       const { engine, run } = yield* onMachine(Scope.provide(opened, scope))
       const killAfter = (calls: number) => void (callsLeft = Math.min(callsLeft, calls))
       return {

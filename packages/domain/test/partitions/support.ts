@@ -113,8 +113,7 @@ export class Servers {
     const oneAtATime: typeof store.commit = (requests) =>
       mutex.withPermit(Effect.tap(store.commit(requests), (replies) => Effect.forEach(replies, count)))
     const capabilities = { ...store.capabilities, isEphemeral: !this.lasting.has(name) }
-    const far = FarStore.remote({ ...store, capabilities, commit: oneAtATime }, { there: reachable })
-    return { ...far, raiseEpoch: store.raiseEpoch }
+    return FarStore.remote({ ...store, capabilities, commit: oneAtATime }, { there: reachable })
   }
 }
 

@@ -150,7 +150,7 @@ test("edits wait out an overload in their order", function* () {
 test("no edit passes one at which the store has failed", function* () {
   let failures = 0
   const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
-    ...FarStore.remote(store),
+    ...FarStore.uncached(store),
     read: (request) =>
       request.keys.some((key) => key.includes("open")) && failures++ < 3
         ? Effect.fail(unavailable("Down"))
@@ -165,7 +165,7 @@ test("no edit passes one at which the store has failed", function* () {
 test("a burst shares commits, and a lone edit costs one", function* () {
   let commits = 0
   const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
-    ...FarStore.remote(store),
+    ...FarStore.uncached(store),
     read: store.read,
     commit: (requests) => {
       if (requests.some(({ writes }) => writes.length > 0)) commits++
@@ -279,7 +279,7 @@ test("a frame without the progress is not shown", function* () {
   const mayAnswer = Latch.makeUnsafe(true)
   // The second server is slow to read outcomes and the progress.
   const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
-    ...FarStore.remote(store),
+    ...FarStore.uncached(store),
     read: (request) =>
       server === 1 && request.keys.some((key) => /weft\.(calls|pipelines)/.test(key))
         ? mayAnswer.whenOpen(store.read(request))

@@ -145,7 +145,7 @@ it("queries agree although every commit changes them before they can be checked"
     Effect.gen(function* () {
       let commit: Effect.Effect<unknown, unknown> = Effect.void
       const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
-        ...FarStore.remote(store),
+        ...FarStore.uncached(store),
         capabilities: store.capabilities,
         read: (request) =>
           Effect.andThen(
@@ -458,7 +458,7 @@ it("after a lost response, the next server shows an optimistic call only togethe
       const gate = yield* Deferred.make<void>()
       // The second server is slow to find the stored result of the call.
       const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
-        ...FarStore.remote(store),
+        ...FarStore.uncached(store),
         read: (request) =>
           server === 1 && request.keys.some((key) => key.includes("weft.calls"))
             ? Effect.andThen(Deferred.await(gate), store.read(request))

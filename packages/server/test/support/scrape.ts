@@ -9,7 +9,7 @@ import { problemGauges } from "../../src/admin/problemGauges.ts"
 /** `cells` has the keys of the cells that the store has returned, as text. */
 export const scrape = Effect.fnUntraced(
   function* (server: Backend["Service"], route?: FarStore.Route) {
-    const far = FarStore.remote(server, route)
+    const far = FarStore.uncached(server, route)
     const cells: Array<string> = []
     let calls = 0
     const read: typeof far.read = (request) =>

@@ -6,7 +6,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { beforeAll, expect, it } from "vitest"
-import type { Backend, ReadRequest } from "../../../src/backend/Backend.ts"
+import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import * as DList from "../../../src/data/collections/DList.ts"
@@ -51,7 +51,8 @@ const runWatched = (call: Call, onPage: (page: number) => Effect.Effect<unknown,
       const found = ranges.find((entries) => entries.length >= pageItems / 4)
       return found === undefined ? Effect.void : onPage((page += found.length / pageItems))
     })
-  return runOn(FarStore.remote({ ...server, read }), call)
+  // A read cache would keep rows up to its own limit, and hide what the call keeps.
+  return runOn(FarStore.uncached({ ...server, read }), call)
 }
 
 beforeAll(async () => {
@@ -95,8 +96,7 @@ it("a count that others push over maxSnapshotBytes names the cure, and then succ
       yield* writer.run(write(2 * pageItems))
       // Before each read, the writer changes entries, but none of their index cells.
       const far = FarStore.remote(store, { there: Effect.andThen(Effect.sleep(1), writer.run(write(20))) })
-      const present = { ...far, read: ({ keys, ranges }: ReadRequest) => far.read({ keys, ranges }) }
-      const { run } = yield* FarStore.openProcess(present, { maxSnapshotBytes: 5000 })
+      const { run } = yield* FarStore.openProcess(far, { maxSnapshotBytes: 5000 })
       expect((yield* Effect.flip(run(notes.by.state.count()))).message).toContain("Tx.transact without readOnly")
       expect(yield* run(Tx.transact(notes.by.state.count()))).toBe(2 * pageItems)
     }).pipe(withoutReports, Effect.scoped, Effect.orDie)

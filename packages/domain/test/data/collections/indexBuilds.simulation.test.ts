@@ -31,7 +31,7 @@ const startProcess = Effect.fnUntraced(function* (server: Backend["Service"]) {
   const there: Effect.Effect<void> = Effect.suspend(() =>
     state.isStopped ? Effect.andThen(Effect.sleep(10), there) : Effect.sleep(1)
   )
-  const { run } = yield* FarStore.openProcess(FarStore.remote(server, { there }))
+  const { run } = yield* FarStore.openProcess(FarStore.uncached(server, { there }))
   yield* Effect.addFinalizer(() => Effect.sync(() => (state.isStopped = false)))
   const of = (n: number) => {
     state.seen.add(n)

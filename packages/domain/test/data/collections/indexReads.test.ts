@@ -29,7 +29,7 @@ const inMemory = <E>(test: Effect.Effect<void, E, Store>) => Effect.runPromise(E
 it("a page takes one round trip for its index cells, and one for its entries", () =>
   new Sim({ seed: 1 }).run(
     Effect.gen(function* () {
-      const far = FarStore.remote(MemoryBackend.make())
+      const far = FarStore.uncached(MemoryBackend.make())
       let reads = 0
       const { run } = yield* FarStore.openProcess({
         ...far,

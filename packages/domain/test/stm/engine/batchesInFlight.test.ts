@@ -42,7 +42,7 @@ const open = Effect.fnUntraced(function* (setup: Setup = {}) {
   const { capabilities, failingOutcomes = 0, hasWriterLease, limits, routes = {} } = setup
   let outcomes = 0
   const server = MemoryBackend.make({ limits })
-  const far = FarStore.remote(server, { there: Effect.void, back: Effect.void })
+  const far = FarStore.uncached(server, { there: Effect.void, back: Effect.void })
   const start = yield* Clock.currentTimeMillis
   const now = Effect.map(Clock.currentTimeMillis, (millis) => Math.round(millis - start))
   const calls: Array<readonly [millis: number, size: number]> = []

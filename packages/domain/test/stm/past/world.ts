@@ -44,7 +44,7 @@ const connect = (
   const maxMillis = prng.pick([2, 12])
   const millis = () => prng.between(1, maxMillis)
   const travel = Effect.suspend(() => Effect.sleep(millis()))
-  const distant = (store: Service) => FarStore.remote(store, { there: travel, back: travel })
+  const distant = (store: Service) => FarStore.uncached(store, { there: travel, back: travel })
   switch (connection) {
     case "in memory":
       return FarStore.openProcess(server, options)

@@ -147,7 +147,7 @@ it("an idle worker does not read again at the end of each wait", () => {
     yield* Effect.sleep("4 seconds")
     reads = 0
     yield* Effect.sleep("25 seconds")
-    // Ten looks of the worker, and ten at the sessions. Without a read cache, each wait begins with five reads.
-    expect(reads).toBe(70)
+    // Ten looks of the worker, and ten at the sessions.
+    expect(reads).toBe(20)
   }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
 })

@@ -195,11 +195,11 @@ describe("the cost of a rest", () => {
     expect(millis.map(inRoundTrips)).toEqual([4, 2])
   })
 
-  test("a job starts in 5 round trips after a hold has ended", function* ({ millisUntil, note, run, start }) {
+  test("a job starts in 3 round trips after a hold has ended", function* ({ millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(warmUp)
     yield* Effect.all([run(mails.hold("3 minutes")), run(mails.add("held"))])
-    expect(inRoundTrips((yield* millisUntil("held", Effect.void, 4 * minute)) - 3 * minute)).toBe(5)
+    expect(inRoundTrips((yield* millisUntil("held", Effect.void, 4 * minute)) - 3 * minute)).toBe(3)
   })
 
   for (const seconds of [25, 76]) {

@@ -167,7 +167,8 @@ export class Cluster {
       })
     const back = oneWay("store", name)
     const store = hasReplicas ? this.replicaOf(name, oneWay("leader", name)) : this.store
-    const far = FarStore.remote(store, { there: oneWay(name, "store"), back })
+    const connect = hasReplicas ? FarStore.uncached : FarStore.remote
+    const far = connect(store, { there: oneWay(name, "store"), back })
     const layer = Layer.succeed(Backend, {
       ...far,
       changes: (request) => Stream.mapArrayEffect(far.changes(request), (changes) => Effect.as(back, changes))

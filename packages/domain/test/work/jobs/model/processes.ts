@@ -44,7 +44,7 @@ const withClock = Effect.fnUntraced(function* (server: Backend["Service"], route
         }
       )
     })
-  const remote = FarStore.remote(server, route)
+  const remote = FarStore.uncached(server, route)
   const backend: Backend["Service"] = {
     ...remote,
     capabilities: { ...remote.capabilities, clock },
