@@ -16,9 +16,11 @@ const oldOrders = DMap.make("orders", types)
 const orders = DMap.indexed("orders", { ...types, indexes: { shop: { fields: ["shop"] } } })
 const count = orders.by.shop.count({ equals: 1 })
 const visits = DCounter.make("visits")
-const oldPrices = DMap.make("prices", { key: Schema.Int, value: Schema.Int })
-const migrations = [Migrations.migration(Schema.Int, (euros) => euros * 100)]
-const prices = DMap.make("prices", { key: Schema.Int, value: Schema.NullOr(Schema.Int), migrations })
+const Euros = Schema.Struct({ price: Schema.Int })
+const Cents = Schema.Struct({ price: Schema.Finite, currency: Schema.optionalKey(Schema.String) })
+const oldPrices = DMap.make("prices", { key: Schema.Int, value: Euros })
+const migrations = [Migrations.migration(Euros, ({ price }) => ({ price: price * 100 }))]
+const prices = DMap.make("prices", { key: Schema.Int, value: Cents, migrations })
 
 const writeOrders = (length: number) => oldOrders.setMany(Array.from({ length }, (_, id) => [id, { shop: 1 }] as const))
 const keepDoing = (work: Work) => Effect.forever(Effect.delay(work, 5))
@@ -51,14 +53,14 @@ test("an opening passes the priority of another process that waits in line", fun
 })
 
 test("runLocked records a new migration", function* (one, other) {
-  yield* other(oldPrices.set(1, 1))
-  expect(yield* one(Store.runLocked(prices.values()))).toEqual([100])
+  yield* other(oldPrices.set(1, { price: 1 }))
+  expect(yield* one(Store.runLocked(prices.values()))).toEqual([{ price: 100 }])
 })
 
 test("runLocked opens a collection again between two attempts", function* (one, other) {
   yield* one(prices.size)
-  yield* other(oldPrices.set(1, 1))
-  expect(yield* one(Store.runLocked(prices.values()))).toEqual([100])
+  yield* other(oldPrices.set(1, { price: 1 }))
+  expect(yield* one(Store.runLocked(prices.values()))).toEqual([{ price: 100 }])
 })
 
 test("Tx.outside writes under the runLocked of its caller, but not under another one", function* (one) {
@@ -96,4 +98,12 @@ test("a transaction that has earned priority catches up with a batch of an old r
   })
   yield* one(Tx.transactWith(body, { retry: Schedule.recurs(2) }))
   expect(yield* one(visits.get)).toBe(600)
+})
+
+test("work that inherits priority asks for none of its own, however often it loses", function* (one) {
+  let attempts = 0
+  const rival = Effect.suspend(() => (++attempts <= 20 ? Tx.outside(visits.increment) : Effect.void))
+  const loser = Tx.transact(Effect.flatMap(Effect.tap(visits.get, rival), (n) => visits.set(2 * n)))
+  yield* one(Store.runLocked(Tx.outside(loser)))
+  expect(yield* one(visits.get)).toBe(40)
 })

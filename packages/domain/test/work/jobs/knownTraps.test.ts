@@ -71,14 +71,15 @@ test("a value that is debounced during the run of its id runs after its delay", 
 for (const [ending, backoff, end] of [
   ["fails", 1_000, Effect.fail("no such host")],
   ["fails without a backoff", 0, Effect.fail("no such host")],
-  ["is interrupted", 1_000, Effect.interrupt]
+  ["is interrupted", 1_000, Effect.never]
 ] as const)
   test(`a value that is replaced during a run that ${ending} gets no further attempt`, () =>
     Effect.gen(function* () {
       const jobs = make({ retry: Schedule.spaced(backoff) })
       const save = (n: number) => jobs.add(n, { id: "a", group: "g", onDuplicate: "replace" })
       yield* save(1)
-      yield* Fiber.await(yield* Effect.forkChild(jobs.process(() => Effect.andThen(save(2), end))))
+      const run = yield* Effect.forkChild(jobs.process(() => Effect.andThen(save(2), end)))
+      yield* Effect.andThen(TestClock.adjust(100), Fiber.interrupt(run))
       expect(yield* jobs.counts).toMatchObject({ waiting: 1, delayed: 0, blocked: 0 })
       expect(yield* jobs.process(Effect.succeed)).toBe(2)
     }))
