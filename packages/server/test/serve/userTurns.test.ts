@@ -14,7 +14,7 @@ it.effect.each([
   Effect.gen(function* () {
     const admin = yield* withTurns(MemoryBackend.make())
     const [greedy, other] = [withOwnIds(admin, "greedy"), withOwnIds(admin, "other")]
-    const ask = (store: typeof greedy, client: string, ...keys: ReadonlyArray<string>) =>
+    const ask = (store: typeof admin, client: string, ...keys: ReadonlyArray<string>) =>
       Effect.map(store.read({ keys: [], ranges: [], turn: { client, keys } }), ({ hasTurn }) => hasTurn)
     const flood = yield* Effect.forEach(Array.range(1, maxUserTurns), (i) =>
       Effect.forkChild(ask(greedy, `${i}`, keyOf(i)), { startImmediately: true })
