@@ -41,22 +41,25 @@ const total = Metric.counter("weft_server_refusals_total", {
   incremental: true
 })
 
-/** Characters of a message in the log. Messages quote what clients have sent. */
-const maxMessageLength = 500
-
-/** Returns the function that reports a refusal. It logs each kind at most once in 10 seconds, so none hides another. */
-export const refusals = (): Refused => {
+/**
+ * Returns the function that reports a refusal. In 10 seconds, it logs up to `maxMessages` different messages of each
+ * kind, so no kind hides another. Messages quote what clients have sent, so they are cut at `maxCharacters`.
+ */
+export const refusals = ({ maxCharacters = 500, maxMessages = 1 } = {}): Refused => {
   const kinds = new Map<string, { counter: Metric.Counter<number>; warn: ReturnType<typeof occasionally> }>()
   return (refusal) => {
     const { message, reason, what, who } = refusal
     const name = `${what} ${reason}`
-    const kind = kinds.get(name) ?? { counter: Metric.withAttributes(total, { what, reason }), warn: occasionally() }
+    const kind = kinds.get(name) ?? {
+      counter: Metric.withAttributes(total, { what, reason }),
+      warn: occasionally(maxMessages)
+    }
     kinds.set(name, kind)
+    const last = `${who === undefined ? "" : `${who}: `}${message}`.slice(0, maxCharacters)
     const textOf = (count: number) => {
-      const last = `${who === undefined ? "" : `${who}: `}${message}`.slice(0, maxMessageLength)
       const refused = count === 1 ? `a ${what}` : `${count} ${what}s`
       return `Refused ${refused} (${reason}). The last one was ${last.replace(/\p{Cc}/gu, " ")}`
     }
-    return Effect.all([Metric.update(kind.counter, 1), report(refusal), kind.warn(textOf)], { discard: true })
+    return Effect.all([Metric.update(kind.counter, 1), report(refusal), kind.warn(textOf, last)], { discard: true })
   }
 }

@@ -9,15 +9,23 @@ import { monotonicMillis } from "@weft/domain/internal"
 /** Time between two warnings, in milliseconds. */
 const intervalMillis = 10_000
 
-/** Returns a function that logs some of its warnings. `textOf` gets how many there were since the last one. */
-export const occasionally = () => {
+/**
+ * Returns a function that logs some of its warnings. `textOf` gets how many there were since the last one. Up to
+ * `maxSubjects` warnings pass in one interval, if each has another `subject`.
+ */
+export const occasionally = (maxSubjects = 1) => {
   let quietUntil = 0
   let count = 0
-  return Effect.fnUntraced(function* (textOf: (count: number) => string) {
+  const logged = new Set<string>()
+  return Effect.fnUntraced(function* (textOf: (count: number) => string, subject = "") {
     count++
     const now = monotonicMillis(yield* Clock.Clock)
-    if (now < quietUntil) return
-    quietUntil = now + intervalMillis
+    if (now >= quietUntil) {
+      quietUntil = now + intervalMillis
+      logged.clear()
+    }
+    if (logged.size === maxSubjects || logged.has(subject)) return
+    logged.add(subject)
     yield* Effect.logWarning(textOf(count))
     count = 0
   })

@@ -88,7 +88,8 @@ type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
  * only some of each reason.
  */
 export const redactErrors = (label: string): RedactErrors => {
-  const refused = refusals()
+  // Only the log has these details, so one failure must not hide the next.
+  const refused = refusals({ maxCharacters: 2_000, maxMessages: 10 })
   return (error) => {
     // The cast is right, because the class stays the same.
     if (isRetriesExhausted(error)) return Effect.succeed(withoutKeys(error) as typeof error)
