@@ -232,7 +232,8 @@ class Comparison {
       if (Object.hasOwn(old.fields, name)) continue
       this.added.add(field)
       const at = `${path}.${name}`
-      if (!field.optional) this.report(at, "a new field must be optional, because stored values do not have it")
+      if (!field.optional)
+        this.report(at, "a new field must be optional or have a default, because stored values do not have it")
       else if (old.index.length > 0) this.report(at, "a field was added to a record, which may have a key of that name")
     }
     // Of several signatures, the first that fits a key decides its bytes.

@@ -199,7 +199,7 @@ export const comparedQuotientIn = (syntax: Node, plan: Node, tables: ReadonlyArr
   if (walk.refused === undefined) return undefined
   return (
     `DuckDB would ${walk.refused} a number that comes from / or avg of decimals. That is a double, so equal amounts may differ, and rows would be wrong. ` +
-    `Divide last, and round the result, as in round(a / b, 4) or round(sum(a / b), 4), to at most ${doubleDigits - 1} digits in all. ` +
+    `Divide last, and round the result, as in round(a / b, 4) or round(sum(a / b), 4), to at most ${doubleDigits - 1} digits in all. Keep at least the decimal places of the other side. ` +
     "Or multiply instead: a < c * b for a / b < c, if b is positive. If the last digit does not matter, write a::double precision / b, or avg(a::double precision)."
   )
 }

@@ -600,7 +600,7 @@ export class IndexCells<K, V> {
     const [what, code] = this.kind === "total" ? ["keys or another amount", "`of`, its `sum`"] : ["keys", "`of`"]
     return schemaMismatch(
       `The ${this.label} has other ${what} for entry ${formatEntry(entrySuffix)} than this process computes, so its ${code}, a default or a migration has changed. Nothing was read or written. ` +
-        `Give the ${this.kind} \`version: ${next}\`, and it is built anew. If a release that was rolled back has built it, you can instead call DMap.dropUnusedIndexes with the running release. If no other release runs, Migrations.migrate mends it, too`,
+        `Give the ${this.kind} \`version: ${next}\`, and it is built anew. If a release that was rolled back has built it, you can instead call DMap.dropUnusedIndexes with a release that lacks it. If no other release runs, Migrations.migrate mends it, too`,
       { collection: this.base.name }
     )
   }
