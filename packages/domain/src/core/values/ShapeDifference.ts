@@ -63,11 +63,11 @@ export const fitsInRequiredFields = (old: Shape, next: Shape): boolean => {
   return comparison.found.size === 0
 }
 
-/** Returns the fields of `next`, at any depth, that their struct lacks in `old`. */
-export const addedFields = (old: Shape, next: Shape): ReadonlySet<Field> => {
+/** Returns the fields of `next`, at any depth, that their struct lacks in `old`, or whose default it omits. */
+export const missingFields = (old: Shape, next: Shape): ReadonlySet<Field> => {
   const comparison = new Comparison(old, next)
   comparison.compareRoots(old, next, "value")
-  return comparison.added
+  return comparison.missing
 }
 
 const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
@@ -135,7 +135,7 @@ const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === 
 
 class Comparison {
   readonly found = new Set<string>()
-  readonly added = new Set<Field>()
+  readonly missing = new Set<Field>()
   private readonly layouts: Layouts
   private readonly isJson: boolean
   /** Whether the fields that are optional in the old shape are left out. */
@@ -230,7 +230,7 @@ class Comparison {
     }
     for (const [name, field] of Object.entries(next.fields)) {
       if (Object.hasOwn(old.fields, name)) continue
-      this.added.add(field)
+      this.missing.add(field)
       const at = `${path}.${name}`
       if (!field.optional)
         this.report(at, "a new field must be optional or have a default, because stored values do not have it")
@@ -248,6 +248,7 @@ class Comparison {
   private compareFields(old: Field, next: Field, position: Position, path: string): void {
     if (old.id !== next.id && !this.isJson)
       return this.report(path, `its wire id was ${old.id ?? "by name"}, is ${next.id ?? "by name"}`)
+    if (old.mayBeOmitted === true) this.missing.add(next)
     this.compare(old.shape, next.shape, position, path)
     if (old.optional && !next.optional) this.report(path, "was optional, is required")
   }

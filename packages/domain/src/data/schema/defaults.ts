@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../core/values/Shape.ts"
-import { addedFields } from "../../core/values/ShapeDifference.ts"
+import { missingFields } from "../../core/values/ShapeDifference.ts"
 
 /** A struct with only one field, which shows what the Schema makes of it if it is missing. */
 export type InStruct = Schema.Codec<{ readonly field: unknown }, object>
@@ -40,14 +40,14 @@ export interface Default {
   readonly computeAgain: () => unknown
   /** Whether the Schema itself may write a value without the field, as with `encodingStrategy: "omit"`. */
   readonly mayBeOmitted: boolean
-  /** Whether a stored Schema lacks the field. */
+  /** Whether a stored Schema lacks the field, or may omit it. */
   readonly isMissingIn: (stored: Shape.Shape) => boolean
 }
 
 /** Computes the defaults of a Schema, at any depth. */
 export const defaultsIn = (ast: SchemaAST.AST): ReadonlyArray<Default> => {
   const { fields, shape } = defaultedIn(ast)
-  const addedSince = memoize((stored: Shape.Shape) => addedFields(stored, shape))
+  const missingIn = memoize((stored: Shape.Shape) => missingFields(stored, shape))
   return fields.flatMap(({ field, inStruct, property }) => {
     const compute = () => Option.getOrUndefined(defaultOf(inStruct))
     const value = compute()
@@ -59,7 +59,7 @@ export const defaultsIn = (ast: SchemaAST.AST): ReadonlyArray<Default> => {
       value,
       computeAgain: compute,
       mayBeOmitted: !isWritten || SchemaAST.isOptional(property.type),
-      isMissingIn: (stored) => addedSince(stored).has(field)
+      isMissingIn: (stored) => missingIn(stored).has(field)
     }
   })
 }

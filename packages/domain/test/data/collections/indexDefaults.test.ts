@@ -98,6 +98,17 @@ test("a default counts if its own Schema does not store it, also if it is a secr
   yield* run(refuses(count(indexed(value("basic"), { keyOf }), "basic")))
 })
 
+for (const [how, plan, user] of [
+  ["omitted its field", omitted("free")(text), { ...ada, plan: "free" }],
+  ["had an optional field", orElse("free")(Schema.optionalKey(text)), ada]
+] as const)
+  test(`a default counts if an earlier release ${how}`, function* (run) {
+    yield* run(plain(Schema.Struct({ name: text, plan })).set(oldKey, user))
+    yield* run(plain(planned("free")).setMany(Array.from({ length: size }, (_, id) => [2 * id + 1, bob])))
+    yield* run(gives(count(indexed(planned("free")), "free"), 1))
+    yield* run(refuses(count(indexed(planned("basic")), "basic")))
+  })
+
 test("the default of an optional field counts", function* (run) {
   const value = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(Schema.optionalKey(text)) })
   yield* run(Effect.andThen(fill(value("free")), plain(value("free")).set(oldKey, ada)))
