@@ -109,6 +109,16 @@ for (const [how, plan, user] of [
     yield* run(refuses(count(indexed(planned("basic")), "basic")))
   })
 
+test("a secret inside a default counts", function* (run) {
+  const Plans = Schema.Array(Schema.RedactedFromValue(text))
+  const value = (plan: string) =>
+    Schema.Struct({ name: text, plans: Plans.pipe(Schema.withDecodingDefaultKey(Effect.succeed([plan]))) })
+  const keyOf = (user: any) => user.plans.map(Redacted.value).join()
+  yield* run(Effect.andThen(fill(value("free"), { name: "Bob", plans: [] }), plain(Named).set(oldKey, ada)))
+  yield* run(gives(count(indexed(value("free"), { keyOf }), "free"), 1))
+  yield* run(refuses(count(indexed(value("basic"), { keyOf }), "basic")))
+})
+
 test("the default of an optional field counts", function* (run) {
   const value = (plan: string) => Schema.Struct({ name: text, plan: orElse(plan)(Schema.optionalKey(text)) })
   yield* run(Effect.andThen(fill(value("free")), plain(value("free")).set(oldKey, ada)))

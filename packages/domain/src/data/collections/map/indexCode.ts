@@ -6,7 +6,7 @@
  */
 import * as Formatter from "effect/Formatter"
 import { memoize } from "effect/Function"
-import * as Redacted from "effect/Redacted"
+import { contentText } from "../../../backend/content.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { fieldOf } from "../../../core/values/Shape.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -26,7 +26,8 @@ const codeOf = (functions: ReadonlyArray<unknown>): number =>
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
 
-const textOf = (value: unknown): string => Formatter.format(Redacted.isRedacted(value) ? Redacted.value(value) : value)
+/** `Formatter` hides secrets, so it only serves for opaque objects. The store gets nothing but a hash of the text. */
+const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
 
 interface ComputedDefault extends Default {
   readonly text: string
