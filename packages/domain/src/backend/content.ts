@@ -52,7 +52,8 @@ const partsOf = (value: object, mode: Mode): Parts => {
   // A secret that was wiped has no value.
   if (Redacted.isRedacted(value)) return ["Redacted", [Result.merge(Result.try(() => Redacted.value(value)))]]
   if (BigDecimal.isBigDecimal(value)) return ["BigDecimal", [BigDecimal.format(value)]]
-  if (Duration.isDuration(value)) return ["Duration", [value.value]]
+  // A duration that was written in milliseconds is read in nanoseconds.
+  if (Duration.isDuration(value)) return ["Duration", [Option.getOrElse(Duration.toNanos(value), () => value.value)]]
   if (DateTime.isDateTime(value)) return ["DateTime", [String(value)]]
   return [Stamp.is(value) ? "Stamp" : "Opaque", fieldsOf(value, mode)]
 }

@@ -72,3 +72,8 @@ it("a cycle and a wiped secret can be compared", () => {
   Redacted.wipeUnsafe(wiped)
   expect(isSameValue(wiped, Redacted.make("a"), "exact")).toBe(false)
 })
+
+it("the unit of a duration does not count", () => {
+  expect(isSameValue(Duration.millis(1), Duration.nanos(1_000_000n), "exact")).toBe(true)
+  expect(isSameValue(Duration.infinity, Duration.negativeInfinity, "exact")).toBe(false)
+})
