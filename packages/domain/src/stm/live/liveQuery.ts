@@ -4,6 +4,7 @@
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Stream from "effect/Stream"
 import { invalidInput, isOutage, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -174,11 +175,14 @@ const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Ef
   return Effect.fail(unavailable(message))
 }
 
+/** `Equal` may ignore fields. But only it can see the private fields of a Schema's class. */
+const isSameResult = (a: unknown, b: unknown): boolean => looksSame(a, b, "exact") && Equal.equals(a, b)
+
 /** Streams the results of a query that differ from the one before. */
 export const liveQuery = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   store: StoreKey<any>,
-  { equivalence = (a, b) => looksSame(a, b, "exact"), label }: LiveOptions<A>
+  { equivalence = isSameResult, label }: LiveOptions<A>
 ): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
   const run = runQuery(self, store, { label })
   const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))

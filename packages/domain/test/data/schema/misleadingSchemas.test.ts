@@ -11,7 +11,8 @@ import {
   seal,
   Sealed,
   sealedStrings,
-  unseal
+  unseal,
+  Versioned
 } from "../../support/schemas/misleading.ts"
 
 type AnySchema = Schema.Codec<any, any>
@@ -139,4 +140,11 @@ inStore("a live query emits a changed entity, although it stays equal", function
   const change = () => ref.set(new Entity({ id: 1, card: "b" }))
   const seen = yield* Tx.live(ref.get).pipe(Stream.tap(change), Stream.take(2), Stream.runCollect)
   expect(seen.map(({ card }) => card)).toEqual(["a", "b"])
+})
+
+inStore("a live query emits a change of a private field that the class compares", function* () {
+  const ref = DRef.make("version", { value: Schema.Int, initial: 0 })
+  const live = Tx.live(Effect.map(ref.get, (version) => new Versioned({ id: 1, card: "a" }).at(version)))
+  const change = () => ref.set(1)
+  expect(yield* live.pipe(Stream.tap(change), Stream.take(2), Stream.runCount)).toBe(2)
 })

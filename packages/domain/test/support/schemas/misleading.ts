@@ -53,3 +53,15 @@ export const hiddenIn = (stored: Schema.Codec<string>) =>
       encode: SchemaGetter.transform(({ text }) => text)
     })
   )
+
+/** Is equal by a private field. */
+export class Versioned extends Entity {
+  #version = 0
+  at(version: number): this {
+    this.#version = version
+    return this
+  }
+  override [Equal.symbol](that: Versioned): boolean {
+    return this.#version === that.#version
+  }
+}
