@@ -1,7 +1,8 @@
 /** Clients work with Schemas that encode differently each time, and with classes that are equal by their id. */
-import { Effect, Layer, Schema, Stream } from "effect"
+import { Data, Effect, Exit, Layer, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DDoc, DRef, Store } from "@weft/domain"
+import { Sim } from "@weft/domain/testing/Sim"
 import { Entity, Hidden, hiddenIn, Sealed } from "@weft/domain/test/schemas/misleading"
 import type { Remote } from "../../src/client/Remote.ts"
 import { Collections, ServerFunction, ServerQuery } from "../../src/index.ts"
@@ -83,3 +84,18 @@ for (const [where, query] of Object.entries({ server: api.owner, client: remote.
 it("a live query has one key for each payload", () => {
   expect(new Set(["a", "a", "b"].map((token) => remote.owner.with({ token }).key)).size).toBe(2)
 })
+
+class Total extends Data.Class<{ readonly n: number }> {}
+
+it.each<[string, Schema.Codec<any, any>, (n: number) => unknown]>([
+  ["a Data class", Schema.Struct({ n: Schema.Int }), (n) => new Total({ n })],
+  ["an Exit", Schema.Exit(Schema.Int, Schema.String, Schema.Defect()), Exit.succeed],
+  ["a private field", hiddenIn(Schema.String), (n) => new Hidden(String(n))]
+])("a live query on the server emits only the changes of %s", (_, success, make) =>
+  Effect.gen(function* () {
+    const run = () => Effect.map(payments.get, (n) => make(Math.floor(n / 2)))
+    const live = ServerQuery.make("half", { payload: {}, success, run }).live({})
+    yield* Effect.forkChild(Effect.forEach([1, 2, 3], (n) => Effect.delay(payments.set(n), 100)))
+    expect(yield* Stream.runCount(Stream.interruptWhen(live, Effect.sleep("5 seconds")))).toBe(2)
+  }).pipe(Effect.provide(Store.layerMemory), (self) => new Sim({ seed: 1 }).run(self))
+)
