@@ -5,6 +5,7 @@ import { expect, it } from "vitest"
 import * as InprocBackend from "@weft/backends/InprocBackend"
 import { DMap, Migrations, Partitions, Store, Tx } from "@weft/domain"
 import * as Errors from "@weft/domain/internal/errors"
+import { Hidden, hiddenIn, Sealed } from "@weft/domain/test/schemas/misleading"
 import { Caller, userNamed } from "../../src/auth/Caller.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -42,11 +43,12 @@ const functions = {
     run: () => Effect.asVoid(accounts.modify("SECRET", (account) => ({ ...account, points: -1 })))
   }),
   signUp: ServerFunction.make("signUp", { ...bare, run: () => accounts.set("eve", { hash: "HASH", points: 0 }) }),
+  charge: ServerFunction.make("charge", { ...bare, payload: { card: hiddenIn(Sealed) }, run: () => Effect.void }),
   find: ServerQuery.make("find", { ...bare, run: () => Effect.asVoid(accounts.get("SECRET!")) }),
   page: ServerQuery.make("page", { ...bare, run: () => Effect.asVoid(accounts.page({ limit: 1, cursor: "?" })) }),
   list: ServerQuery.make("list", { payload: {}, success: Schema.Array(Schema.BigInt), run: () => notes.values() })
 }
-const { find, list, page, signUp, spend } = Collections.remote(functions)
+const { charge, find, list, page, signUp, spend } = Collections.remote(functions)
 
 const calls: ReadonlyArray<readonly [string, Effect.Effect<unknown, unknown, Collections.Remote>]> = [
   ["InvalidInput", spend({})],
@@ -95,6 +97,8 @@ it.each([
       expect([i, reason._tag, /SECRET/.test(reason.message + JSON.stringify(reason))]).toEqual([i, tag, sees])
     }
     expect((yield* asCaller(reasonOf(page({})))).message).toContain("not a cursor")
+    const incomparable = charge({ card: new Hidden("a") }, { idempotencyKey: "order" })
+    expect((yield* asCaller(reasonOf(incomparable))).message).toContain("has to be deterministic")
   }).pipe(Effect.scoped, inStore, run)
 )
 
