@@ -28,6 +28,7 @@ import { explain as explainOn } from "./explain/explain.ts"
 import type { Explanation } from "./explain/Explanation.ts"
 import { Fences } from "./fences/LockFences.ts"
 import { Store } from "./store/Store.ts"
+import { IsUserWork } from "./contention/inheritance.ts"
 import type { RetriesExhausted, TransactionTimeout } from "./contention/TxError.ts"
 import type { StoreKey } from "./engine/StoreKey.ts"
 import type { Attempt } from "./kernel/Attempt.ts"
@@ -561,7 +562,8 @@ export const outside = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A,
     const withoutSql = attemptOf(fiber)?.transaction.options.external?.contextAfterCommit(fiber.context)
     const inWorkflow = fiber.getRef(InWorkflow)
     const checked = inWorkflow === undefined ? self : Effect.provideService(self, InWorkflow, inWorkflow)
-    return Effect.setContext(outsideTransactions(checked), (withoutSql ?? fiber.context) as Context.Context<R>)
+    const work = Effect.provideService(checked, IsUserWork, true)
+    return Effect.setContext(outsideTransactions(work), (withoutSql ?? fiber.context) as Context.Context<R>)
   })
 
 /**

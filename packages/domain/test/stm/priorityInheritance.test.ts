@@ -107,3 +107,21 @@ test("work that inherits priority asks for none of its own, however often it los
   yield* one(Store.runLocked(Tx.outside(loser)))
   expect(yield* one(visits.get)).toBe(40)
 })
+
+for (const [what, read, write] of [
+  ["a key", visits.get, visits.increment],
+  ["a range", oldOrders.values(), writeOrders(1)]
+] as const)
+  test(`a forked Tx.outside waits with a write of ${what} that runLocked has read`, function* (one) {
+    const fork = Effect.forkDetach(Tx.outside<unknown, unknown, Store>(write))
+    const body = Effect.all({
+      read,
+      fork,
+      pause: Effect.sleep(50),
+      own: oldPrices.set(1, { price: 1 }),
+      attempt: Tx.attempt
+    })
+    const done = yield* one(Store.runLocked(body))
+    expect(done.attempt.number).toBe(1)
+    yield* Fiber.join(done.fork)
+  })

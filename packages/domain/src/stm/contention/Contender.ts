@@ -530,17 +530,16 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 }
 
-const addAttempt = (
-  reads: Footprint,
-  contested: Footprint,
-  { journal }: Attempt,
-  { keys, ranges }: OutdatedRead
-): void => {
+export const addReads = (reads: Footprint, { journal }: Attempt): void => {
   for (const entry of journal.entries) if (entry.read) reads.addKey(entry.key)
   for (const { end, start } of journal.ranges ?? []) reads.addRange(start, end)
+}
+
+const addAttempt = (reads: Footprint, contested: Footprint, attempt: Attempt, { keys, ranges }: OutdatedRead): void => {
+  addReads(reads, attempt)
   for (const { key } of keys) contested.addKey(key)
   for (const { end, start } of ranges) contested.addRange(start, end)
-  contested.addWrites(journal.writes())
+  contested.addWrites(attempt.journal.writes())
 }
 
 /** Whether an attempt writes a key of this range. */

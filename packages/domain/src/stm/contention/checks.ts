@@ -7,6 +7,7 @@
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
+import { Footprint } from "../../core/commits/Footprint.ts"
 import { WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -14,8 +15,8 @@ import { IsYielding } from "../client/Policy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { LineUp } from "../kernel/Ending.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
-import { changes, type ContendedEngine, contenderIn, obeysTurns } from "./Contender.ts"
-import { donorsOf } from "./inheritance.ts"
+import { addReads, changes, type ContendedEngine, contenderIn, obeysTurns } from "./Contender.ts"
+import { donorsOf, IsUserWork } from "./inheritance.ts"
 
 /**
  * Returns what a transaction must wait for before its first read fixes its snapshot: a turn, or the earlier
@@ -91,14 +92,25 @@ export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: At
   return isUpdate && obeysTurns(engine, transaction) ? "obeys" : undefined
 }
 
+/** Whether the writes change what the current attempt of another transaction has read. */
+const wouldOutdate = (writes: ReadonlyArray<Write>, { attempt }: RunningTransaction): boolean => {
+  if (attempt === undefined) return false
+  const reads = new Footprint()
+  addReads(reads, attempt)
+  return reads.overlapsWrites(writes)
+}
+
 /** Whether the commit of an attempt must wait, because a transaction with priority has read what it writes. */
 export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
   if (!engine.localPriority.isInUse) return false
   const { priority, turn } = engine.contenderOf(transaction)
   const writes = journal.writes()
+  const isBlockedAs = (donor: RunningTransaction) =>
+    engine.localPriority.blocks(contenderIn(donor)!.priority, writes) ||
+    (Context.get(transaction.context, IsUserWork) && wouldOutdate(writes, donor))
   const isBlocked =
     engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, writes) &&
-    donorsOf(transaction).every((donor) => engine.localPriority.blocks(contenderIn(donor)!.priority, writes))
+    donorsOf(transaction).every(isBlockedAs)
   // A transaction's own priority has a time limit, which does not run while another priority holds it back.
   if (isBlocked) priority?.stopTimer()
   else priority?.startTimer()

@@ -11,6 +11,12 @@ export type AwaitedBy = () => ReadonlyArray<RunningTransaction>
 
 export const AwaitedBy = Context.Reference<AwaitedBy>("@weft/domain/AwaitedBy", { defaultValue: () => () => [] })
 
+/**
+ * Whether the fiber runs in `Tx.outside`. Such work passes no priority with a write of what its donor has read. It may be
+ * forked, or run again with each attempt, and the donor would then never commit.
+ */
+export const IsUserWork = Context.Reference<boolean>("@weft/domain/IsUserWork", { defaultValue: () => false })
+
 /** Returns the context of work that `transaction` waits for. */
 export const awaitedBy = <R>(context: Context.Context<R>, transaction: RunningTransaction): Context.Context<R> => {
   const outer = Context.get(context, AwaitedBy)
