@@ -10,8 +10,8 @@ import { classesOf, stampOf } from "./SpaceKeys.ts"
 
 type Tuple = ReadonlyArray<unknown>
 
-/** `Hooks.prepareRewrite` of a tuple space. */
-export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
+/** `Hooks.rewrite` of a tuple space. */
+export const rewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray<Item>): void => {
   const { base, keys } = cells
   const entriesOf = (tuple: Tuple, key: Key) =>
     classesOf(tuple, cells.masks(tx, tuple.length)).map((each) => keys.entries + each + stampOf(key))
@@ -27,12 +27,10 @@ export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: Readon
     if (key.startsWith(keys.inFlight) && removed.length + added.length > 0) throw leased(key)
     return { key, next, removed, added }
   })
-  return () => {
-    for (const { added, key, next, removed } of writes) {
-      tx.set(key, next)
-      for (const entry of removed) tx.delete(entry)
-      for (const entry of added) tx.set(entry, entryValue)
-    }
+  for (const { added, key, next, removed } of writes) {
+    tx.set(key, next)
+    for (const entry of removed) tx.delete(entry)
+    for (const entry of added) tx.set(entry, entryValue)
   }
 }
 

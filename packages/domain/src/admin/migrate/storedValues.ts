@@ -74,7 +74,7 @@ export const rewriteChosen = (
   // These values are read only once, so they should not stay in the read cache.
   evictAtEnd(tx, (key) => own.has(key))
   if (items.length === 0) return 0
-  base.prepareRewrite(tx, items)()
+  base.rewrite(tx, items)
   // Tells change streams that this commit is a step of `migrate`.
   tx.add(base.migratedKey, 1)
   return items.length

@@ -62,14 +62,13 @@ export class DocMigration {
     this.division = division
   }
 
-  /** `Hooks.prepareRewrite` of the object. */
-  prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
-    const convert = this.prepareConversion(tx, true)
-    if (convert !== undefined) return convert
+  /** `Hooks.rewrite` of the object. */
+  rewrite(tx: TxView, items: ReadonlyArray<Item>): void {
+    if (this.writeConverted(tx, true)) return
     const next = items.map(({ key, value }) =>
       key === this.marker ? this.markerValue(tx) : this.base.values.reencode(tx, value, key)
     )
-    return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
+    items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
   /** `Hooks.examiner` of the object. */
@@ -157,28 +156,26 @@ export class DocMigration {
    * is written. Throws `StoreError` (`Undecodable`) if that would lose a part of a newer version's object.
    */
   convert(tx: TxView): void {
-    const write = this.prepareConversion(tx, false)
-    if (write !== undefined) return write()
+    if (this.writeConverted(tx, false)) return
     if (this.hasMigrations) this.setMarker(tx)
   }
 
   /**
-   * Encodes the converted object, and returns the function that replaces the stored cells by it. Returns `undefined` if
-   * no migration is needed. `isByMigrate`: the caller is `Migrations.migrate`, not an ordinary write.
+   * Replaces the stored cells by the converted object. Returns `false` if no migration is needed.
+   * `isByMigrate`: the caller is `Migrations.migrate`, not an ordinary write.
    */
-  private prepareConversion(tx: TxView, isByMigrate: boolean): (() => void) | undefined {
+  private writeConverted(tx: TxView, isByMigrate: boolean): boolean {
     const converted = this.migration(tx)
-    if (converted === undefined) return undefined
+    if (converted === undefined) return false
     const { isBack, loss, whole } = converted
     // Refuse to lose data. The exception is `Migrations.migrate` with a migration that is no `migrationBack`: there the
     // application has explicitly asked to store the result of that migration.
     if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
     const cells = this.division.split(tx, whole)
     const { items } = this.base
-    return () => {
-      tx.deleteRange(items, prefixEnd(items))
-      for (const [key, value] of cells) tx.set(key, value)
-      this.setMarker(tx)
-    }
+    tx.deleteRange(items, prefixEnd(items))
+    for (const [key, value] of cells) tx.set(key, value)
+    this.setMarker(tx)
+    return true
   }
 }

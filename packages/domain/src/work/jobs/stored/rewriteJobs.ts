@@ -7,18 +7,18 @@ import { checkRoomToGrow } from "../../../stm/kernel/refusals.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { JobCells, maxMetadataBytes } from "./JobCells.ts"
 
-/** Prepares `migrate`'s rewrite of some entries and large values, and returns the function that writes them. */
-export const prepareJobRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
+/** Rewrites some entries and large values for `migrate`. */
+export const rewriteJobs = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): void => {
   const cells = new JobCells(base.name)
-  const writes = base.values.convertAll(items, (item) => {
+  base.values.convertAll(items, (item) => {
     const job = item.key.startsWith(cells.entries) ? cells.jobAt(item) : undefined
     // An entry without a value has the schema number 0, so `migrate` never passes it here.
     const value = base.values.reencode(tx, job === undefined ? item.value : job.value!, item.key)
     checkRoomToGrow(tx, item.key, value, maxMetadataBytes)
     // The new value may be too large for its entry, so `replace` writes it.
-    return () => (job === undefined ? tx.set(item.key, value) : cells.replace(tx, job, { ...job, value }))
+    if (job === undefined) tx.set(item.key, value)
+    else cells.replace(tx, job, { ...job, value })
   })
-  return () => writes.forEach((write) => write())
 }
 
 /** `Hooks.examiner` of a job queue. */

@@ -78,7 +78,7 @@ class TypedOutputs<A> implements Outputs<A> {
     this.subSchema = new Collection(
       { name, kind: "DJobs", store, value: this.codec, migrations, subSchema },
       {
-        prepareRewrite: (tx, items) => this.prepareRewrite(tx, items),
+        rewrite: (tx, items) => this.rewrite(tx, items),
         isNeverUpdated: kind !== "checkpoint",
         examiner: (tx) => (item) =>
           this.subSchema.values.examine(tx, this.asValue(tx, cells.get(item)!, item.key), item.key)
@@ -121,16 +121,14 @@ class TypedOutputs<A> implements Outputs<A> {
     return new Value(toBytes(value, registered.number))
   }
 
-  /**
-   * For `migrate`: converts the outputs in these cells to this process's Schema. Returns the function that writes them.
-   */
-  private prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
+  /** For `migrate`: converts the outputs in these cells to this process's Schema. */
+  private rewrite(tx: TxView, items: ReadonlyArray<Item>): void {
     const cells = items.map((item) => {
       const old = this.asValue(tx, this.cells.get(item)!, item.key)
       const { bytes } = this.subSchema.values.reencode(tx, old, item.key)
       return this.cells.with(item, { schema: this.own, value: fromBytes(bytes) })
     })
-    return () => items.forEach(({ key }, i) => tx.set(key, cells[i]!))
+    items.forEach(({ key }, i) => tx.set(key, cells[i]!))
   }
 }
 
