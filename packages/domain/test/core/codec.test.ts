@@ -291,7 +291,11 @@ describe("value codec", () => {
       [(n: number) => Schema.Array(Schema.Struct({ a: Schema.optional(record(text(n))) })), [{ a: entries }]],
       [(n: number) => Schema.Option(Schema.suspend(() => record(text(n)))), Option.some(entries)],
       [(n: number) => Schema.OptionFromNullOr(record(text(n))), Option.some(entries)],
-      [(n: number) => Schema.Array(Schema.fromJsonString(record(text(n)))), [entries]]
+      [(n: number) => Schema.Array(Schema.fromJsonString(record(text(n)))), [entries]],
+      [
+        (n: number) => Schema.Struct({ a: Schema.OptionFromOptionalKey(Schema.fromJsonString(record(text(n)))) }),
+        { a: Option.some(entries) }
+      ]
     ] as const) {
       const { bytes } = new Codec(make(9), true).encode(value, 1, key)
       const read = (length: number) => new Codec(make(length), true).decode(new Value(bytes), key)

@@ -11,7 +11,8 @@ import * as SchemaAST from "effect/SchemaAST"
 import type * as SchemaGetter from "effect/SchemaGetter"
 import { isClass } from "../../../core/values/Shape.ts"
 import { maxLateBytes } from "../../../core/values/Value.ts"
-import { schemaOf, typeIdOf } from "../keyParts.ts"
+import { typeIdOf } from "../keyParts.ts"
+import { strictSchemaOf } from "../strictRecords.ts"
 import { decline, resultOf } from "./decline.ts"
 import {
   type Layout,
@@ -136,7 +137,7 @@ export const transformedCodec = (ast: SchemaAST.Declaration, position: Position,
 
 /** A class without checks only tests that a value is an instance, and needs no parser around that test. */
 const validatorOf = (type: SchemaAST.Declaration): ((value: unknown) => unknown) => {
-  if (!isClass(type) || type.checks !== undefined) return parsersOf(schemaOf(type)).decode
+  if (!isClass(type) || type.checks !== undefined) return parsersOf(strictSchemaOf(type)).decode
   const run = type.run(type.typeParameters)
   return (value) => resultOf(run(value, type, parseOptions))
 }

@@ -13,8 +13,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../../core/values/Shape.ts"
 import { hasReplacementCharacter } from "../../../core/values/WellFormed.ts"
 import { ordererOf } from "../fieldOrder.ts"
-import { schemaOf } from "../keyParts.ts"
-import { withStrictRecords } from "../strictRecords.ts"
+import { strictSchemaOf } from "../strictRecords.ts"
 import { withVisibleTags } from "../visibleTags.ts"
 import { decline } from "./decline.ts"
 import { absent, envelopeByte, fieldOf, makeCodec, type NodeCodec, type Struct } from "./NodeCodec.ts"
@@ -29,8 +28,8 @@ export const delegatedCodec = (name: string, type: SchemaAST.AST): NodeCodec => 
   const encoded = SchemaAST.toEncoded(type)
   const link = encoded._tag === "Declaration" ? Shape.linkOf(encoded) : undefined
   if (link !== undefined && encoded.context?.annotations?.[Shape.fieldIdKey] !== undefined) decline()
-  const struct = Schema.Struct({ [name]: schemaOf(type) })
-  const binary = SchemaBinary.toCodec(withStrictRecords(struct, Shape.of(struct)))
+  const struct = Schema.Struct({ [name]: strictSchemaOf(type) })
+  const binary = SchemaBinary.toCodec(struct)
   const { decode, encode } = parsersOf(withVisibleTags(binary))
   const order = isTransformed(type) ? identity : ordererOf(type)
   const emptyFrame = Uint8Array.of(1, envelopeByte)

@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaParser from "effect/SchemaParser"
-import { schemaOf } from "../keyParts.ts"
+import { strictSchemaOf } from "../strictRecords.ts"
 import { decline, resultOf } from "./decline.ts"
 import { absent, type CodecOf, fieldOf, type NodeCodec, parseOptions, type Position, type Struct } from "./NodeCodec.ts"
 import { quickTestOf } from "./quickTests.ts"
@@ -22,7 +22,7 @@ export const isTransformed = (ast: SchemaAST.AST): boolean => SchemaAST.toType(a
 export const parsedCodec = (ast: SchemaAST.AST, position: Position, codecOf: CodecOf): NodeCodec => {
   const codec = codecOf(SchemaAST.toEncoded(ast), position)
   const { copy, handOut = identity } = codec
-  const { decode, encode } = parsersOf(schemaOf(ast))
+  const { decode, encode } = parsersOf(strictSchemaOf(ast))
   return { ...codec, copy: (input) => copy(encode(input)), handOut: (cached) => decode(handOut(cached)) }
 }
 
@@ -81,9 +81,9 @@ const primitiveDefaultOf = (field: SchemaAST.AST): Parsers | undefined => {
 
 /** Only a struct can tell Effect's parser that a field is absent. But the parser of the field alone is faster. */
 const fieldParsersOf = (field: SchemaAST.AST): Parsers => {
-  const inStruct = parsersOf(Schema.Struct({ field: schemaOf(field) }))
+  const inStruct = parsersOf(Schema.Struct({ field: strictSchemaOf(field) }))
   const decodeAny = onField(inStruct.decode)
-  const decodePresent = SchemaAST.isOptional(field) ? decodeAny : parsersOf(schemaOf(field)).decode
+  const decodePresent = SchemaAST.isOptional(field) ? decodeAny : parsersOf(strictSchemaOf(field)).decode
   return {
     encode: onField(inStruct.encode),
     decode: (stored) => (stored === absent ? decodeAny(stored) : decodePresent(stored))
