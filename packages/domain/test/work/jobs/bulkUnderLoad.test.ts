@@ -96,3 +96,14 @@ test("a flow that exceeds one commit is cancelled and retried", () =>
     expect(yield* jobs.retryAll({ flow })).toBe(64)
     expect([(yield* parts.counts).waiting, (yield* jobs.counts).blocked]).toEqual([60, 4])
   }))
+
+for (const action of ["cancelAll", "removeAll", "retryAll"] as const)
+  test(`\`${action}\` finds a job that its transaction has just retried`, () =>
+    Effect.gen(function* () {
+      const id = yield* jobs.add(1, { delay: "1 day" })
+      yield* Effect.sleep(5)
+      // `retryAll` applies to no waiting job.
+      const retry = action === "retryAll" ? Effect.tap(jobs.retry(id), jobs.cancel(id)) : jobs.retry(id)
+      const all = jobs[action](action === "retryAll" ? "cancelled" : "waiting")
+      expect(yield* Tx.transact(Effect.andThen(retry, all))).toBe(1)
+    }))
