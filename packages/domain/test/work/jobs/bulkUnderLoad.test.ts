@@ -107,3 +107,21 @@ for (const action of ["cancelAll", "removeAll", "retryAll"] as const)
       const all = jobs[action](action === "retryAll" ? "cancelled" : "waiting")
       expect(yield* Tx.transact(Effect.andThen(retry, all))).toBe(1)
     }))
+
+test("inside a transaction, `cancelAll` finds each job that the transaction sees", (elsewhere) =>
+  Effect.gen(function* () {
+    yield* jobs.add(1)
+    yield* elsewhere(Effect.delay(jobs.add(2), 50))
+    // The second job arrives after the call has begun, and before it reads the waiting list.
+    const onProgress = ({ examined }: DJobs.BulkProgress) => Effect.sleep(examined === 0 ? 100 : 0)
+    const cancel = jobs.cancelAll({ state: ["delayed", "waiting"] }, { onProgress })
+    expect(yield* Tx.transact(Effect.all([cancel, jobs.list("waiting")]))).toEqual([2, []])
+  }))
+
+test("a `cancelAll` that is resumed inside a transaction leaves the jobs that were added after its start", () =>
+  Effect.gen(function* () {
+    yield* jobs.add(1)
+    const from = yield* Effect.flip(jobs.cancelAll("waiting", { onProgress: ({ cursor }) => Effect.fail(cursor) }))
+    yield* jobs.add(2)
+    expect(yield* Tx.transact(jobs.cancelAll("waiting", { from: String(from) }))).toBe(1)
+  }))

@@ -17,6 +17,7 @@ import { undecodable } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { attemptOf } from "../../../stm/context/currentAttempt.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -93,9 +94,12 @@ class Bulk<A> {
   private readonly search: Search<A>
   private readonly states: ReadonlyArray<State>
   private readonly call: number
+  /** Whether all steps belong to the caller's transaction. */
+  private readonly isAtomic: boolean
 
-  constructor(queue: JobQueue<A>, action: BulkAction, search: Search<A>) {
+  constructor(queue: JobQueue<A>, action: BulkAction, search: Search<A>, isAtomic: boolean) {
     const { criteria, where } = search
+    this.isAtomic = isAtomic
     this.queue = queue
     this.action = action
     this.search = search
@@ -159,8 +163,13 @@ class Bulk<A> {
    */
   private isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
     if (!this.hasArrived(job, since, Infinity)) return false
-    if (!tx.hasWritten(key)) return tx.versionOf(key) > version
+    if (!tx.hasWritten(key)) return this.isCommittedAfter(tx, key, version)
     return this.hasArrived(job, since, Math.max(startMillis(tx), since))
+  }
+
+  /** The snapshot of a transaction may move forward, but all commits that it sees come before the whole transaction. */
+  private isCommittedAfter(tx: TxView, key: Key, start: Cursor["version"]): boolean {
+    return !this.isAtomic && tx.versionOf(key) > start
   }
 
   /** Whether the times of a job say that it has arrived in this period. */
@@ -262,7 +271,8 @@ class Bulk<A> {
       // The child must have ended before this call began. If the caller's own transaction has ended it, its entry has
       // no version yet, so its times decide.
       const isMatch =
-        isChild && (tx.hasWritten(key) ? !this.isLate(tx, cursor, key, job) : tx.versionOf(key) <= cursor.version)
+        isChild &&
+        (tx.hasWritten(key) ? !this.isLate(tx, cursor, key, job) : !this.isCommittedAfter(tx, key, cursor.version))
       return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
     })
     const jobs = matches.map(({ job }) => job)
@@ -367,7 +377,8 @@ export const bulkStep = Effect.fnUntraced(function* <A>(
   const { flow } = search.criteria
   if (flow !== undefined)
     return { ...(yield* changeFlow(queue, action === "retry", flow, requireQueues)), cursor: "", isLast: true }
-  const bulk = new Bulk(queue, action, search)
+  const isAtomic = search.isWholeCall === true && attemptOf(yield* Effect.fiber) !== undefined
+  const bulk = new Bulk(queue, action, search, isAtomic)
   const cursor = yield* text === undefined ? bulk.begin() : Effect.flatMap(bulk.resume(text), (at) => bulk.next(at))
   const { changed, examined, firstUnreadable, unreadable } = cursor
   const isLast = bulk.isDone(cursor)

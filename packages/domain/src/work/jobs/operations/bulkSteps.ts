@@ -45,6 +45,8 @@ export type BulkStep = typeof BulkStep.Type
 export interface Search<in A> {
   readonly criteria: Criteria
   readonly where: Filter<A>["where"]
+  /** Set if one call in this process runs all steps of a bulk action. */
+  readonly isWholeCall?: boolean
 }
 
 /** Converts the dates of a period to milliseconds. What is no date stays as it is, and the Schema refuses it. */
@@ -99,7 +101,7 @@ export const bulkActions = <A, R>(
     (action: BulkAction) =>
     <E = never, R2 = never>(filter: string | Filter<A> | Criteria, { from, onProgress }: BulkOptions<E, R2> = {}) =>
       Effect.gen(function* () {
-        const search = yield* searchOf(filter)
+        const search = { ...(yield* searchOf(filter)), isWholeCall: from === undefined }
         yield* requireDefined(action, filter)
         for (let cursor = from; ;) {
           const { isLast, ...progress } = yield* step(action, search, cursor)
