@@ -68,15 +68,9 @@ export const turnsOf = (server: Backend["Service"]) => {
   return Effect.runSync(Effect.cached(Scope.provide(withTurns({ ...server, commit }), Scope.makeUnsafe())))
 }
 
-/** Makes a store. The result opens a process. */
-export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server)) =>
-  Effect.fnUntraced(function* ({
-    faults,
-    hasCache = false,
-    millis = () => 1,
-    options,
-    wrap = (same) => same
-  }: Link = {}) {
+/** The result opens a connection to the store. */
+export const farConnections = (server: Backend["Service"], turns = turnsOf(server)) =>
+  Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1, wrap = (same) => same }: Link = {}) {
     const served = yield* turns
     const travel = Effect.suspend(() => Effect.sleep(millis()))
     const route = { there: travel, back: travel }
@@ -117,5 +111,12 @@ export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server))
     })
     const backend = wrap(hasCache ? cached : plain)
     const faulty = faults && Context.get(yield* Layer.build(faults.layer(Layer.succeed(Backend, backend))), Backend)
-    return { ...(yield* FarStore.openProcess(faulty ?? backend, options)), counts }
+    return { backend: faulty ?? backend, counts }
+  })
+
+/** Makes a store. The result opens a process. */
+export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server)) =>
+  Effect.fnUntraced(function* (link: Link = {}) {
+    const { backend, counts } = yield* farConnections(server, turns)(link)
+    return { ...(yield* FarStore.openProcess(backend, link.options)), counts }
   })

@@ -1,0 +1,97 @@
+/** What the processes of one run have seen. */
+import type { CommitRecord } from "../../../packages/domain/src/core/commits/Commit.ts"
+import type { KindName } from "../kinds/kinds.ts"
+import type { Steps } from "../plan/Plan.ts"
+
+/** Ticks order calls and returns. The milliseconds are for expiry. */
+export interface Instant {
+  readonly tick: number
+  readonly millis: number
+}
+
+/** The JSON of each operation's result, by its id. */
+export type Results = Record<number, string>
+
+export type Ending = "done" | "failed" | "waits"
+
+/** Steps that must have run atomically, at some point between `start` and `end`. */
+export interface Observation {
+  readonly who: string
+  readonly steps: Steps
+  readonly start: Instant
+  readonly end: Instant
+  /**
+   * - `unknown`: it takes effect at any time after its start, or never.
+   * - `refused`: it must not take effect.
+   * - `discarded`: its results count, but not its writes.
+   */
+  readonly ending: Ending | "unknown" | "refused" | "discarded"
+  /** Set if it has sent no write, whatever its steps. */
+  readonly isReader?: boolean
+  /** Absent if they are unknown. */
+  readonly results?: Results | undefined
+  /** The version of its commit, or of the state that it has read. */
+  readonly version?: number | undefined
+  /** An observation that must come before this one. */
+  readonly follows?: Observation | undefined
+  /** Set if it was interrupted, so that Weft may requeue what it has taken. */
+  readonly isInterrupted?: boolean
+  /** Set if it stands for that requeue, of the observation that it `follows`. */
+  readonly isRequeue?: boolean
+  /** A collection that it has emptied, instead of running steps. */
+  readonly drops?: KindName
+}
+
+export const mayTakeEffect = ({ ending }: Observation): boolean => !["failed", "waits", "discarded"].includes(ending)
+
+export interface Failure {
+  /** A smaller plan shows the same fault only if it fails with the same kind. */
+  readonly kind:
+    | "no order"
+    | "undecided"
+    | "torn read"
+    | "wrong commit"
+    | "wrong change"
+    | "error"
+    | "stall"
+    | "endless"
+    | "not repeatable"
+  readonly message: string
+}
+
+export class History {
+  readonly observations: Array<Observation> = []
+  /** The store's log from the start of the run. It may lack the end, unless `hasAllCommits`. */
+  readonly commits: Array<{ readonly record: CommitRecord; readonly millis: number }> = []
+  hasAllCommits = false
+  readonly unknownTakes = new Map<KindName, number>()
+  /** Those that need no model. */
+  readonly failures: Array<Failure> = []
+  /** Events, errors and log messages, for the reader of a failure. */
+  readonly notes: Array<{ readonly at: Instant; readonly text: string }> = []
+  readonly situations = new Set<string>()
+  readonly millis: () => number
+  private ticks = 0
+
+  constructor(millis: () => number) {
+    this.millis = millis
+  }
+
+  now(): Instant {
+    return { tick: ++this.ticks, millis: this.millis() }
+  }
+
+  /** Adds an observation that ends now. */
+  observe(observation: Omit<Observation, "end">): Observation {
+    this.observations.push({ ...observation, end: this.now() })
+    return this.observations.at(-1)!
+  }
+
+  note(text: string): void {
+    this.notes.push({ at: this.now(), text })
+  }
+
+  fail(kind: Failure["kind"], message: string): void {
+    this.failures.push({ kind, message })
+  }
+}

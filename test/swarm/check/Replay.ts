@@ -1,0 +1,201 @@
+/** Runs the steps of one observation on the model, and compares the results. */
+import { checksum, valuesIn } from "../kinds/arguments.ts"
+import { type Circumstances, type Expiry, isFailure, type Model, waits } from "../kinds/Kind.ts"
+import { type KindName, kinds } from "../kinds/kinds.ts"
+import { kindsIn, mayWrite, type Operation, rowOf, type Step, type Steps } from "../plan/Plan.ts"
+import { Choices } from "./Choices.ts"
+import { type Ending, mayTakeEffect, type Observation } from "./History.ts"
+import { requeue, type Undo, undosOf } from "./requeue.ts"
+
+export interface Contents {
+  readonly json: string
+  /** The entries whose expiry a writer has relied on. No later call may find them alive. */
+  readonly expired: ReadonlyArray<string>
+  /** What interrupted calls may still requeue, by the tick of their start. */
+  readonly undos?: Readonly<Record<number, ReadonlyArray<Undo> | undefined>>
+}
+
+export type State = Readonly<Partial<Record<KindName, Contents>>>
+
+export const emptyContents = (name: KindName): Contents => ({ json: JSON.stringify(kinds[name].empty), expired: [] })
+
+export interface Setting {
+  readonly circumstances: Circumstances
+  readonly unknownTakes: ReadonlyMap<KindName, number>
+  /** By how much a process may be wrong about the store's time. */
+  readonly clockErrorMillis: number
+}
+
+/** A result in which the model differs from Weft. */
+export interface Difference {
+  readonly difference: string
+}
+
+const duplicate: Difference = { difference: "other choices have the same outcome" }
+
+class Replay {
+  private state: State
+  private difference: string | undefined
+  private readonly observation: Observation
+  private readonly setting: Setting
+  private readonly choices: Choices
+  private readonly earliestMillis: number
+  private readonly latestMillis: number
+  /** Whether entries are alive, by the id of their expiry. One call sees one time. */
+  private readonly decided = new Map<string, boolean>()
+  private readonly foundExpired: Array<readonly [KindName, string]> = []
+
+  constructor(state: State, observation: Observation, setting: Setting, choices: Choices) {
+    this.state = state
+    this.observation = observation
+    this.setting = setting
+    this.choices = choices
+    this.earliestMillis = Math.floor(observation.start.millis - setting.clockErrorMillis)
+    this.latestMillis = Math.ceil(observation.end.millis + setting.clockErrorMillis)
+  }
+
+  run(): State | Difference {
+    const before = this.state
+    const { drops, ending: observed, steps } = this.observation
+    if (drops !== undefined) return { ...before, [drops]: emptyContents(drops) }
+    if (this.observation.isRequeue === true) return this.requeue()
+    let ending: Ending = "done"
+    for (let i = 0; i < steps.length && ending === "done" && this.difference === undefined; i++) {
+      if (this.choices.isDuplicate(() => JSON.stringify([i, this.state, [...this.decided], this.foundExpired])))
+        return duplicate
+      ending = this.step(steps[i]!)
+    }
+    if (this.difference !== undefined) return { difference: this.difference }
+    if (ending !== (observed === "unknown" || observed === "discarded" ? "done" : observed))
+      return { difference: `its ending is "${observed}", but in the model "${ending}"` }
+    if (!mayTakeEffect(this.observation)) return before
+    if (Object.entries(this.state).every(([on, { json }]) => json === before[on as KindName]!.json)) return before
+    // The model keeps expired entries, so it may have removed one that the store no longer had.
+    if (this.observation.isReader === true)
+      return Object.values(before).some(({ json }) => json.includes('"expiry"'))
+        ? before
+        : { difference: "it has written nothing, unlike the model" }
+    for (const [on, entry] of this.foundExpired)
+      this.update(on, { expired: [...new Set([...this.state[on]!.expired, entry])].sort() })
+    if (this.observation.isInterrupted === true) this.prepareRequeue(before)
+    return this.state
+  }
+
+  private prepareRequeue(before: State): void {
+    const { start, steps } = this.observation
+    const changes = kindsIn(steps).map((on) => ({
+      on,
+      undos: undosOf(JSON.parse(before[on]!.json), JSON.parse(this.state[on]!.json))
+    }))
+    const all = changes.flatMap(({ undos }) => undos)
+    if (all.includes(undefined) || !all.some((undo) => "item" in undo!)) return
+    for (const { on, undos } of changes)
+      this.update(on, { undos: { ...before[on]!.undos, [start.tick]: undos.filter((undo) => undo !== undefined) } })
+  }
+
+  private requeue(): State | Difference {
+    const { start, steps } = this.observation
+    for (const on of kindsIn(steps)) {
+      const { [start.tick]: own, ...undos } = this.state[on]!.undos ?? {}
+      const json = own && requeue(this.state[on]!.json, own)
+      if (json === undefined) return { difference: "it has nothing to requeue" }
+      this.update(on, { json, undos })
+    }
+    return this.state
+  }
+
+  private update(on: KindName, change: Partial<Contents>): void {
+    this.state = { ...this.state, [on]: { ...this.state[on], ...change } }
+  }
+
+  private atomically(steps: Steps): Ending {
+    const before = this.state
+    for (const step of steps) {
+      const ending = this.difference === undefined ? this.step(step) : "failed"
+      if (ending === "done") continue
+      this.state = before
+      return ending
+    }
+    return "done"
+  }
+
+  private step(step: Step): Ending {
+    switch (step.is) {
+      case "operation":
+        return this.operation(step)
+      case "sleep":
+      case "interrupted":
+        return "done"
+      case "fail":
+        return "failed"
+      case "retry":
+        return "waits"
+      case "nested":
+        return this.atomically(step.steps) === "waits" ? "waits" : "done"
+      case "orElse": {
+        const ending = this.atomically(step.steps)
+        return ending === "waits" ? this.atomically(step.others) : ending
+      }
+      case "concurrent": {
+        const left = [...step.steps]
+        while (left.length > 0 && this.difference === undefined)
+          this.atomically(left.splice(mayWrite(left) ? this.choices.choose(left.length) : 0, 1))
+        return "done"
+      }
+    }
+  }
+
+  private operation(operation: Operation): Ending {
+    const { results } = this.observation
+    const row = rowOf(operation)
+    const model = this.modelFor(operation)
+    const result = row.model(model, ...operation.args)
+    const json = JSON.stringify(result ?? null)
+    if (results !== undefined && results[operation.id] !== json)
+      this.difference = `${operation.row} on ${operation.on} gave ${results[operation.id]}, but the model ${json}`
+    if (result === waits || (operation.isAwaited === true && checksum(json) % 2 !== 0)) return "waits"
+    if (row.isWrite && !isFailure(result)) this.update(operation.on, { json: JSON.stringify(model.data) })
+    return "done"
+  }
+
+  private modelFor({ id, on }: Operation): Model<unknown> {
+    const { results, start, steps } = this.observation
+    return {
+      data: JSON.parse(this.state[on]!.json),
+      observed: results?.[id] && JSON.parse(results[id]),
+      circumstances: this.setting.circumstances,
+      unknownTakes: this.setting.unknownTakes.get(on) ?? 0,
+      choose: this.choices.choose,
+      isOwn: (value) => valuesIn(JSON.stringify(steps)).some((own) => value.endsWith(own)),
+      expiryAfter: (millis) => {
+        if (millis === undefined) return undefined
+        const expiry = {
+          id: `${start.tick}.${id}`,
+          earliestMillis: this.earliestMillis + millis,
+          latestMillis: this.latestMillis + millis
+        }
+        this.decided.set(expiry.id, true)
+        return expiry
+      },
+      isAlive: (key, expiry) => expiry === undefined || this.isAlive(on, `${key} ${expiry.id}`, expiry)
+    }
+  }
+
+  private isAlive(on: KindName, entry: string, { earliestMillis, id, latestMillis }: Expiry): boolean {
+    if (this.state[on]!.expired.includes(entry)) return false
+    if (this.latestMillis < earliestMillis) return true
+    const isAlive = this.decided.get(id) ?? (this.earliestMillis <= latestMillis && this.choices.choose(2) === 0)
+    this.decided.set(id, isAlive)
+    if (!isAlive) this.foundExpired.push([on, entry])
+    return isAlive
+  }
+}
+
+/** Yields the outcome for each sequence of the model's choices. An unchanged state is the same object. */
+export function* replays(state: State, observation: Observation, setting: Setting): Generator<State | Difference> {
+  const choices = new Choices()
+  do {
+    const outcome = new Replay(state, observation, setting, choices).run()
+    if (outcome !== duplicate) yield outcome
+  } while (choices.advance())
+}

@@ -1,0 +1,55 @@
+/** The checker accepts right histories, and rejects wrong ones. */
+import { expect, it } from "vitest"
+import { drawPlan } from "../plan/drawPlan.ts"
+import { check } from "./check.ts"
+import { History, type Observation } from "./History.ts"
+
+const at = (tick: number) => ({ tick, millis: tick })
+
+const onRef = (start: number, end: number, row: string, args: Array<unknown>, result: unknown = null): Observation => ({
+  who: "a process",
+  steps: [{ is: "operation", id: 0, on: "ref", row, args }],
+  start: at(start),
+  end: at(end),
+  ending: "done",
+  results: { 0: JSON.stringify(result) }
+})
+
+const update = (start: number, end: number, suffix: string) => onRef(start, end, "DRef.update", [suffix])
+const get = (start: number, end: number, value: string) => onRef(start, end, "DRef.get", [], value)
+const unknown: Observation = { ...update(1, 2, "a"), ending: "unknown", results: undefined }
+const expiring = onRef(1, 2, "DRef.set", ["a", { timeToLive: 10 }])
+const newer = get(0, 3, "a")
+
+const verdictOf = (observations: Array<Observation>) => {
+  const history = new History(() => 0)
+  history.observations.push(...observations)
+  return check(drawPlan(1), history, 0)?.kind
+}
+
+it.each(
+  Object.entries({
+    "concurrent updates in any order": [update(1, 3, "a"), update(2, 4, "b"), get(5, 6, "ba")],
+    "an unknown outcome that takes effect late": [unknown, get(3, 4, ""), get(5, 6, "a")],
+    "an unknown outcome that never takes effect": [unknown, get(3, 4, "")],
+    "both results around an expiry time": [expiring, get(9, 13, "a"), get(10, 14, "")]
+  })
+)("accepts %s", (_, observations) => expect(verdictOf(observations)).toBeUndefined())
+
+it.each(
+  Object.entries<Array<Observation>>({
+    "a lost update": [update(1, 3, "a"), update(2, 4, "b"), get(5, 6, "b")],
+    "a stale read": [update(1, 2, "a"), get(3, 4, "")],
+    "an order against the versions": [
+      { ...update(1, 3, "a"), version: 1 },
+      { ...update(2, 4, "b"), version: 2 },
+      get(5, 6, "ba")
+    ],
+    "an unknown outcome that takes effect twice": [unknown, get(3, 4, "aa")],
+    "a refused call that takes effect": [{ ...unknown, ending: "refused" }, get(3, 4, "a")],
+    "a call that waits for nothing": [{ ...unknown, ending: "waits" }],
+    "a watcher that goes back": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
+    "an early expiry": [expiring, get(3, 4, "")],
+    "a late expiry": [expiring, get(13, 14, "a")]
+  })
+)("rejects %s", (_, observations) => expect(verdictOf(observations)).toBe("no order"))

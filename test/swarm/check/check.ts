@@ -1,0 +1,81 @@
+/**
+ * Decides whether a history is strictly serializable.
+ *
+ * A search alone would drown in the orders of blind writes, such as offers. But each value belongs to one call, so the
+ * first commit with a value in the store's log is that call's commit. This gives most writers their version, and decides
+ * most unknown outcomes.
+ */
+import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
+import { valuesIn } from "../kinds/arguments.ts"
+import { hasEvent, hasOutages, mayWrite, type Plan } from "../plan/Plan.ts"
+import { type Failure, type History, mayTakeEffect, type Observation } from "./History.ts"
+import { type Candidate, Search } from "./Search.ts"
+
+type Commit = History["commits"][number]
+
+/** How long after an unknown outcome a server may still run the call. */
+const maxLateMillis = 30_000
+
+const firstCommits = ({ commits }: History): ReadonlyMap<string, Commit> => {
+  const first = new Map<string, Commit>()
+  for (const commit of commits)
+    for (const { after, key } of commit.record.changes) {
+      // A server also stores the results of calls that have failed.
+      if (after === undefined || isSystemKey(key)) continue
+      for (const value of valuesIn(Buffer.from(after.value.bytes).toString("latin1")))
+        if (!first.has(value)) first.set(value, commit)
+    }
+  return first
+}
+
+/** Adds what the log says about each call that may have written. */
+const withLog = (history: History): Array<Candidate> => {
+  const first = firstCommits(history)
+  return history.observations.flatMap((observation: Observation): Array<Candidate> => {
+    const { end, ending, steps, who } = observation
+    if (!mayTakeEffect(observation)) return [observation]
+    if (!mayWrite(steps)) return ending === "done" ? [observation] : []
+    const values = valuesIn(JSON.stringify(steps))
+    const [commit] = values.flatMap((value) => first.get(value) ?? [])
+    const unwritten = history.hasAllCommits ? values.filter((value) => !first.has(value)) : []
+    const latest = ending === "unknown" ? { tick: Number.MAX_SAFE_INTEGER, millis: end.millis + maxLateMillis } : end
+    if (commit === undefined) return ending === "refused" ? [] : [{ ...observation, end: latest, unwritten }]
+
+    const { version } = commit.record
+    if (ending === "refused" || version !== (observation.version ?? version))
+      history.fail(
+        "wrong commit",
+        `${who} has ended as "${ending}" with version ${observation.version}, but commit ${version} has its values`
+      )
+    if (ending === "unknown") history.situations.add("an unknown outcome was a commit")
+    return [
+      {
+        ...observation,
+        ending: "done",
+        end: { ...latest, millis: Math.min(latest.millis, commit.millis) },
+        // A commit comes before the readers of its version.
+        version: version - 0.5,
+        unwritten
+      }
+    ]
+  })
+}
+
+export const check = (plan: Plan, history: History, clockErrorMillis: number): Failure | undefined => {
+  const calls = withLog(history)
+  const requeues = calls
+    .filter(({ ending, isInterrupted }) => ending === "unknown" && isInterrupted)
+    .map((call) => ({ ...call, follows: call, isRequeue: true }))
+  const candidates = [...calls, ...requeues]
+  const circumstances = {
+    mayRequeue:
+      hasOutages(plan) ||
+      hasEvent(plan, "deploy", "drop") ||
+      plan.calls.some(({ modifiers }) => modifiers.includes("interrupt")),
+    mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0
+  }
+  return (
+    history.failures[0] ??
+    new Search({ circumstances, clockErrorMillis, unknownTakes: history.unknownTakes }).run(candidates)
+  )
+}

@@ -1,0 +1,96 @@
+/**
+ * Lets a seed lower private limits of Weft that must not change any result. Ten entries then reach the code for ten
+ * thousand. The published code keeps its constants: a module hook turns them into variables as the sources load. So this
+ * file imports nothing of Weft, and the simulation needs a process of its own.
+ */
+import { registerHooks } from "node:module"
+
+/** The constants that can be as low as 2, by the name of their file. */
+const counts = {
+  areUnchanged: ["maxRequestCells"],
+  AsyncReader: ["maxAwaitedCommits"],
+  BatchFootprint: ["maxRanges"],
+  CacheInterest: ["firstCredit", "maxChannels", "patienceCalls"],
+  cacheUpdates: ["maxSentValues"],
+  changedKeys: ["maxAnswers"],
+  ChangeFeed: ["maxRecentCommits", "maxRecentKeys", "maxFeeds", "maxFeedRanges"],
+  CounterCells: ["maxKnownCounters"],
+  decodeOnce: ["maxKeptValues"],
+  expectedReads: ["maxExpectedKeys", "maxExpectedRanges"],
+  ExpirySearch: ["pageSize"],
+  Fetcher: ["maxGatheredReads"],
+  follow: ["decodedAtOnce", "minQueuedChanges"],
+  FollowedChanges: ["maxRanges"],
+  GroupCommit: ["minHalfLength"],
+  guesses: ["maxAbsentKeys"],
+  Holds: ["maxCheckedReads"],
+  HotSpots: ["hotTurns"],
+  indexBuild: ["maxRunEntries"],
+  IndexCells: ["maxRemovedCells", "maxReadStaleFlags"],
+  indexEntries: ["maxBuildItems", "firstChangedItems", "maxPendingPerStep"],
+  indexPass: ["postingsPerStep"],
+  indexUpkeep: ["maxDroppedCells", "maxRemovedNotes"],
+  KeyQueues: ["maxIdleQueues", "maxResumed"],
+  nextMove: ["manyLosses"],
+  PastReader: ["maxKeptBytes", "maxRefreshedReads"],
+  ReadBatcher: ["maxCallSize"],
+  ReadCache: ["maxRanges"],
+  readers: ["maxShortReads"],
+  reminders: ["remindersPerStep", "itemsPerStep"],
+  scan: ["pageItems"],
+  SpaceCells: ["maxPage"],
+  SpeculativeReads: ["maxRememberedWrites", "maxComparedCommits", "maxComparedWrites", "maxUnindexedCommits"],
+  TakerQueue: ["maxPage"],
+  TupleAllotments: ["minEntries"],
+  Turn: ["maxMembers", "maxReads"],
+  UnacknowledgedWrites: ["additionsPerCleanup"],
+  Waiters: ["maxEmptyKeys"],
+  WorkBudget: ["maxEntries"]
+}
+
+/** The values that a seed can choose, by `File.constant`. */
+export const smallValues: Readonly<Record<string, ReadonlyArray<number>>> = {
+  ...Object.fromEntries(
+    Object.entries(counts).flatMap(([file, names]) => names.map((name) => [`${file}.${name}`, [2, 2, 3, 4]]))
+  ),
+  "ReadCache.defaultBytes": [3_000, 10_000, 40_000]
+}
+
+const variables = new Map<string, { readonly usual: number; readonly set: (value: number) => void }>()
+
+/** @public The changed sources call this. */
+export const registerVariable = (name: string, usual: number, set: (value: number) => void): void => {
+  variables.set(name, { usual, set })
+}
+
+/** Keeps the position of all code, for stack traces and coverage. */
+const withVariable = (source: string, fullName: string): string => {
+  const name = fullName.split(".")[1]!
+  const changed = source.replace(new RegExp(`(?<=^(export )?)const(?= ${name} = )`, "m"), "let  ")
+  if (changed === source) return source
+  return `${changed}
+    import { registerVariable as register_${name} } from ${JSON.stringify(import.meta.url)}
+    register_${name}("${fullName}", ${name}, (value) => { ${name} = value })`
+}
+
+/** Call this before Weft is imported. */
+export const makeConstantsVariable = (): void => {
+  const byFile = Map.groupBy(Object.keys(smallValues), (name) => name.split(".")[0])
+  registerHooks({
+    load: (url, context, next) => {
+      const loaded = next(url, context)
+      const names = byFile.get(/\/packages\/\w+\/src\/.*?(\w+)\.ts$/.exec(url)?.[1])
+      return names === undefined ? loaded : { ...loaded, source: names.reduce(withVariable, String(loaded.source)) }
+    }
+  })
+}
+
+/** Gives all other constants their usual values. */
+export const setConstants = (values: ReadonlyMap<string, number>): void => {
+  for (const name of Object.keys(smallValues)) {
+    const variable = variables.get(name)
+    if (variable === undefined)
+      throw new Error(`The sources have no constant ${name}. Rename or remove it in ${import.meta.filename}`)
+    variable.set(values.get(name) ?? variable.usual)
+  }
+}

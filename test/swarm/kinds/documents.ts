@@ -1,0 +1,76 @@
+/** A document with two levels. Its names are digits, so that JSON has them in the same order on both sides. */
+import { Record, Schema } from "effect"
+import { DDoc } from "@weft/domain"
+import { type Argument, field, oneOf, suffix } from "./arguments.ts"
+import { fails, kind, rowsFor } from "./Kind.ts"
+import type { Value } from "./schemas.ts"
+
+type Tree<Leaf> = Record<string, Record<string, Leaf>>
+
+const { read, write } = rowsFor<DDoc.DDoc<Tree<Value>>, Tree<string>>()
+
+const name = oneOf("0", "0", "1", "2")
+
+const recordOf = <A, B>(item: Argument<A, B>): Argument<Record<string, A>, Record<string, B>> => ({
+  draw: (dice) => Object.fromEntries(dice.subset(["0", "1"], 0.6).map((name) => [name, item.draw(dice)])),
+  pass: (record, schemas) => Record.map(record, (each) => item.pass(each, schemas))
+})
+
+const fieldSuffix: typeof suffix = {
+  ...suffix,
+  pass: (text, schemas) => suffix.pass(text, { ...schemas, makeValue: schemas.makeField })
+}
+
+export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
+  declare: ({ field, makeField, name, use }) => {
+    const value = Schema.Record(Schema.String, Schema.Record(Schema.String, field))
+    return use(DDoc.make(name, { value, initial: { 0: { 0: makeField("initial") } } }))
+  },
+  empty: { 0: { 0: "initial" } },
+  staples: ["DDoc.update"],
+  rows: {
+    contents: read(
+      [],
+      (h) => h.get,
+      ({ data }) => data
+    ),
+    "DDoc.get a part": read(
+      [name],
+      (h, part) => h.at(part).get,
+      ({ data }, part) => data[part]
+    ),
+    "DDoc.get a leaf": read(
+      [name, name],
+      (h, part, leaf) => h.at(part).at(leaf).get,
+      ({ data }, part, leaf) => data[part]?.[leaf]
+    ),
+    "DDoc.set": write(
+      [recordOf(recordOf(field))],
+      (h, tree) => h.set(tree),
+      (m, tree) => void (m.data = tree)
+    ),
+    "DDoc.set a part": write(
+      [name, recordOf(field)],
+      (h, part, leaves) => h.at(part).set(leaves),
+      ({ data }, part, leaves) => void (data[part] = leaves)
+    ),
+    "DDoc.set no part": write(
+      [name],
+      (h, part) => h.at(part).set(undefined),
+      ({ data }, part) => void delete data[part]
+    ),
+    "DDoc.set a leaf": write(
+      [name, name, field],
+      (h, part, leaf, value) => h.at(part).at(leaf).set(value),
+      ({ data }, part, leaf, value) =>
+        data[part] === undefined ? fails("InvalidInput") : void (data[part][leaf] = value)
+    ),
+    "DDoc.update": write(
+      [name, name, fieldSuffix],
+      (h, part, leaf, append) => h.at(part).update((old) => ({ ...old, [leaf]: append(old?.[leaf]) })),
+      ({ data }, part, leaf, suffix) => {
+        data[part] = { ...data[part], [leaf]: (data[part]?.[leaf] ?? "") + suffix }
+      }
+    )
+  }
+})

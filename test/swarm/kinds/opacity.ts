@@ -1,0 +1,58 @@
+/**
+ * Invariants that each attempt checks by itself. The model can't judge an attempt that may have read writes of its
+ * process that were never committed, but even such an attempt must see one state.
+ */
+import { Context, Effect, Schema } from "effect"
+import { DMap } from "@weft/domain"
+import { oneOf, small, value } from "./arguments.ts"
+import { kind, rowsFor, type Work } from "./Kind.ts"
+import { toPlain, type Value } from "./schemas.ts"
+import * as Table from "./Table.ts"
+
+/** Reports a broken invariant. An error would vanish with the attempt. */
+export class OnTornRead extends Context.Service<OnTornRead, (message: string) => void>()("swarm/OnTornRead") {}
+
+/** Runs two reads that must have the same result, and returns it. */
+export const agree = Effect.fnUntraced(function* (first: Work, second: Work) {
+  const results = [yield* first, yield* second]
+  const [a, b] = results.map((result) => JSON.stringify(toPlain(result)))
+  if (a !== b) (yield* OnTornRead)(`One attempt has read both ${a} and ${b}`)
+  return results[0]
+})
+
+type Twins = DMap.DMap<number, Value>
+
+const { read, write } = rowsFor<Twins, Table.Table>()
+const twinOffset = 10
+const way = oneOf("key", "range")
+
+const getBy = (h: Twins, way: "key" | "range", key: number): Work =>
+  way === "key" ? h.get(key) : Effect.map(h.values({ from: key, until: key + 1 }), ([value]) => value)
+
+/** A map that has each value under two keys. */
+export const twins = kind<Twins, Table.Table>({
+  declare: ({ name, use, values }) => use(DMap.make(name, { key: Schema.Int, ...values })),
+  empty: {},
+  staples: ["setBoth", "getBoth"],
+  rows: {
+    contents: read([], (h) => h.entries({ until: twinOffset }), Table.entries),
+    getOne: read([small, way], (h, key, way) => getBy(h, way, key + twinOffset), Table.get),
+    getBoth: read(
+      [small, way, way, small],
+      (h, key, first, second, millis) =>
+        agree(getBy(h, first, key), Effect.delay(getBy(h, second, key + twinOffset), millis)),
+      Table.get,
+      { runsOnly: "inTransaction" }
+    ),
+    setBoth: write(
+      [small, value],
+      (h, key, value) => h.setMany([key, key + twinOffset].map((each) => [each, value])),
+      Table.set
+    ),
+    removeBoth: write(
+      [small],
+      (h, key) => h.removeMany([key, key + twinOffset]),
+      (m, key) => 2 * Table.removeMany(m, [key])
+    )
+  }
+})

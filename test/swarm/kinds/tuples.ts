@@ -1,0 +1,161 @@
+/** Two tuple spaces whose takes are parts of transactions. `consumers.ts` has the takes that run alone. */
+import { Effect, Schema } from "effect"
+import type { Store } from "@weft/domain"
+import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
+import { type Argument, field, lifetime, oneOf } from "./arguments.ts"
+import { type Declaration, type Expiry, kind, type Model, rowsFor, waits } from "./Kind.ts"
+import type { Value } from "./schemas.ts"
+
+export type Tuple<V = string> = readonly [number, number, V]
+export type Space = TupleSpace.TupleSpace<Tuple<Value>, {}, Store>
+
+/** `null` matches any number. */
+export type Template = readonly [number | null, number | null]
+
+const { any } = TupleSpace
+export const everything = [any, any, any] as const
+
+export const tuple: Argument<Tuple, Tuple<Value>> = {
+  draw: (dice) => [dice.below(2), dice.below(2), field.draw(dice)],
+  pass: ([a, b, text], schemas) => [a, b, field.pass(text, schemas)]
+}
+
+export const template: Argument<Template, readonly [number | TupleSpace.Any, number | TupleSpace.Any, TupleSpace.Any]> =
+  {
+    draw: (dice) => [dice.pick([0, 1, null]), dice.pick([0, 1, null, null])],
+    pass: ([a, b]) => [a ?? any, b ?? any, any]
+  }
+
+export const matches = (template: Template, fields: ReadonlyArray<unknown>) =>
+  template.every((wanted, i) => wanted === null || wanted === fields[i])
+
+export const declareSpace = ({ field, name, use }: Declaration, maxReturns: number): Space =>
+  use(StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.Int, Schema.Int, field]), maxReturns }))
+
+type Side = "left" | "right"
+type Stored = Array<{ readonly tuple: Tuple; readonly expiry: Expiry | undefined }>
+
+/** A removed tuple leaves `null`, so that a requeue finds its place. */
+type Spaces = Record<Side | "dead", Array<Stored[number] | null>>
+
+const { read, write } = rowsFor<Record<Side, Space>, Spaces>()
+
+const side = oneOf("left", "left", "left", "right")
+
+const find = ({ data, isAlive }: Model<Spaces>, side: keyof Spaces, template: Template, limit = Infinity): Stored => {
+  const found: Stored = []
+  for (const each of data[side])
+    if (
+      each !== null &&
+      found.length < limit &&
+      matches(template, each.tuple) &&
+      isAlive([side, each.tuple], each.expiry)
+    )
+      found.push(each)
+  return found
+}
+
+const take: typeof find = (model, side, template, limit) => {
+  const found = find(model, side, template, limit)
+  for (const each of found) model.data[side][model.data[side].indexOf(each)] = null
+  return found
+}
+
+const tuplesOf = (found: Stored) => found.map(({ tuple }) => tuple)
+
+const addAll = ({ data }: Model<Spaces>, side: Side, found: Stored) => {
+  data[side].push(...found.map((each) => ({ ...each })))
+  return found.length
+}
+
+export const spaces = kind<Record<Side, Space>, Spaces>({
+  declare: (declaration) => ({
+    left: declareSpace(declaration, 1),
+    right: declareSpace({ ...declaration, name: `${declaration.name}Right` }, 1)
+  }),
+  empty: { left: [], right: [], dead: [] },
+  staples: ["TupleSpace.out", "TupleSpace.takeIfPresent"],
+  isPermanent: true,
+  rows: {
+    contents: read(
+      [],
+      (h) => Effect.all([h.left.readAll(everything), h.right.readAll(everything)]),
+      (m) => [find(m, "left", [null, null]), find(m, "right", [null, null])].map(tuplesOf),
+      { runsOnly: "inTransaction" }
+    ),
+    returnTooOften: write(
+      [tuple],
+      (h, tuple) =>
+        Effect.tap(h.left.out(tuple), Effect.replicateEffect(Effect.scoped(h.left.takeLeased(everything)), 2)),
+      ({ data }, tuple) => void data.dead.push({ tuple, expiry: undefined }),
+      { runsOnly: "inSetup" }
+    ),
+    "TupleSpace.read": read(
+      [side, template],
+      (h, side, template) => h[side].read(template),
+      (m, ...args) => find(m, ...args, 1)[0]?.tuple ?? waits,
+      { runsOnly: "inTransaction", mayWait: true }
+    ),
+    "TupleSpace.readIfPresent": read(
+      [side, template],
+      (h, side, template) => h[side].readIfPresent(template),
+      (m, ...args) => find(m, ...args, 1)[0]?.tuple
+    ),
+    "TupleSpace.readAll": read(
+      [side, template],
+      (h, side, template) => h[side].readAll(template),
+      (m, ...args) => tuplesOf(find(m, ...args))
+    ),
+    "TupleSpace.count": read(
+      [side, template],
+      (h, side, template) => h[side].count(template),
+      (m, ...args) => find(m, ...args).length
+    ),
+    // A transaction that waits does not join the queue of takers.
+    "TupleSpace.interests": read(
+      [],
+      (h) => h.left.interests,
+      () => []
+    ),
+    "TupleSpace.out": write(
+      [side, tuple, lifetime],
+      (h, side, tuple, life) => h[side].out(tuple, life),
+      (m, side, tuple, life) => void m.data[side].push({ tuple, expiry: m.expiryAfter(life.timeToLive) })
+    ),
+    "TupleSpace.take": write(
+      [side, template],
+      (h, side, template) => h[side].take(template),
+      (m, ...args) => take(m, ...args, 1)[0]?.tuple ?? waits,
+      { runsOnly: "inTransaction", mayWait: true }
+    ),
+    "TupleSpace.takeIfPresent": write(
+      [side, template],
+      (h, side, template) => h[side].takeIfPresent(template),
+      (m, ...args) => take(m, ...args, 1)[0]?.tuple,
+      { runsOnly: "inTransaction" }
+    ),
+    "TupleSpace.takeAll": write(
+      [side, template],
+      (h, side, template) => h[side].takeAll(template),
+      (m, ...args) => tuplesOf(take(m, ...args)),
+      { runsOnly: "inTransaction" }
+    ),
+    "TupleSpace.takeDeadLetters": write(
+      [],
+      (h) => h.left.takeDeadLetters,
+      (m) => tuplesOf(take(m, "dead", [null, null])),
+      { runsOnly: "inTransaction" }
+    ),
+    "TupleSpace.collect": write(
+      [template],
+      (h, template) => h.left.collect(template, h.right),
+      (m, template) => addAll(m, "right", take(m, "left", template))
+    ),
+    // In one direction only, or the number of tuples would grow exponentially.
+    "TupleSpace.copyCollect": write(
+      [template],
+      (h, template) => h.left.copyCollect(template, h.right),
+      (m, template) => addAll(m, "right", find(m, "left", template))
+    )
+  }
+})

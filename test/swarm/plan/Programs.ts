@@ -1,0 +1,111 @@
+/** Draws the operations and steps of one plan, from the subset of rows and shapes that the plan has. */
+import type { Dice } from "../kinds/arguments.ts"
+import type { Row } from "../kinds/Kind.ts"
+import { type KindName, kinds } from "../kinds/kinds.ts"
+import { type Operation, rowOf, type Step, type Steps } from "./Plan.ts"
+
+export const shapes = ["sleep", "fail", "nested", "concurrent", "interrupted", "orElse"] as const
+
+const maxDepth = 2
+
+type RowsByKind = ReadonlyArray<ReadonlyArray<Pick<Operation, "on" | "row">>>
+type Test = (row: Row) => boolean
+
+export const runsAlone: Test = ({ runsOnly }) => runsOnly === undefined || runsOnly === "alone"
+export const joins: Test = ({ runsOnly }) => runsOnly === undefined || runsOnly === "inTransaction"
+export const isQuery: Test = (row) => joins(row) && !row.isWrite && row.mayWait !== true
+
+export class Programs {
+  private readonly dice: Dice
+  /** A row that occurs several times is drawn more often. */
+  private readonly rowsByKind: RowsByKind
+  private readonly shapes: ReadonlyArray<(typeof shapes)[number]>
+  private readonly viewed: ReadonlyArray<Operation>
+  private readonly drawn: Array<Operation> = []
+  private readonly repeatChance: number
+  private readonly shapeChance: number
+
+  constructor(dice: Dice, names: ReadonlyArray<KindName>) {
+    this.dice = dice
+    this.rowsByKind = names.map((on) => {
+      const { staples, rows } = kinds[on]
+      const chosen = dice.subset(Object.keys(rows), dice.pick([0.2, 0.5, 1]))
+      const moreStaples = dice.times(0, chosen.length >> 1, () => dice.pick(staples))
+      // One write is much more common than the others. If it removes data, the collection is often empty.
+      const common = dice.pick(Object.keys(rows).filter((row) => rows[row]!.isWrite))
+      const repeats = dice.times(0, chosen.length + 2, () => common)
+      return ["contents", ...chosen, ...staples, ...moreStaples, ...repeats].map((row) => ({ on, row }))
+    })
+    this.shapes = dice.subset(shapes, dice.pick([0.3, 0.6]))
+    this.shapeChance = dice.pick([0.15, 0.3, 0.5])
+    this.repeatChance = dice.pick([0, 0.2, 0.5])
+    this.viewed = dice.chance(0.4) ? dice.times(1, 2, () => this.operation(isQuery)) : []
+  }
+
+  operationOf(on: KindName, row: string): Operation {
+    const args = rowOf({ on, row }).args.map(({ draw }) => draw(this.dice))
+    return { is: "operation", id: this.dice.fresh(), on, row, args }
+  }
+
+  operation(test: Test, rowsByKind = this.rowsByKind): Operation {
+    const { dice } = this
+    // Only a read that is repeated finds its range in a cache, or in its own transaction.
+    const recent = this.drawn.slice(-4).filter((each) => isQuery(rowOf(each)) && test(rowOf(each)))
+    if (recent.length > 0 && dice.chance(this.repeatChance)) return { ...dice.pick(recent), id: dice.fresh() }
+    const choices = rowsByKind
+      .map((rows) => rows.filter((each) => test(rowOf(each))))
+      .filter(({ length }) => length > 0)
+    if (choices.length === 0) return this.operationOf("map", "contents")
+    const { on, row } = dice.pick(dice.pick(choices))
+    this.drawn.push(this.operationOf(on, row))
+    return this.drawn.at(-1)!
+  }
+
+  steps(test: Test, min: number, max: number, depth = 0): Steps {
+    return this.dice.times(min, max, () => this.step(test, depth))
+  }
+
+  /** Two branches on one collection. */
+  private rivals(test: Test): Steps {
+    const rows = this.dice.pick(this.rowsByKind)
+    const staples = rows.filter(({ on, row }) => row === "contents" || kinds[on].staples.includes(row))
+    const chosen = [this.dice.pick([rows, staples])]
+    return [this.branch(test, chosen), this.branch(test, chosen)]
+  }
+
+  /** The pause lets another branch run between its operations. */
+  private branch(test: Test, rows: RowsByKind): Step {
+    const pause: Step = { is: "sleep", millis: this.dice.pick([0, 1, 5]) }
+    return {
+      is: "nested",
+      steps: [this.operation(test, rows), pause, ...this.dice.times(0, 2, () => this.operation(test, rows))]
+    }
+  }
+
+  private step(test: Test, depth: number): Step {
+    const { dice } = this
+    if (this.viewed.length > 0 && dice.chance(0.25))
+      return { ...dice.pick(this.viewed), id: dice.fresh(), isViewed: true }
+    if (this.shapes.length === 0 || depth === maxDepth || !dice.chance(this.shapeChance)) return this.operation(test)
+    const inner = (min = 1) => this.steps(test, min, 3, depth + 1)
+    const is = dice.pick(this.shapes)
+    switch (is) {
+      case "sleep":
+        return { is, millis: dice.pick([0, 1, 3, 10, 70]) }
+      case "fail":
+        return dice.chance(0.4) ? { is } : this.operation(test)
+      case "nested":
+        return { is, steps: [...inner(), ...dice.subset([{ is: "fail" }], 0.3)] }
+      case "concurrent":
+        // The checker tries each order of the branches, so an inner step has only two.
+        return {
+          is,
+          steps: depth === 0 && dice.chance(0.5) ? inner(2) : this.rivals(test)
+        }
+      case "interrupted":
+        return { is, millis: dice.pick([0.5, 2, 6]), steps: inner() }
+      case "orElse":
+        return { is, steps: [...inner(), ...dice.subset([{ is: "retry" }])], others: inner() }
+    }
+  }
+}

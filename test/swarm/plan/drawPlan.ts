@@ -1,0 +1,182 @@
+/**
+ * Draws the plan of a seed. Each seed has only a subset of all features ("swarm testing", Groce et al. 2012). With all
+ * of them at once, some would hide the faults of others: a map that is often cleared never grows.
+ */
+import { Record } from "effect"
+import { badNetwork, type Fault } from "../../../packages/domain/testing/FaultyBackend.ts"
+import { smallValues } from "../constants.ts"
+import { Dice } from "../kinds/arguments.ts"
+import { type KindName, kindNames, kinds } from "../kinds/kinds.ts"
+import { keySchemas, valueSchemas } from "../kinds/schemas.ts"
+import {
+  type Call,
+  type Event,
+  type Link,
+  mayWait,
+  type Operation,
+  type Plan,
+  type Process,
+  rowOf,
+  type Watcher
+} from "./Plan.ts"
+import { isQuery, joins, Programs, runsAlone } from "./Programs.ts"
+
+/** These kinds have the most code or the most conflicts, so they come more often. */
+const favourites: ReadonlyArray<KindName> = [
+  "map",
+  "map",
+  "indexedMap",
+  "indexedMap",
+  "indexedMap",
+  "uniqueMap",
+  "summedMap",
+  "summedMap",
+  "ref",
+  "document",
+  "jobs",
+  "jobs"
+]
+
+const drawProcesses = (dice: Dice, names: ReadonlyArray<KindName>): Array<Process> => {
+  const mixed: Array<Link> = ["cached", ...dice.subset(["cached", "uncached", "memory", "file"], 0.35)]
+  const links: Array<Link> = dice.chance(0.25)
+    ? [dice.pick(["memory", "file", "uncached"] as const)]
+    : dice.chance(0.13)
+      ? [dice.pick(mixed), "raw", "typed"]
+      : mixed
+  const hasIndexes = names.includes("indexedMap") || names.includes("summedMap")
+  const lacks = [...dice.subset(["indexes"], hasIndexes ? 0.5 : 0), ...dice.subset(["migration"], 0.2)]
+  return dice.times(dice.pick([1, 2]), 3, (i) => {
+    const link = dice.pick(links)
+    return { name: `p${i}`, link, lacks: link === "typed" ? [] : dice.subset(lacks, i === 0 ? 1 : 0.25) }
+  })
+}
+
+/** Returns a function that draws calls. The shares of their forms are the same for the whole plan. */
+const callsOf = (dice: Dice, programs: Programs, paceMillis: number) => {
+  const aloneShare = dice.pick([0.05, 0.3, 0.6, 0.9])
+  const lockedShare = dice.chance(0.2) ? 0.5 : 0
+  const awaitShare = dice.pick([0, 0, 0.2])
+  const maxSteps = dice.pick([2, 3, 4, 6])
+  const general = [...dice.subset(["tripled"]), ...dice.subset(["interrupt"], 0.3), ...dice.subset(["underLock"], 0.15)]
+  const options = dice.subset(["timeout", "schedule"], 0.35)
+  const drawBody = (isReader: boolean): Pick<Call, "form" | "modifiers" | "steps"> => {
+    if (dice.chance(aloneShare)) {
+      const operation = programs.operation((row) => runsAlone(row) && !(isReader && row.isWrite))
+      return { form: "alone", modifiers: [], steps: [operation] }
+    }
+    const steps = programs.steps(isReader ? isQuery : joins, 1, maxSteps)
+    if (dice.chance(lockedShare)) return { form: "runLocked", modifiers: ["onCommit"], steps }
+    const form = dice.pick(["transact", "versioned", "versioned"] as const)
+    const modifiers = [...dice.subset(["label", "onCommit"]), ...dice.subset(options, 0.15)]
+    if (dice.chance(awaitShare))
+      return { form, modifiers, steps: [{ ...programs.operation(isQuery), isAwaited: true }, ...steps.slice(1)] }
+    return { form, modifiers: [...modifiers, ...dice.subset(["readOnly"], isReader ? 0.4 : 0)], steps }
+  }
+  return (process: string, fiber: number, isReader: boolean): Call => {
+    const { form, modifiers, steps } = drawBody(isReader)
+    // A call that waits under a lock would block the call that could wake it.
+    const more = dice
+      .subset(general, form === "alone" ? 0.25 : 0.1)
+      .filter((each) => each !== "underLock" || !mayWait(steps))
+    const times = { delayMillis: dice.below(paceMillis + 1), limitMillis: dice.pick([1, 2, 4, 9, 30]) }
+    return { process, fiber, ...times, form, modifiers: [...modifiers, ...more], steps }
+  }
+}
+
+const drawWatcher = (dice: Dice, programs: Programs, on: KindName, process: string): Watcher => {
+  const { changes, followers } = kinds[on]
+  const common = { process, delayMillis: dice.below(60), lagMillis: dice.pick([0, 0, 5, 50]) }
+  if (followers !== undefined && dice.chance(0.4))
+    return { ...common, is: "follow", steps: [programs.operationOf(on, dice.pick(Object.keys(followers)))] }
+  if (changes !== undefined && dice.chance(0.3))
+    return { ...common, is: "changes", steps: [programs.operationOf(on, "contents")] }
+  return { ...common, is: "live", steps: dice.times(1, 3, () => programs.operation(isQuery)) }
+}
+
+const drawEvents = (
+  dice: Dice,
+  names: ReadonlyArray<KindName>,
+  processes: ReadonlyArray<Process>,
+  paceMillis: number
+): Array<Event> => {
+  const { lacks } = processes[0]!
+  const chosen = [
+    ...dice.subset(["deploy", "kill", "pause", "idle", dice.pick(["newEpoch", "move", "move", "drop"] as const)], 0.2),
+    ...dice.subset(["export", "check"], 0.1),
+    ...dice.subset(["killServer"], processes.some(({ link }) => link === "raw" || link === "typed") ? 0.5 : 0),
+    ...dice.subset(["deploy", "dropIndexes"], lacks.includes("indexes") ? 0.6 : 0),
+    ...dice.subset(["deploy", "migrate"], lacks.includes("migration") ? 0.8 : 0)
+  ]
+  return chosen.flatMap((is) =>
+    dice.times(1, is === "move" || is === "drop" ? 1 : 2, () => ({
+      is,
+      atMillis: dice.below(120 + 10 * paceMillis),
+      process: dice.pick(processes).name,
+      on: dice.pick(names),
+      forMillis: dice.pick(is === "idle" ? [1_000, 10_000, 31_000] : [5, 80, 1_200, 12_000])
+    }))
+  )
+}
+
+const drawSetup = (dice: Dice, programs: Programs, on: KindName): Array<Operation> => {
+  const { staples, rows } = kinds[on]
+  const special = Object.keys(rows).filter((row) => rows[row]!.runsOnly === "inSetup")
+  const filling = dice
+    .times(0, dice.pick([0, 3, 6]), () => dice.pick(staples))
+    .filter((row) => runsAlone(rowOf({ on, row })) && rowOf({ on, row }).mayWait !== true)
+  return [...dice.subset(special), ...filling].map((row) => programs.operationOf(on, row))
+}
+
+/** The limits of indexes matter mostly while one is deployed, so such a plan lowers most of them. */
+const drawConstants = (dice: Dice, deploysIndex: boolean): Plan["constants"] => {
+  const share = dice.pick([0, 0.15, 0.5, 0.85])
+  return Object.entries(smallValues)
+    .filter(([name]) => dice.chance(deploysIndex && /^index/i.test(name) ? 0.8 : share))
+    .map(([name, values]) => [name, dice.pick(values)])
+}
+
+/** `among` limits the kinds of collection. */
+export const drawPlan = (seed: number, among: ReadonlyArray<KindName> = [...kindNames, ...favourites]): Plan => {
+  const dice = new Dice(seed)
+  const names = [...new Set(dice.shuffle(among).slice(0, dice.pick([1, 1, 1, 2, 2, 2, 3, 3, 5, 10])))]
+  const programs = new Programs(dice, names)
+  const processes = drawProcesses(dice, names)
+  const paceMillis = dice.pick([0, 0, 4, 25])
+  const drawCall = callsOf(dice, programs, paceMillis)
+  const callsIn = ({ name }: Process, i: number) => {
+    const readerShare = dice.pick(i === 0 ? [0.1, 0.3] : [0.1, 0.1, 0.4, 0.9])
+    const fibers = dice.pick([1, 2, 3, 3, 6])
+    return dice.times(10, 30, (n) => drawCall(name, n % fibers, dice.chance(readerShare)))
+  }
+  return {
+    seed,
+    schemas: {
+      key: dice.chance(0.5) ? "plain" : dice.pick(Record.keys(keySchemas)),
+      value: dice.chance(0.2) ? "plain" : dice.pick(Record.keys(valueSchemas))
+    },
+    isShuffled: dice.chance(0.5),
+    hasReports: dice.chance(0.1),
+    hasGroupCommit: dice.chance(0.7),
+    jitterMillis: dice.pick([0, 2, 10]),
+    streamLagMillis: dice.pick([0, 2, 30]),
+    serverLink: dice.pick(["memory", "cached"] as const),
+    faults: dice.chance(0.35) ? dice.subset(Object.entries(badNetwork) as Array<[Fault, number]>) : [],
+    limits: dice.subset(
+      [
+        ["recentCommits", dice.pick([4, 16])],
+        ["batchRequests", 2],
+        ["maxSnapshotBytes", 4_000]
+      ],
+      0.12
+    ),
+    constants: drawConstants(dice, processes[0]!.lacks.includes("indexes")),
+    processes,
+    setup: names.flatMap((on) => drawSetup(dice, programs, on)),
+    calls: processes.flatMap(callsIn),
+    watchers: dice.chance(0.4)
+      ? dice.times(1, 4, () => drawWatcher(dice, programs, dice.pick(names), dice.pick(processes).name))
+      : [],
+    events: drawEvents(dice, names, processes, paceMillis)
+  }
+}

@@ -1,0 +1,25 @@
+/** Runs a plan, and checks its history. */
+import { check } from "./check/check.ts"
+import type { Failure, History } from "./check/History.ts"
+import { setConstants } from "./constants.ts"
+import type { Plan } from "./plan/Plan.ts"
+import { forRealStore, runOnStore } from "./run/real.ts"
+import { runSimulated } from "./run/simulated.ts"
+
+export interface Played {
+  readonly plan: Plan
+  readonly history: History
+  readonly failure: Failure | undefined
+}
+
+/** By how much a process may be wrong about the store's time. */
+const clockErrorMillis = { simulated: 2, real: 20 }
+
+/** With a URL, the plan runs on that store. */
+export const play = async (given: Plan, url?: string): Promise<Played> => {
+  const plan = url === undefined ? given : forRealStore(given)
+  setConstants(new Map(plan.constants))
+  const history = await (url === undefined ? runSimulated(plan) : runOnStore(plan, url))
+  history.situations.add(`keys ${plan.schemas.key}`).add(`values ${plan.schemas.value}`)
+  return { plan, history, failure: check(plan, history, clockErrorMillis[url === undefined ? "simulated" : "real"]) }
+}

@@ -1,0 +1,217 @@
+/** Makes one call in its form, and adds what it has seen to the history. */
+import { Cause, Effect, Exit, Schedule } from "effect"
+import { Store, StoreError, Tx } from "@weft/domain"
+import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
+import { type Ending, type Instant, type Observation, type Results } from "../check/History.ts"
+import type { Work } from "../kinds/Kind.ts"
+import { type Call, hasEvent, hasOutages, mayWait, mayWrite, operationsOf, rowOf, type Steps } from "../plan/Plan.ts"
+import { type Actor, reportError } from "./Actor.ts"
+import { transactOnServer } from "./api.ts"
+import { plannedFailure, tagOf } from "./Application.ts"
+
+export type CallBody = Pick<Call, "form" | "modifiers" | "limitMillis" | "steps">
+
+interface Attempt {
+  readonly start: Instant
+  readonly results: Results
+  /** How many of the call's steps it has finished. */
+  finished: number
+  hasWrites: boolean
+}
+
+/** The errors that a call asks for. */
+const modifiersByError: Readonly<Record<string, Call["modifiers"][number]>> = {
+  TransactionTimeout: "timeout",
+  RetriesExhausted: "schedule",
+  TimeoutError: "interrupt"
+}
+
+export class RunningCall {
+  readonly who: string
+  readonly call: CallBody
+  readonly start: Instant
+  /** Set once the call is in the history. */
+  observation: Observation | undefined
+  private readonly actor: Actor
+  /** All calls that the process has begun. */
+  private readonly siblings: ReadonlyArray<RunningCall>
+  private attempt: Attempt
+  private mayHaveCommitted = false
+  private version: number | undefined
+  private commitHooks = 0
+
+  constructor(actor: Actor, call: CallBody, siblings: ReadonlyArray<RunningCall> = []) {
+    this.who = [actor.application.name, call.form, ...call.modifiers].join(" ")
+    this.actor = actor
+    this.call = call
+    this.siblings = siblings
+    this.start = actor.history.now()
+    this.attempt = { start: this.start, results: {}, finished: 0, hasWrites: false }
+  }
+
+  run(): Work {
+    const { application, history } = this.actor
+    const { form, limitMillis, modifiers, steps } = this.call
+    for (const each of [form, ...modifiers]) history.situations.add(`form ${each}`)
+    let work = Effect.suspend(() => this.inForm())
+    if (modifiers.includes("underLock"))
+      work = application.locks[mayWrite(steps) ? "write" : "read"]("/calls").withLock(work)
+    if (modifiers.includes("interrupt")) work = Effect.timeout(work, limitMillis)
+    return Effect.exit(Effect.onExit(work, (exit) => Effect.sync(() => this.end(exit))))
+  }
+
+  /** Records that the outcome will never be known, as after the death of the process. */
+  abandon(
+    isInterrupted = this.call.modifiers.includes("interrupt") || this.call.modifiers.includes("underLock")
+  ): void {
+    if (this.observation !== undefined) return
+    const { unknownTakes } = this.actor.history
+    const [first] = operationsOf(this.call.steps)
+    const takes = first && rowOf(first).takes
+    if (first && takes) unknownTakes.set(first.on, (unknownTakes.get(first.on) ?? 0) + takes.max)
+    this.record({ ending: this.mayHaveCommitted && takes === undefined ? "unknown" : "refused", isInterrupted })
+  }
+
+  /** At the end of a run, a call may still run only if the model makes it wait, too. */
+  audit(): void {
+    if (this.observation !== undefined) return
+    const { history } = this.actor
+    if (!mayWait(this.call.steps))
+      history.fail("stall", `${this.who} at ${this.start.millis.toFixed(1)} ms has not ended`)
+    history.situations.add("a call still waits at the end")
+    this.record({ ending: "waits", start: history.now() })
+  }
+
+  private inForm(): Work<Ending> {
+    const { application, remote } = this.actor
+    const { form, steps } = this.call
+    this.mayHaveCommitted = form === "alone" || remote !== undefined
+    if (remote !== undefined && (form !== "alone" || operationsOf(steps).some((each) => rowOf(each).needsStore)))
+      return Effect.map(transactOnServer(remote, steps), ({ ending, results }) => {
+        Object.assign(this.attempt.results, results)
+        return ending
+      })
+    const work = form === "alone" ? application.perform(steps, this.attempt.results) : this.transaction()
+    return Effect.catchIf(
+      Effect.as(work, "done" as const),
+      (error) => error === plannedFailure,
+      () => Effect.succeed("failed" as const)
+    )
+  }
+
+  private transaction(): Work {
+    const { form, limitMillis, modifiers, steps } = this.call
+    const options: Tx.Options = {
+      ...(modifiers.includes("label") && { label: `${steps.length} steps` }),
+      ...(modifiers.includes("readOnly") && { readOnly: true }),
+      ...(modifiers.includes("timeout") && { timeout: limitMillis }),
+      ...(modifiers.includes("schedule") && { retry: Schedule.recurs(limitMillis % 5) })
+    }
+    if (form === "runLocked") return Store.runLocked(this.body())
+    if (form === "transact") return Tx.transactWith(this.body(), options)
+    return Effect.map(Tx.versioned(this.body(), options), ({ version }) => {
+      if (this.attempt.hasWrites) this.version = version
+      else this.observeSnapshot("at its version", steps, version)
+    })
+  }
+
+  private body(): Work {
+    return Effect.gen({ self: this }, function* () {
+      const { application, history } = this.actor
+      this.observeDiscardedAttempt()
+      const attempt: Attempt = { start: history.now(), results: {}, finished: 0, hasWrites: false }
+      this.attempt = attempt
+      for (const step of this.call.steps) {
+        yield* application.perform([step], attempt.results)
+        attempt.finished++
+      }
+      // The public API tells neither of these, but they spare the checker most of its search.
+      const { journal, transaction } = attemptOf(yield* Effect.fiber)!
+      attempt.hasWrites = journal.hasWrites
+      this.mayHaveCommitted ||= attempt.hasWrites
+      if (!this.call.modifiers.includes("onCommit")) return
+      yield* Tx.onCommit(
+        Effect.sync(() => {
+          this.commitHooks++
+          if (attempt.hasWrites) this.version = transaction.committedAt
+        })
+      )
+    })
+  }
+
+  /** Opacity: a discarded attempt has also seen one state of the store, unless it has read uncommitted writes of its process. */
+  private observeDiscardedAttempt(): void {
+    const { finished, start } = this.attempt
+    const wasWriting = ({ mayHaveCommitted, observation }: RunningCall) =>
+      mayHaveCommitted &&
+      (observation === undefined || observation.ending === "unknown" || observation.end.tick > start.tick)
+    if (
+      finished === 0 ||
+      this.siblings.some((other) => other !== this && wasWriting(other) && mayWrite(other.call.steps))
+    )
+      return
+    this.actor.history.situations.add("a discarded attempt is checked")
+    this.observeSnapshot("in a discarded attempt", this.call.steps.slice(0, finished))
+  }
+
+  /** Records steps that have changed nothing, and may have read a state from before the call. */
+  private observeSnapshot(when: string, steps: Steps, version?: number): void {
+    const { results, start } = this.attempt
+    const who = `${this.who}, ${when}`
+    this.actor.history.observe({
+      who,
+      steps,
+      start: { ...start, tick: 0 },
+      ending: "discarded",
+      results,
+      version
+    })
+  }
+
+  private end(exit: Exit.Exit<Ending, unknown>): void {
+    if (this.observation !== undefined) return
+    const { commitHooks, version } = this
+    const { finished, hasWrites, results, start } = this.attempt
+    const isReader = finished > 0 && !hasWrites
+    const isDone = Exit.isSuccess(exit) && exit.value === "done"
+    if (commitHooks > 1 || (isDone && finished > 0 && this.call.modifiers.includes("onCommit") && commitHooks === 0))
+      this.actor.history.fail("wrong commit", `${this.who} has run its onCommit ${commitHooks} times`)
+    if (Exit.isFailure(exit)) this.endWithError(exit.cause)
+    else
+      this.record({
+        ending: exit.value,
+        results,
+        version,
+        isReader,
+        start: hasWrites ? start : { ...this.start, millis: start.millis }
+      })
+  }
+
+  private endWithError(cause: Cause.Cause<unknown>): void {
+    const { history, plan } = this.actor
+    const error = Cause.squash(cause)
+    const modifier = modifiersByError[tagOf(error)]
+    if (modifier !== undefined && this.call.modifiers.includes(modifier))
+      history.situations.add(`error ${tagOf(error)}`)
+    else reportError(this.actor, this.who, cause)
+
+    const [first] = operationsOf(this.call.steps)
+    const isInterrupted = Cause.hasInterruptsOnly(cause) || modifier === "interrupt"
+    const isRequeued =
+      isInterrupted && first && rowOf(first).takes?.isUndone && !hasOutages(plan) && !hasEvent(plan, "drop")
+    const isRefused =
+      error instanceof StoreError ? !error.reason.mayHaveTakenEffect : modifier === "timeout" || modifier === "schedule"
+    if (isRefused || isRequeued) this.record({ ending: "refused" })
+    else if (this.commitHooks > 0) this.record({ ending: "done", results: this.attempt.results })
+    else this.abandon(isInterrupted || tagOf(error) === "LockLost")
+  }
+
+  private record(outcome: Pick<Observation, "ending"> & Partial<Observation>): void {
+    this.observation = this.actor.history.observe({
+      who: this.who,
+      steps: this.call.steps,
+      start: this.start,
+      ...outcome
+    })
+  }
+}

@@ -1,0 +1,144 @@
+/**
+ * The views, live queries, followers and change streams of one process. Each result must be of a state since the
+ * watcher's start, and not older than the one before. At the end of a run, the latest one must be current.
+ */
+import { Cause, Effect, Stream } from "effect"
+import { type Changes, type StoreError, Tx, View } from "@weft/domain"
+import { type Observation, type Results } from "../check/History.ts"
+import type { Followed, Work } from "../kinds/Kind.ts"
+import { kinds } from "../kinds/kinds.ts"
+import { numberOf, textOf, toPlain } from "../kinds/schemas.ts"
+import type { Operation, Steps, Watcher } from "../plan/Plan.ts"
+import { type Actor, reportError } from "./Actor.ts"
+import { viewName } from "./Application.ts"
+
+interface Watched {
+  readonly who: string
+  readonly steps: Steps
+  /** Returns `undefined` if the watcher has reported an error instead. */
+  latest: () => Results | undefined
+}
+
+const consume = <A>(stream: Stream.Stream<A, unknown, any>, { lagMillis }: Watcher, handle: (item: A) => void): Work =>
+  Stream.runForEachArray(stream, (items) => {
+    items.forEach(handle)
+    return lagMillis === 0 ? Effect.void : Effect.sleep(lagMillis)
+  })
+
+const show = (change: object): string => ("error" in change ? String(change.error) : JSON.stringify(toPlain(change)))
+
+export class Watchers {
+  private readonly actor: Actor
+  private readonly running = new Set<Watched>()
+
+  constructor(actor: Actor) {
+    this.actor = actor
+  }
+
+  view(operation: Operation): Work {
+    const { application } = this.actor
+    return this.supervise("view", [operation], (watched) =>
+      Effect.map(View.make(application.invoke(operation) as Effect.Effect<string, StoreError, any>), (view) => {
+        application.views.set(viewName(operation), view)
+        watched.latest = () => {
+          const { error, value } = view.ref.value
+          return error === undefined
+            ? { [operation.id]: value }
+            : void reportError(this.actor, watched.who, Cause.fail(error))
+        }
+      })
+    )
+  }
+
+  watch(watcher: Watcher): Work {
+    return Effect.delay(
+      this.supervise(watcher.is, watcher.steps, (watched) => this[watcher.is](watcher, watched)),
+      watcher.delayMillis
+    )
+  }
+
+  audit(): void {
+    const { history } = this.actor
+    for (const { latest, steps, who } of this.running)
+      history.observe({ who: `${who}, at the end`, steps, start: history.now(), ending: "done", results: latest() })
+  }
+
+  private supervise(name: string, steps: Steps, run: (watched: Watched) => Work): Work {
+    const { application, history } = this.actor
+    if (application.supported(steps).length < steps.length) return Effect.void
+    const watched: Watched = { who: `${application.name} ${name}`, steps, latest: () => ({}) }
+    history.situations.add(`watcher ${name}`)
+    this.running.add(watched)
+    return Effect.catchCause(
+      Effect.suspend(() => run(watched)),
+      (cause) =>
+        Effect.sync(() => {
+          this.running.delete(watched)
+          reportError(this.actor, watched.who, cause)
+        })
+    )
+  }
+
+  private observer({ steps, who }: Watched) {
+    const { history } = this.actor
+    const start = history.now()
+    let follows: Observation | undefined
+    return (results: Results, version?: number) => {
+      follows = history.observe({ who, steps, start, ending: "done", results, follows, version })
+    }
+  }
+
+  private live(watcher: Watcher, watched: Watched): Work {
+    const { application, remote } = this.actor
+    const observe = this.observer(watched)
+    const stream =
+      remote?.query.live({ steps: JSON.stringify(watcher.steps) }) ?? Tx.live(application.query(watcher.steps))
+    return consume(stream, watcher, (json) => {
+      observe(JSON.parse(json))
+      watched.latest = () => JSON.parse(json)
+    })
+  }
+
+  private follow(watcher: Watcher, watched: Watched): Work {
+    const { application, history } = this.actor
+    const { id, on, row } = watcher.steps[0]!
+    const observe = this.observer(watched)
+    let copy = new Map<number, string>()
+    const results = () => ({ [id]: JSON.stringify([...copy].sort(([a], [b]) => a - b)) })
+    return consume(kinds[on].followers![row]!(application.handles.get(on)), watcher, (change: Followed) => {
+      watched.latest = results
+      if (change._tag === "Snapshot") {
+        copy = new Map(change.entries.map(([key, value]) => [numberOf(key), textOf(value)]))
+        return observe(results(), change.version)
+      }
+      if (change._tag === "Unreadable") return history.fail("wrong change", `${watched.who}: ${show(change)}`)
+      const key = numberOf(change.key)
+      if (copy.get(key) !== ("oldValue" in change ? textOf(change.oldValue) : undefined))
+        history.fail("wrong change", `${watched.who} has ${copy.get(key)}, and gets ${show(change)}`)
+      if ("value" in change) copy.set(key, textOf(change.value))
+      else copy.delete(key)
+    })
+  }
+
+  /** Between gaps, each change must begin with the value that the last one of its key has left. */
+  private changes(watcher: Watcher, watched: Watched): Work {
+    const { application, history } = this.actor
+    const { on } = watcher.steps[0]!
+    const values = new Map<string, unknown>()
+    this.running.delete(watched)
+    return consume(
+      kinds[on].changes!(application.handles.get(on)),
+      watcher,
+      (change: Changes.Change<unknown, unknown>) => {
+        if (change._tag === "Gap") return values.clear()
+        const key = JSON.stringify(toPlain(change.key))
+        if (
+          change._tag === "Unreadable" ||
+          ("oldValue" in change && values.has(key) && values.get(key) !== toPlain(change.oldValue))
+        )
+          history.fail("wrong change", `${watched.who} has ${values.get(key)}, and gets ${show(change)}`)
+        values.set(key, change._tag === "Added" || change._tag === "Updated" ? toPlain(change.value) : undefined)
+      }
+    )
+  }
+}

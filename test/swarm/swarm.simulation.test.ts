@@ -1,0 +1,58 @@
+/** Runs `npm run swarm` with fixed seeds. It needs a process of its own, because it changes constants of the sources. */
+import { execFile } from "node:child_process"
+import { join } from "node:path"
+import { expect, it } from "vitest"
+import { Situations } from "../../packages/domain/test/support/Situations.ts"
+import { badNetwork } from "../../packages/domain/testing/FaultyBackend.ts"
+import { chooseSeed } from "../../packages/domain/testing/Prng.ts"
+import type { Report } from "./command.ts"
+import { operationNames } from "./kinds/kinds.ts"
+import { keySchemas, valueSchemas } from "./kinds/schemas.ts"
+import { eventNames, forms, links, modifiers } from "./plan/Plan.ts"
+import { shapes } from "./plan/Programs.ts"
+
+const script = join(import.meta.dirname, "../../scripts/swarm.ts")
+
+const expectToPass = async (signal: AbortSignal, seeds: number, ...options: Array<string>): Promise<Report> => {
+  const args = [script, "--json", `--from=${chooseSeed()}`, `--seeds=${seeds}`, "--shrink-seconds=20", ...options]
+  const output = await new Promise<string>((resolve, reject) =>
+    execFile(process.execPath, args, { signal, maxBuffer: Infinity }, (error, stdout) =>
+      stdout === "" ? reject(error) : resolve(stdout)
+    )
+  )
+  const report: Report = JSON.parse(output)
+  for (const { history, seed } of report.failures)
+    expect.fail(`${history}\n\nReplay: npm run swarm -- --from ${seed} --seeds 1 ${options.join(" ")}`)
+  expect(report.seeds).toBe(seeds)
+  return report
+}
+
+const features = {
+  operation: operationNames,
+  keys: Object.keys(keySchemas),
+  values: Object.keys(valueSchemas),
+  form: [...forms, ...modifiers],
+  step: shapes,
+  watcher: ["view", "live", "follow", "changes"],
+  link: links,
+  event: eventNames,
+  fault: Object.keys(badNetwork),
+  error: ["TransactionTimeout", "RetriesExhausted", "TimeoutError"]
+}
+
+it("all data operations of several processes are strictly serializable", async ({ signal }) => {
+  const situations = new Situations([
+    ...Object.entries(features).flatMap(([group, names]) => names.map((name) => `${group} ${name}`)),
+    "a transaction reads a view",
+    "a discarded attempt is checked",
+    "an unknown outcome was a commit",
+    "a call still waits at the end"
+  ])
+  const report = await expectToPass(signal, 200)
+  for (const name of Object.keys(report.situations)) situations.note(name)
+  situations.assertAllReached()
+})
+
+it("a seed repeats its history", async ({ signal }) => {
+  await expectToPass(signal, 15, "--twice")
+})
