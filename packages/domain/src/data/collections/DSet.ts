@@ -39,7 +39,8 @@ export type { Range } from "../schema/KeyRange.ts"
  * A set in a store. Each method is a transaction, or joins the one that it runs in.
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
- * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
+ * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an
+ * interrupted removal, so other callers may briefly find the entry missing, and their removal then has no effect.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */

@@ -232,7 +232,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
  * A map in a store. Each method is a transaction, or joins the one that it runs in.
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
- * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
+ * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an
+ * interrupted removal, so other callers may briefly find the entry missing, and their removal then has no effect.
  *
  * With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes. Each total
  * adds 1 read, 1 write, and up to 2 additions for each key. A key that loses an entry costs 1 more write.
