@@ -60,10 +60,11 @@ describe.each(places)("options %s", (place) => {
 
   it("a nested schedule replaces the program's, but not that of the outer transaction", () =>
     runOn(place, function* (elsewhere) {
-      const nested = () => Tx.transactWith(losing(elsewhere, 2).body, { retry: twice })
+      const nested = (losses = 2) => Tx.transactWith(losing(elsewhere, losses).body, { retry: twice })
       const retry = RetryPolicy.times(0)
       expect(yield* outcomeOf(Effect.provide(Tx.transact(nested()), RetryPolicy.layer(retry)))).toBe("committed")
-      expect(yield* outcomeOf(Tx.transactWith(Effect.ignore(nested()), { retry }))).toBe("RetriesExhausted")
+      // On a remote store, the key is hot and cached by now. So two attempts may end without a conflict.
+      expect(yield* outcomeOf(Tx.transactWith(Effect.ignore(nested(3)), { retry }))).toBe("RetriesExhausted")
     }))
 
   it("each call of one function has its own time", () =>

@@ -17,7 +17,7 @@ export const runOn = (
 ): Promise<void> =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
-    const open = openProcess(place === "in memory" ? server : remote(server))
+    const open = Effect.suspend(() => openProcess(place === "in memory" ? server : remote(server)))
     const [here, other, context] = [yield* open, yield* open, yield* Effect.context<never>()]
     yield* here.run(Effect.gen(() => test((self) => Effect.setContext(other.run(self), context))))
   }).pipe(Effect.scoped, (program) => new Sim({ seed }).run(program))
