@@ -21,7 +21,7 @@ It stops at the first failure, shrinks it, prints it, and saves its plan.
   --from S            the first seed (default: a random one)
   --kinds A,B         only these kinds of collection
   --store URL         run on a real store; NAME in the URL becomes a new name for each run,
-                      as in file:/tmp/NAME.db. The data is not removed
+                      as in file:/tmp/NAME.db. The data is not removed. For Raft, repeat it for each node
   --replay SEED|FILE  run one seed or one saved plan, and print its history
   --shrink-seconds S  how long to shrink a failure (default 60)
   --keep-going        continue after a failure
@@ -51,7 +51,7 @@ const parseOptions = (args: Array<string>) => {
       seeds: text,
       from: text,
       kinds: text,
-      store: text,
+      store: { type: "string", multiple: true },
       replay: text,
       "shrink-seconds": text,
       "keep-going": flag,
@@ -67,7 +67,7 @@ const parseOptions = (args: Array<string>) => {
   }
   const kinds = values.kinds?.split(",") as Array<KindName> | undefined
   if (kinds?.some((name) => !kindNames.includes(name))) throw new Error(`--kinds needs some of ${kindNames.join(", ")}`)
-  if (values.store?.includes("NAME") === false)
+  if (values.store?.some((url) => !url.includes("NAME")))
     throw new Error("--store needs NAME in its URL, because each run needs an empty store")
   if (values.store !== undefined && values.twice) throw new Error("--twice needs simulated time. Leave out --store")
   const planOf = (source: string): Plan =>

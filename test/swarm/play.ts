@@ -15,11 +15,11 @@ export interface Played {
 /** By how much a process may be wrong about the store's time. */
 const clockErrorMillis = { simulated: 2, real: 20 }
 
-/** With a URL, the plan runs on that store. */
-export const play = async (given: Plan, url?: string): Promise<Played> => {
-  const plan = url === undefined ? given : forRealStore(given)
+/** With URLs, the plan runs on their store. */
+export const play = async (given: Plan, urls?: ReadonlyArray<string>): Promise<Played> => {
+  const plan = urls === undefined ? given : forRealStore(given)
   setConstants(new Map(plan.constants))
-  const history = await (url === undefined ? runSimulated(plan) : runOnStore(plan, url))
+  const history = await (urls === undefined ? runSimulated(plan) : runOnStore(plan, urls))
   history.situations.add(`keys ${plan.schemas.key}`).add(`values ${plan.schemas.value}`)
-  return { plan, history, failure: check(plan, history, clockErrorMillis[url === undefined ? "simulated" : "real"]) }
+  return { plan, history, failure: check(plan, history, clockErrorMillis[urls === undefined ? "simulated" : "real"]) }
 }

@@ -3,9 +3,10 @@
  * thread. So there are no kills, pauses or faults of messages, and a slow call is no failure.
  */
 import { randomUUID } from "node:crypto"
-import { Effect, Layer, Stream } from "effect"
+import { Effect, Layer, type Scope, Stream } from "effect"
 import { Backends } from "@weft/backends"
 import { Changes, Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
 import { History } from "../check/History.ts"
 import { type Event, mayWait, type Plan } from "../plan/Plan.ts"
 import { actorOf, untilFailure, untilItSucceeds } from "./Actor.ts"
@@ -26,12 +27,16 @@ export const forRealStore = (plan: Plan): Plan => ({
   events: plan.events.filter(({ is }) => realEvents.includes(is))
 })
 
-/** Each run needs an empty store, so it replaces `NAME` in the URL by a new name. */
-export const runOnStore = async (plan: Plan, pattern: string): Promise<History> => {
-  const url = pattern.replaceAll("NAME", `swarm${randomUUID().slice(0, 8)}`)
-  const startMillis = performance.now()
-  const history = new History(() => performance.now() - startMillis)
-  const store = () => Store.layer(Backends.layer(url), plan.hasReports ? {} : { reportMillis: 0 })
+/** A Raft URL starts a node, which can run only once. So the processes share it, and it outlives them. */
+const backendAt = (url: string): Effect.Effect<() => Layer.Layer<Backend, unknown>, unknown, Scope.Scope> =>
+  url.startsWith("raft:")
+    ? Effect.map(Layer.build(Backends.layer(url)), (node) => () => Layer.succeedContext(node))
+    : Effect.succeed(() => Backends.layer(url))
+
+const run = Effect.fnUntraced(function* (plan: Plan, history: History, urls: ReadonlyArray<string>) {
+  const backends = yield* Effect.forEach(urls, backendAt, { concurrency: "unbounded" })
+  let opened = 0
+  const store = () => Store.layer(backends[opened++ % backends.length]!(), plan.hasReports ? {} : { reportMillis: 0 })
   const stage: Stage = {
     store,
     events: {},
@@ -60,10 +65,19 @@ export const runOnStore = async (plan: Plan, pattern: string): Promise<History> 
   const watchdog = untilFailure(history, () => {
     if (history.millis() > maxRunMillis) history.fail("endless", `The run has not ended after ${maxRunMillis} ms`)
   })
-  const program = Effect.andThen(followLog, Effect.raceFirst(new Director(plan, history, stage).run(), watchdog)).pipe(
+  yield* Effect.andThen(followLog, Effect.raceFirst(new Director(plan, history, stage).run(), watchdog)).pipe(
     Effect.scoped,
-    Effect.provide(Layer.provideMerge(store(), logTo(history)))
+    Effect.provide(store())
   )
+})
+
+/** Each run needs an empty store, so it replaces `NAME` in the URLs by a new name. The processes use the URLs in turn. */
+export const runOnStore = async (plan: Plan, patterns: ReadonlyArray<string>): Promise<History> => {
+  const name = `swarm${randomUUID().slice(0, 8)}`
+  const urls = patterns.map((pattern) => pattern.replaceAll("NAME", name))
+  const startMillis = performance.now()
+  const history = new History(() => performance.now() - startMillis)
+  const program = run(plan, history, urls).pipe(Effect.scoped, Effect.provide(logTo(history)))
   // The cast is right: the program needs only a store and a scope.
   await Effect.runPromise(program as Effect.Effect<unknown, unknown>)
   return history
