@@ -70,7 +70,7 @@ export const idLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const jobs = make("law-newest")
       const failWhileAdding = (...values: ReadonlyArray<number>) => {
-        const add = Effect.forEach(values, (value) => expectOutcome(jobs, value, { id: "a", ...replace }, "next"))
+        const add = Effect.forEach(values, (value) => expectOutcome(jobs, value, { id: "a" }, "next"))
         return Effect.flip(jobs.process(() => Effect.andThen(add, Effect.fail("no"))))
       }
       yield* jobs.add(1, { id: "a" })
