@@ -50,6 +50,8 @@ export class Search {
   private readonly idsByJson = new Map<string, number>()
   private readonly ids = new Map<Contents, number>()
   private steps = 0
+  /** How many calls with unknown outcomes an order must leave out. */
+  private minSkipped = 0
   /** Why the longest order that was found can't go on. */
   private deadEnd = { left: Infinity, reason: "" }
 
@@ -61,12 +63,21 @@ export class Search {
     const nodes = observations.toSorted((a, b) => a.end.tick - b.end.tick).map(nodeOf)
     const empty = Object.fromEntries(nodes.flatMap(({ kinds }) => kinds).map((name) => [name, emptyContents(name)]))
     if (this.canOrder(empty, nodes)) return undefined
-    return { kind: this.steps > maxSearchSteps ? "undecided" : "no order", message: this.deadEnd.reason }
+    if (this.steps <= maxSearchSteps) return { kind: "no order", message: this.deadEnd.reason }
+    // After one wrong choice, the search tries each subset of the unknown outcomes. Mostly, few have taken effect.
+    const unknown = nodes.filter(({ isOptional }) => isOptional).length
+    this.steps = 0
+    for (this.minSkipped = unknown; this.minSkipped > 0; this.minSkipped--) {
+      this.visited.clear()
+      if (this.canOrder(empty, nodes)) return undefined
+    }
+    return { kind: "undecided", message: this.deadEnd.reason }
   }
 
   private canOrder(state: State, left: ReadonlyArray<Node>): boolean {
     const required = left.filter(({ isOptional }) => !isOptional)
     if (required.length === 0) return true
+    if (left.length - required.length < this.minSkipped) return false
     const key = `${this.keyOf(Object.values(state))} ${left.map(({ code }) => code).join("")}`
     if (this.visited.has(key) || this.steps++ > maxSearchSteps) return false
     this.visited.add(key)

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto"
 import { Effect, Layer, type Scope, Stream } from "effect"
 import { Backends } from "@weft/backends"
-import { Changes, Store } from "@weft/domain"
+import { Changes, DCounter, Store, Tx } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { History } from "../check/History.ts"
 import { type Event, mayWait, type Plan } from "../plan/Plan.ts"
@@ -60,12 +60,21 @@ const run = Effect.fnUntraced(function* (plan: Plan, history: History, urls: Rea
       (record) =>
         Effect.sync(() => record._tag === "Commit" && history.commits.push({ record, millis: history.millis() }))
     )
-    yield* Effect.forkScoped(keep)
+    return yield* Effect.forkScoped(keep)
+  })
+  const direct = Effect.gen(function* () {
+    const following = yield* followLog
+    yield* new Director(plan, history, stage).run()
+    // Only a complete log shows that a call with an unknown outcome has not committed.
+    const { version } = yield* Tx.versioned(DCounter.make("end of the log").add(1))
+    const isComplete = () => history.commits.some(({ record }) => record.version === version)
+    while (!isComplete() && following.pollUnsafe() === undefined) yield* Effect.sleep(10)
+    history.hasAllCommits = isComplete()
   })
   const watchdog = untilFailure(history, () => {
     if (history.millis() > maxRunMillis) history.fail("endless", `The run has not ended after ${maxRunMillis} ms`)
   })
-  yield* Effect.andThen(followLog, Effect.raceFirst(new Director(plan, history, stage).run(), watchdog)).pipe(
+  yield* Effect.raceFirst(direct, watchdog).pipe(
     Effect.scoped,
     Effect.provide(store())
   )
