@@ -1,0 +1,22 @@
+/** Two releases make their first writes at once, and both take the same schema number. */
+import { Effect, Option, Schema } from "effect"
+import { expect, it } from "vitest"
+import { DMap, Migrations, Tx } from "../../../src/index.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { farStore } from "../../stm/verify/support/farStore.ts"
+
+const key = Schema.String
+const Euros = Schema.Struct({ euros: Schema.Int })
+
+it("a transaction reads its own write by its own Schema, although its process has learned the other one", () =>
+  Effect.gen(function* () {
+    const older = DMap.make("prices", { key, value: Euros })
+    const migrations = [Migrations.migration(Euros, ({ euros }) => 100 * euros)]
+    const newer = DMap.make("prices", { key, value: Schema.FiniteFromString, migrations })
+    const open = farStore()({ hasCache: true })
+    const [here, there] = [yield* open, yield* open]
+    const rival = Effect.andThen(there.run(older.set("tea", { euros: 2 })), here.run(newer.get("tea")))
+    yield* Effect.forkChild(Effect.delay(rival, 100))
+    const body = Effect.andThen(newer.set("milk", 90), Effect.delay(newer.get("milk"), 200))
+    expect(yield* here.run(Tx.transact(body))).toEqual(Option.some(90))
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
