@@ -3,7 +3,7 @@
  * what Weft has returned. This is the depth-first search of Wing and Gong, with Lowe's cache of visited states.
  */
 import type { KindName } from "../kinds/kinds.ts"
-import { kindsIn, mayWrite } from "../plan/Plan.ts"
+import { kindsIn, mayWrite, operationsOf } from "../plan/Plan.ts"
 import { type Failure, mayTakeEffect, type Observation } from "./History.ts"
 import { type Contents, emptyContents, replays, type Setting, type State } from "./Replay.ts"
 
@@ -25,6 +25,8 @@ interface Node {
   readonly observation: Candidate
   /** One character, for the keys of `visited`. */
   readonly code: string
+  /** The same for calls with equal operations and results. */
+  readonly signature: string
   readonly kinds: ReadonlyArray<KindName>
   readonly isReader: boolean
   readonly isOptional: boolean
@@ -33,16 +35,22 @@ interface Node {
 }
 
 const nodeOf = (observation: Candidate, index: number): Node => {
-  const { drops, ending, steps } = observation
+  const { drops, ending, results = {}, steps } = observation
+  const calls = operationsOf(steps).map(({ args, id, on, row }) => [on, row, args, results[id]])
   return {
     observation,
     code: String.fromCharCode(index),
+    signature: JSON.stringify([ending, calls]),
     kinds: drops === undefined ? kindsIn(steps) : [drops],
     isReader: drops === undefined && (observation.isReader === true || !mayTakeEffect(observation) || !mayWrite(steps)),
     isOptional: ending === "unknown",
     outcomes: new Map()
   }
 }
+
+/** Of equal calls, keeps the one that ends first. Their times may differ, so this can miss an order. */
+const withoutTwins = (nodes: ReadonlyArray<Node>): ReadonlyArray<Node> =>
+  Array.from(Map.groupBy(nodes, ({ signature }) => signature).values(), ([first]) => first!)
 
 export class Search {
   private readonly setting: Setting
@@ -97,7 +105,7 @@ export class Search {
         state,
         left.filter((node) => !readers.includes(node))
       )
-    for (const node of ready)
+    for (const node of this.minSkipped > 0 ? withoutTwins(ready) : ready)
       for (const changed of this.outcomesOf(node, state).states)
         if (
           this.canOrder(
