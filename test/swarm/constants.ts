@@ -38,7 +38,7 @@ const counts = {
   readers: ["maxShortReads"],
   reminders: ["remindersPerStep", "itemsPerStep"],
   scan: ["pageItems"],
-  SpaceCells: ["maxPage"],
+  SpaceCells: ["maxPage", "maxTuplesPerStep"],
   SpeculativeReads: ["maxRememberedWrites", "maxComparedCommits", "maxComparedWrites", "maxUnindexedCommits"],
   TakerQueue: ["maxPage"],
   TupleAllotments: ["minEntries"],

@@ -59,10 +59,16 @@ const ofQueue = rowsFor<DQueue.DQueue<Value>, Items>()
 export const consumedQueue = kind<DQueue.DQueue<Value>, Items>({
   declare: ({ name, use, values }) => use(DQueue.make(name, values)),
   empty: [],
-  staples: ["DQueue.offerAll", "DQueue.take"],
+  staples: ["DQueue.offerAll", "DQueue.take", "DQueue.process"],
   isPermanent: true,
   rows: {
     contents: ofQueue.read([], (h) => Effect.map(h.values(), sorted), remaining, { runsOnly: "inAudit" }),
+    "DQueue.size": ofQueue.read(
+      [],
+      (h) => Effect.zipWith(h.size, h.values(), (size, { length }) => size - length),
+      () => 0,
+      { runsOnly: "inAudit" }
+    ),
     "DQueue.offerAll": ofQueue.write(
       [several(value, 3)],
       (h, values) => Effect.asVoid(h.offerAll(values)),

@@ -34,7 +34,9 @@ const favourites: ReadonlyArray<KindName> = [
   "ref",
   "document",
   "jobs",
-  "jobs"
+  "jobs",
+  "consumedQueue",
+  "consumedJobs"
 ]
 
 const drawProcesses = (dice: Dice, names: ReadonlyArray<KindName>): Array<Process> => {
@@ -53,8 +55,9 @@ const drawProcesses = (dice: Dice, names: ReadonlyArray<KindName>): Array<Proces
 }
 
 /** Returns a function that draws calls. The shares of their forms are the same for the whole plan. */
-const callsOf = (dice: Dice, programs: Programs, paceMillis: number) => {
-  const aloneShare = dice.pick([0.05, 0.3, 0.6, 0.9])
+const callsOf = (dice: Dice, programs: Programs, paceMillis: number, hasConsumers: boolean) => {
+  // Consumers run only outside transactions.
+  const aloneShare = dice.pick(hasConsumers ? [0.6, 0.9] : [0.05, 0.3, 0.6, 0.9])
   const lockedShare = dice.chance(0.2) ? 0.5 : 0
   const awaitShare = dice.pick([0, 0, 0.2])
   const maxSteps = dice.pick([2, 3, 4, 6])
@@ -79,6 +82,8 @@ const callsOf = (dice: Dice, programs: Programs, paceMillis: number) => {
     const more = dice
       .subset(general, form === "alone" ? 0.25 : 0.1)
       .filter((each) => each !== "underLock" || !mayWait(steps))
+    // Only several waiters of one process form groups and wait queues.
+    if (form === "alone" && mayWait(steps) && !more.includes("tripled")) more.push(...dice.subset(["tripled"]))
     const times = { delayMillis: dice.below(paceMillis + 1), limitMillis: dice.pick([1, 2, 4, 9, 30]) }
     return { process, fiber, ...times, form, modifiers: [...modifiers, ...more], steps }
   }
@@ -143,7 +148,12 @@ export const drawPlan = (seed: number, among: ReadonlyArray<KindName> = [...kind
   const programs = new Programs(dice, names)
   const processes = drawProcesses(dice, names)
   const paceMillis = dice.pick([0, 0, 4, 25])
-  const drawCall = callsOf(dice, programs, paceMillis)
+  const drawCall = callsOf(
+    dice,
+    programs,
+    paceMillis,
+    names.some((name) => name.startsWith("consumed"))
+  )
   const callsIn = ({ name }: Process, i: number) => {
     const readerShare = dice.pick(i === 0 ? [0.1, 0.3] : [0.1, 0.1, 0.4, 0.9])
     const fibers = dice.pick([1, 2, 3, 3, 6])

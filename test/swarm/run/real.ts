@@ -74,10 +74,7 @@ const run = Effect.fnUntraced(function* (plan: Plan, history: History, urls: Rea
   const watchdog = untilFailure(history, () => {
     if (history.millis() > maxRunMillis) history.fail("endless", `The run has not ended after ${maxRunMillis} ms`)
   })
-  yield* Effect.raceFirst(direct, watchdog).pipe(
-    Effect.scoped,
-    Effect.provide(store())
-  )
+  yield* Effect.raceFirst(direct, watchdog).pipe(Effect.scoped, Effect.provide(store()))
 })
 
 /** Each run needs an empty store, so it replaces `NAME` in the URLs by a new name. The processes use the URLs in turn. */
