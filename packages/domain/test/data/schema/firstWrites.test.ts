@@ -17,6 +17,9 @@ it("a transaction reads its own write by its own Schema, although its process ha
     const [here, there] = [yield* open, yield* open]
     const rival = Effect.andThen(there.run(older.set("tea", { euros: 2 })), here.run(newer.get("tea")))
     yield* Effect.forkChild(Effect.delay(rival, 100))
-    const body = Effect.andThen(newer.set("milk", 90), Effect.delay(newer.get("milk"), 200))
+    const errors: Array<string> = []
+    const get = Effect.tapError(newer.get("milk"), ({ message }) => Effect.sync(() => errors.push(message)))
+    const body = Effect.andThen(newer.set("milk", 90), Effect.delay(get, 200))
     expect(yield* here.run(Tx.transact(body))).toEqual(Option.some(90))
+    expect(errors).toEqual([])
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
