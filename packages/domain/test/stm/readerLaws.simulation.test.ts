@@ -23,7 +23,7 @@ const distant = (server: Service, gate = Latch.makeUnsafe(true)) => {
   const delay = Effect.suspend(() => Effect.sleep(random.between(1, 3)))
   const changes: Service["changes"] = (request) =>
     Stream.mapArrayEffect(server.changes(request), (all) => Effect.as(Effect.andThen(delay, gate.await), all))
-  return Layer.effect(Backend, withStoreClock(FarStore.remote({ ...server, changes }, { there: delay, back: delay })))
+  return Layer.effect(Backend, withStoreClock(FarStore.uncached({ ...server, changes }, { there: delay, back: delay })))
 }
 
 ReaderSuite.suite("on a distant store", {
