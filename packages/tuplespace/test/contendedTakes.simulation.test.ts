@@ -235,3 +235,18 @@ it("an allotment leaves no ticket behind if the store refuses to read its positi
 it("the task that was allotted to a dead process goes to another", async () => {
   expect((await drain(4, take, { dying: 2 })).millis).toBeGreaterThan(5_000)
 })
+
+it("a waiting taker with a wider template holds back only the tuple that it is due", () =>
+  Effect.gen(function* () {
+    const { open } = FarStore.make(addsTicket)
+    // This process stops when it has written its ticket, so it takes nothing.
+    yield* Effect.forkScoped(Effect.provideService(bag.take([any, any]), Store, yield* open(true)))
+    yield* Effect.sleep(100)
+    const others = Effect.gen(function* () {
+      for (const name of ["due", "free", "more"]) yield* bag.out([name, 1])
+      expect(yield* bag.takeIfPresent(["free", any])).toEqual(Option.some(["free", 1]))
+      expect(yield* bag.takeAll(["more", any])).toEqual([["more", 1]])
+      expect(yield* bag.takeIfPresent(["due", any])).toEqual(Option.none())
+    })
+    yield* Effect.provideService(others, Store, yield* open())
+  }).pipe(Effect.scoped, (program) => Sim.make({ seed: 1 }).run(program)))

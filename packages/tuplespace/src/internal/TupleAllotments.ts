@@ -14,7 +14,7 @@ import { hasLostToOtherProcess } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
-import { type Takers, isBusy, readQueue, ticketsOf, tuplesFor } from "./allotmentCells.ts"
+import { type Takers, dueTuples, isBusy, readQueue, ticketsOf, tuplesFor } from "./allotmentCells.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
@@ -165,7 +165,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       const take = this.taking(request, (tx) => {
         const tuples = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
         if (tuples === "outdated" && readsLeft > 1) return undefined
-        return this.settle(tx, allotment, typeof tuples === "string" ? new Map() : tuples)
+        return this.settle(tx, allotment, typeof tuples === "string" ? dueTuples(tx, takers, stamps) : tuples)
       })
       return Effect.flatMap(take, (taken) =>
         taken === undefined ? this.collect(allotment, readsLeft - 1) : Effect.succeed(taken)

@@ -7,6 +7,7 @@ import { isExpiredNow, type TxView } from "@weft/domain/unstable"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { type Compiled, doesMatch, keyOfPlainTemplate } from "../core/Template.ts"
+import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { maskPrefix, rangeOf, stampOf, templateClass } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
@@ -137,4 +138,18 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
     if (isOwn) found.set(tickets[i]!, { stamp, key, value, tuple })
   }
   return found
+}
+
+/**
+ * Like `tuplesFor`, by the general rules, if the positions don't tell. Other takers have skipped the tuples that these
+ * tickets are due. If the allotment left them, a `takeIfPresent` would have found nothing beside a tuple that stays.
+ */
+export const dueTuples = <T extends ReadonlyArray<unknown>>(
+  tx: TxView,
+  takers: Takers<T>,
+  stamps: ReadonlyArray<Key>
+): ReadonlyMap<Key, Found<T>> => {
+  const keys = stamps.map((stamp) => ticketsOf(takers) + stamp)
+  const pairs = matchInStore.plan(tx, takers.cells, takers.templates, keys)
+  return new Map(pairs.map(({ ticket, tuple }) => [ticket.stamp, tuple]))
 }
