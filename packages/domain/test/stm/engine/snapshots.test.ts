@@ -9,7 +9,7 @@ import { DMap, DQueue, Migrations, type Store, Tx } from "../../../src/index.ts"
 import { noteLiveRead } from "../../../src/stm/store/liveReads.ts"
 import type { StoreOptions } from "../../../src/stm/store/Store.ts"
 import { attemptOf } from "../../../src/stm/context/currentAttempt.ts"
-import { openProcess, remote } from "../../support/FarStore.ts"
+import { openProcess, remote, uncached } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { raw } from "../support.ts"
 
@@ -26,7 +26,7 @@ const total = 100 * ids.length
 
 /** Like PostgreSQL and Redis, it answers each read at its newest version. */
 const far = (server: Service): Service =>
-  remote({
+  uncached({
     ...server,
     read: ({ at, ...reads }) =>
       Effect.map(server.read(reads), (reply) =>
