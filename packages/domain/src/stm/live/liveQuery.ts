@@ -58,7 +58,7 @@ export const readOnly = <A, E, R>(
     Effect.withFiber((fiber) => {
       if (!attemptOf(fiber)!.journal.hasWrites) return Effect.void
       const message = `${nameOf(label)} has tried to write, but a query may only read. Nothing was written. Move the write into a transaction of its own, such as a function of the server`
-      return Effect.fail(invalidInput(message))
+      return Effect.fail(invalidInput(message, { code: "WriteInQuery" }))
     })
   )
 

@@ -29,7 +29,7 @@ const mayQuoteData = (error: unknown): boolean => {
   const { reason } = error
   switch (reason._tag) {
     case "InvalidInput":
-      return !["InvalidPage", "NeedsOwnStore", "NondeterministicSchema"].includes(reason.code ?? "")
+      return !["InvalidPage", "NeedsOwnStore", "NondeterministicSchema", "WriteInQuery"].includes(reason.code ?? "")
     case "Denied":
       return reason.key !== undefined
     case "Corrupt":
