@@ -6,7 +6,7 @@ import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreError, Unavailable } from "@weft/domain/StoreError"
-import { openProcess, remote } from "@weft/domain/test/FarStore"
+import { openProcess, remote, uncached } from "@weft/domain/test/FarStore"
 import { Sim } from "@weft/domain/testing/Sim"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { statusOf } from "../../src/admin/status.ts"
@@ -55,7 +55,7 @@ const play = (wait: Any, { other = Effect.void, store, delay = 0 }: Scene = {}) 
     const breaks = Effect.andThen(Effect.repeat(Effect.sleep(500), { until: () => isAway }), unreachable)
     const changes: typeof server.changes = (request) =>
       store?.does === "fail" ? Stream.interruptWhen(server.changes(request), breaks) : server.changes(request)
-    const waiter = yield* openProcess({ ...remote(server, { there }), changes })
+    const waiter = yield* openProcess({ ...uncached(server, { there }), changes })
     yield* Effect.sleep("1 second")
     const goAway = Effect.sync(() => (isAway = store !== undefined))
     yield* store?.afterMillis === 0 ? goAway : Effect.forkScoped(Effect.delay(goAway, store?.afterMillis ?? 0))
