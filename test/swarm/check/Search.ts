@@ -10,6 +10,9 @@ import { type Contents, emptyContents, replays, type Setting, type State } from 
 /** After so many replays and visits, the search gives up. That usually means that there is no order. */
 const maxSearchSteps = 300_000
 
+/** The last tick of a call that may take effect at any later time. */
+export const never = Number.MAX_SAFE_INTEGER
+
 export interface Candidate extends Observation {
   /** Values of the call that never reached the store. They must not reach the model either. */
   readonly unwritten?: ReadonlyArray<string>
@@ -43,7 +46,7 @@ const nodeOf = (observation: Candidate, index: number): Node => {
     signature: JSON.stringify([ending, calls]),
     kinds: drops === undefined ? kindsIn(steps) : [drops],
     isReader: drops === undefined && (observation.isReader === true || !mayTakeEffect(observation) || !mayWrite(steps)),
-    isOptional: ending === "unknown",
+    isOptional: ending === "unknown" && observation.end.tick === never,
     outcomes: new Map()
   }
 }
@@ -133,6 +136,7 @@ export class Search {
       else if (!isOptional || after !== before) found.states.push(after)
       if (this.steps++ > maxSearchSteps || (isReader && found.states.length > 0)) break
     }
+    if (observation.ending === "unknown" && !isOptional) found.states.push(before)
     outcomes.set(key, found)
     return found
   }

@@ -9,7 +9,7 @@ import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
 import { valuesIn } from "../kinds/arguments.ts"
 import { hasEvent, hasOutages, mayWrite, type Plan } from "../plan/Plan.ts"
 import { type Failure, type History, mayTakeEffect, type Observation } from "./History.ts"
-import { type Candidate, Search } from "./Search.ts"
+import { type Candidate, never, Search } from "./Search.ts"
 
 type Commit = History["commits"][number]
 
@@ -28,8 +28,8 @@ const firstCommits = ({ commits }: History): ReadonlyMap<string, Commit> => {
   return first
 }
 
-/** Adds what the log says about each call that may have written. */
-const withLog = (history: History): Array<Candidate> => {
+/** Adds what the log says about each call that may have written. With `arePrompt`, none commits after its end. */
+const withLog = (history: History, arePrompt = false): Array<Candidate> => {
   const first = firstCommits(history)
   return history.observations.flatMap((observation: Observation): Array<Candidate> => {
     const { end, ending, steps, who } = observation
@@ -38,7 +38,7 @@ const withLog = (history: History): Array<Candidate> => {
     const values = valuesIn(JSON.stringify(steps))
     const [commit] = values.flatMap((value) => first.get(value) ?? [])
     const unwritten = history.hasAllCommits ? values.filter((value) => !first.has(value)) : []
-    const latest = ending === "unknown" ? { tick: Number.MAX_SAFE_INTEGER, millis: end.millis + maxLateMillis } : end
+    const latest = ending === "unknown" && !arePrompt ? { tick: never, millis: end.millis + maxLateMillis } : end
     if (commit === undefined) return ending === "refused" ? [] : [{ ...observation, end: latest, unwritten }]
 
     const { version } = commit.record
@@ -74,8 +74,8 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
       plan.calls.some(({ modifiers }) => modifiers.includes("interrupt")),
     mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0
   }
-  return (
-    history.failures[0] ??
-    new Search({ circumstances, clockErrorMillis, unknownTakes: history.unknownTakes }).run(candidates)
-  )
+  const search = () => new Search({ circumstances, clockErrorMillis, unknownTakes: history.unknownTakes })
+  const failure = history.failures[0] ?? search().run(candidates)
+  // Late commits are rare, and there are far fewer orders without them.
+  return failure?.kind === "undecided" && search().run(withLog(history, true)) === undefined ? undefined : failure
 }

@@ -122,6 +122,7 @@ export class Director {
 
   private strike(event: Event): Work {
     const { history, traffic } = this
+    const isOfDrop = (message: string) => history.situations.has("event drop") && message.includes("being dropped")
     history.note(`event ${event.is}`)
     history.situations.add(`event ${event.is}`)
     switch (event.is) {
@@ -145,7 +146,7 @@ export class Director {
         return this.operate(kindsOf(this.plan), (each) =>
           Effect.map(Migrations.check([each]), (problems) => {
             for (const { message, severity } of problems)
-              if (severity === "error") history.fail("error", `check: ${message}`)
+              if (severity === "error" && !isOfDrop(message)) history.fail("error", `check: ${message}`)
           })
         )
       case "drop":
