@@ -8,19 +8,26 @@ import { stampLength } from "@weft/domain/core/keys/KeyCodec"
 import { cleanupOf } from "@weft/domain/core/sessions/SessionCells"
 import { StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
-import { PredicateFailed } from "../core/Template.ts"
+import { type Compiled, PredicateFailed } from "../core/Template.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
-import type { SpaceCells } from "./SpaceCells.ts"
 import type { Found } from "./SpaceTypes.ts"
 import { rangeOf, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
+
+/** The reads of `SpaceCells` that a plan needs. */
+interface Space<T> {
+  readonly keys: { readonly entries: Key; readonly tickets: Key }
+  isReady(tx: TxView, template: Compiled): boolean
+  matches(tx: TxView, template: Compiled): Iterable<Found<T>>
+  firstWaiter(tx: TxView, tuple: T, templates: Templates, except: ReadonlySet<Key>): FoundTicket | undefined
+}
 
 export type Pair<T> = matchTakers.Pair<FoundTicket, Found<T>>
 
 /** [12] Returns the pairs of the tickets with these keys, and of the earlier ones that they depend on. Writes nothing. */
 export const plan = <T extends ReadonlyArray<unknown>>(
   tx: TxView,
-  cells: SpaceCells<T>,
+  cells: Space<T>,
   templates: Templates,
   keys: ReadonlyArray<Key>
 ): ReadonlyArray<Pair<T>> => {
@@ -60,7 +67,7 @@ function* ticketsAt(tx: TxView, templates: Templates, keys: ReadonlyArray<Key>):
  */
 function* matchesOf<T extends ReadonlyArray<unknown>>(
   tx: TxView,
-  cells: SpaceCells<T>,
+  cells: Space<T>,
   templates: Templates,
   { content, template }: FoundTicket
 ): Generator<Found<T>> {
