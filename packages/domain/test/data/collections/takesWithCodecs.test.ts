@@ -92,6 +92,9 @@ describe.for(Object.entries(consumers))("%s", ([, consumer]) => {
       const value = Plain.pipe(Schema.decodeTo(Plain, { decode, encode: SchemaGetter.passthrough() }))
       const { taken } = await drain(consumer, value)
       expect(taken.filter(({ caller, n, plan }) => n >= first && plan !== caller)).toEqual([])
+      if (first > 0) return
+      for (const own of Map.groupBy(taken, ({ caller }) => caller).values())
+        expect(own).toEqual(own.toSorted((a, b) => a.n - b.n))
     }
   )
 })

@@ -122,6 +122,8 @@ export class QueueAllotments {
         this.standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
+      // The codec may have begun to wait since this take did. An allotment would then only return its items.
+      if (this.base.hasCodecWaited || this.base.waitsForCodec) return takeByRead(tx, request, max)
       // Other takes of this process may have begun to ask for allotments meanwhile. A read would lose to each of these
       // allotments, so this take asks for one, too. That applies only to a take of one item. Takes of several items go
       // on reading, because many of their allotments would find the queue empty.
