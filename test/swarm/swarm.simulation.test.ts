@@ -48,7 +48,7 @@ it("all data operations of several processes are strictly serializable", async (
     "an unknown outcome was a commit",
     "a call still waits at the end"
   ])
-  const report = await expectToPass(signal, 200)
+  const report = await expectToPass(signal, 260)
   for (const name of Object.keys(report.situations)) situations.note(name)
   situations.assertAllReached()
 })

@@ -43,7 +43,7 @@ const next = ({ data, isOwn }: Model<Log>, name: string) => {
 export const topic = kind<Topic, Log>({
   declare: ({ name, use, values }) => use(DTopic.make(name, values)),
   empty: { messages: [], trimmed: 0, cursors: {} },
-  staples: ["DTopic.publish"],
+  staples: ["DTopic.publish", "Subscription.take"],
   rows: {
     contents: read(
       [],
