@@ -219,6 +219,26 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "index change: after a rebuild, a process accepts the cursors of the new build, and refuses those of the old",
+    run: Effect.gen(function* () {
+      const name = "cursors-of-a-rebuild"
+      const release = (value: Schema.Codec<User, unknown>) =>
+        DMap.indexed(name, { key: Schema.Int, value, indexes: { email: { fields: ["email"] } } })
+      // The id of a build depends on the Schema of its process.
+      const first = release(Schema.Struct({ ...User.fields, phone: Schema.optionalKey(Schema.String) }))
+      const [second, third] = [release(User), release(User)]
+      yield* second.setMany([1, 2].map((id) => [id, { email: `${id}` }] as const))
+      const old = yield* second.by.email.page({ limit: 1 })
+      yield* third.by.email.page({ limit: 1 })
+      yield* DMap.dropUnusedIndexes(DMap.make(name, { key: Schema.Int, value: User }))
+
+      const { next: cursor } = yield* first.by.email.page({ limit: 1 })
+      assert.deepEqual((yield* second.by.email.page({ limit: 1, cursor })).entries, [[2, { email: "2" }]])
+      assert.deepEqual((yield* Tx.transact(third.by.email.page({ limit: 1, cursor }))).entries, [[2, { email: "2" }]])
+      assert.equal(yield* reasonOf(second.by.email.page({ limit: 1, cursor: old.next })), "InvalidInput")
+    })
+  },
+  {
     name: "index change: check finds one entry that a changed `of` misses, also when resumed, and migrate mends it",
     run: Effect.gen(function* () {
       const name = "changed-one-entry"

@@ -9,7 +9,7 @@ import { invalidInput, isDenial, unavailable } from "../../../backend/errors.ts"
 import { ifBounded } from "../../../backend/selections.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
-import type { Reads } from "../../../core/commits/Reads.ts"
+import { noReads, type Reads } from "../../../core/commits/Reads.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
@@ -44,6 +44,19 @@ const maxUndoneWrites = 500
 type Plan =
   | { readonly cells: CellRange; readonly further?: ReadonlyArray<CellRange> }
   | { readonly keys: ReadonlyArray<Key> }
+
+const readsOf = (plan: Plan): Reads =>
+  "cells" in plan ? { keys: [], ranges: [plan.cells, ...(plan.further ?? [])] } : { keys: plan.keys, ranges: [] }
+
+interface Planned<K, V, P extends Plan> {
+  readonly index: IndexCells<K, V>
+  /**
+   * An error counts only once the snapshot has confirmed `index`. After a rebuild, this process may use another
+   * generation than the snapshot, and would refuse a valid cursor.
+   */
+  readonly plan: Result.Result<P, unknown>
+  readonly reads: Reads
+}
 
 /**
  * Whether a read may return an entry that has this index cell. A page may begin at a cursor that lies among the cells
@@ -91,26 +104,24 @@ export const read = <K, V, P extends Plan, A>(
   run: (reading: Reading<K, V, P>) => A
 ): Effect.Effect<A, StoreError, any> => {
   // The operation may run again after a fetch, and needs the same plan each time.
-  let planned: { readonly index: IndexCells<K, V>; readonly plan: P; readonly reads: Reads } | undefined
+  let planned: Planned<K, V, P> | undefined
   const plannedIn = (tx: TxView) => {
     const index = indexes.usedIn(tx, name)
     if (index === undefined) throw outdatedIndex
     if (planned?.index === index) return planned
-    const plan = planOf(index)
-    const { listKey } = indexes.registry
-    const reads =
-      "cells" in plan
-        ? { keys: [listKey], ranges: [firstPending(index), plan.cells, ...(plan.further ?? [])] }
-        : { keys: [listKey, ...plan.keys], ranges: [firstPending(index)] }
+    const plan = Result.try(() => planOf(index))
+    const { keys, ranges } = Result.isSuccess(plan) ? readsOf(plan.success) : noReads
+    const reads = { keys: [indexes.registry.listKey, ...keys], ranges: [firstPending(index), ...ranges] }
     return (planned = { index, plan, reads })
   }
   // `writes` says what becomes of the writes that index pending entries. `keep` commits them, and `undo` takes them
   // back. `defer` takes them back, and has the read repeated in the background with `keep`.
   const operation = (maxWrites: number, writes: "keep" | "undo" | "defer"): Effect.Effect<A, StoreError, any> => {
     const body = (tx: TxView) => {
-      const { plan, reads } = plannedIn(tx)
+      const { plan: planOrError, reads } = plannedIn(tx)
       tx.prefetch(reads.keys, reads.ranges)
       const index = indexes.ready(tx, name)
+      const plan = Result.getOrThrow(planOrError)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
         if (entry.cells?.some((cell) => mayRead(plan, cell)) === false) return
