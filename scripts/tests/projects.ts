@@ -16,7 +16,7 @@ const onlyNode = { PATH: "/nonexistent", WEFT_ONLY_NODE: "1" }
  * V8's defaults suit a program that has spare cores. In CI all cores are busy, and most code runs only for seconds. So a
  * worker collects garbage less often and in one thread, and gives only very hot code to the costliest compiler.
  */
-const execArgv = [
+export const execArgv = [
   "--min-semi-space-size=64",
   "--initial-old-space-size=1024",
   "--single-threaded-gc",

@@ -5,6 +5,7 @@ import { expect, it } from "vitest"
 import { Situations } from "../../packages/domain/test/support/Situations.ts"
 import { badNetwork } from "../../packages/domain/testing/FaultyBackend.ts"
 import { chooseSeed } from "../../packages/domain/testing/Prng.ts"
+import { execArgv } from "../../scripts/tests/projects.ts"
 import type { Report } from "./command.ts"
 import { operationNames } from "./kinds/kinds.ts"
 import { keySchemas, valueSchemas } from "./kinds/schemas.ts"
@@ -16,7 +17,7 @@ const script = join(import.meta.dirname, "../../scripts/swarm.ts")
 const expectToPass = async (signal: AbortSignal, seeds: number, ...options: Array<string>): Promise<Report> => {
   const args = [script, "--json", `--from=${chooseSeed()}`, `--seeds=${seeds}`, "--shrink-seconds=20", ...options]
   const output = await new Promise<string>((resolve, reject) =>
-    execFile(process.execPath, args, { signal, maxBuffer: Infinity }, (error, stdout) =>
+    execFile(process.execPath, [...execArgv, ...args], { signal, maxBuffer: Infinity }, (error, stdout) =>
       stdout === "" ? reject(error) : resolve(stdout)
     )
   )
