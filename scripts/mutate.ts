@@ -59,6 +59,8 @@ const settings = {
   testRunner: "vitest",
   // Each test imports the whole engine, so imports don't tell which tests are related.
   vitest: { related: false },
+  // A mutant of code that runs at import is reported as a survivor, even if it would break every test.
+  ignoreStatic: true,
   inPlace: true,
   tempDirName: ".cache/stryker",
   disableTypeChecks: false,
