@@ -35,7 +35,7 @@ it.live("values, results, checkpoints and errors keep their types, and one threa
         const next = orders.process(yield* makeHandler(running))
         yield* orders.add({ _tag: "Double", amount: 2n ** 64n }, { id: "a" })
         expect((yield* next).amount).toBe(2n ** 65n)
-        expect((yield* jobOf("a")).progress).toBe("attempt 1 of a")
+        expect((yield* jobOf("a")).progress).toBe(`attempt 1 of a, ${orders.name}:a`)
         yield* orders.add({ _tag: "Fail" }, { id: "typed", ...once })
         expect(yield* Effect.flip(next)).toBeInstanceOf(TooLarge)
         expect(Option.getOrThrow((yield* orders.failures("typed"))[0]!.error).bytes).toBe(2n ** 70n)

@@ -16,6 +16,7 @@ import { type Predecessor, predecessorsKey } from "../core/StoreIdentity.ts"
 import { auditLog, partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import { keysBelow, readSchemas, schemasPrefix } from "../data/schema/SchemaCells.ts"
+import { assignPrefix } from "../stm/store/idempotencyPrefix.ts"
 import { partitionChecks, refuseDuringRestore } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
 import type * as Client from "../stm/client/StoreClient.ts"
@@ -125,6 +126,7 @@ const writeMarker = (partition: Partition, set: string | undefined): Effect.Effe
     const { count, index, store } = partition
     const marker: Marker =
       set === undefined ? { set: store.engine.clientId, count, index, isNew: true } : { set, count, index }
+    assignPrefix(tx, { name: index, group: marker.set }, marker.set)
     tx.set(partitionMarker, jsonValue(marker))
     return marker
   })
@@ -206,6 +208,7 @@ export const endFill = Effect.fnUntraced(function* (all: ReadonlyArray<Partition
   const open = (partition: Partition) =>
     fillStep(partition, (tx) => {
       const { count, index, set } = storedMarker(tx)!
+      assignPrefix(tx, { name: index, group: set }, set)
       tx.set(partitionMarker, jsonValue({ set, count, index } satisfies Marker))
     })
   yield* Effect.forEach(all.slice(1), open, unbounded)

@@ -49,12 +49,14 @@ const nameTooLong = ({ length }: string): StoreError =>
   )
 
 export class Directory<D> {
+  readonly id: string
   readonly store: StoreKey<D>
   readonly entries: DMap.DMap<string, Entry, D>
   readonly wakeUps: WakeUps<D>
 
   /** `id` is that of the class. */
   constructor(id: string, store: StoreKey<D>) {
+    this.id = id
     this.store = store
     this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store, partitionBy: "local" })
     this.wakeUps = new WakeUps(id, store)

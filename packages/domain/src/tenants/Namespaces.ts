@@ -24,6 +24,7 @@ import type { Backend } from "../backend/Backend.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import type { LayerOption } from "../stm/store/buildOnStore.ts"
+import { assignPrefixByName } from "../stm/store/idempotencyPrefix.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
 import { Directory } from "./Directory.ts"
 import { withMetricLabels } from "./metricLabels.ts"
@@ -141,6 +142,7 @@ const classOf = <K, S, E, R>(id: string, make: Effect.Effect<LayerMap.LayerMap<K
 const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, R, S, E2, R2>) => {
   const open = Effect.fnUntraced(function* (name: K, scope: Scope.Scope, memoMap: Layer.MemoMap) {
     const built = yield* Layer.buildWithMemoMap(Store.layer(options.backend(name), options.store), memoMap, scope)
+    yield* assignPrefixByName(Context.get(built, Store), id, name)
     return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })
   return classOf(id, openTenants(id, open, options.idleTimeToLive))

@@ -58,7 +58,7 @@ export class TenantStores<E, R, D> {
       if (state === "ready") return
       yield* this.finish(
         name,
-        this.use(name, true, (store) => marker.markEmpty(store, tenant))
+        this.use(name, true, (store) => marker.markEmpty(store, tenant, this.directory.id))
       )
     })
   }
@@ -68,7 +68,7 @@ export class TenantStores<E, R, D> {
       const { tenant } = yield* this.reserve(name)
       yield* this.finish(
         name,
-        this.use(name, false, (store) => marker.takeOver(store, tenant))
+        this.use(name, false, (store) => marker.takeOver(store, tenant, this.directory.id))
       )
     })
   }
@@ -86,7 +86,7 @@ export class TenantStores<E, R, D> {
           // A `create` may still run, so its store must be closed, too. An empty store also stands for one that was
           // lost in the middle of a removal.
           if (entry.state !== "ready")
-            yield* Effect.catchIf(marker.markEmpty(store, tenant), isNoSuchTenant, () => Effect.void)
+            yield* Effect.catchIf(marker.markEmpty(store, tenant, this.directory.id), isNoSuchTenant, () => Effect.void)
           const { erase } = yield* marker.prepareErase(store, tenant)
           yield* this.directory.advance(name, "removing")
           yield* Effect.mapError(erase, unfinished(name))

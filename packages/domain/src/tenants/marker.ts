@@ -15,6 +15,7 @@ import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { TxView } from "../stm/kernel/TxView.ts"
 import * as Operation from "../stm/operations/Operation.ts"
+import { assignPrefix } from "../stm/store/idempotencyPrefix.ts"
 import { partitionChecks, refuseDuringRestore, saysRemoved } from "../stm/store/restoreMarker.ts"
 import { Store } from "../stm/store/Store.ts"
 import type { Identity } from "./Directory.ts"
@@ -106,22 +107,24 @@ export const refuseIfOthers = (store: StoreShape, tenant: Identity): Effect.Effe
     else if (marker.name !== tenant.name) check(tx, tenant, marker)
   })
 
-/** Marks an empty store, unless it is the tenant's already. */
-export const markEmpty = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
+/** Marks an empty store, unless it is the tenant's already. `directory` is the id of its directory. */
+export const markEmpty = (store: StoreShape, tenant: Identity, directory: string): Effect.Effect<void, StoreError> =>
   run(store, (tx) => {
     const marker = markerIn(tx)
     if (marker !== undefined) return check(tx, tenant, marker)
     refuseShared(tx, tenant)
     if (hasData(tx)) throw refusal(tenant, "has data already")
+    assignPrefix(tx, { name: tenant.name, group: directory }, tenant.token)
     tx.set(tenantMarker, jsonValue(tenant))
   })
 
 /** Marks a store, whatever data it has. If another tenant had it, a new epoch makes that tenant's processes notice. */
-export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity) {
+export const takeOver = Effect.fnUntraced(function* (store: StoreShape, tenant: Identity, directory: string) {
   const isTaken = yield* run(store, (tx) => {
     const marker = markerIn(tx)
     refuseShared(tx, tenant)
     const isTaken = marker !== undefined && (marker.isTaken === true || problemOf(tenant, marker) !== undefined)
+    assignPrefix(tx, { name: tenant.name, group: directory }, tenant.token)
     tx.set(tenantMarker, jsonValue({ ...tenant, isTaken } satisfies Marker))
     return isTaken
   })

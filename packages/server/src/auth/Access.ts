@@ -118,6 +118,7 @@ export class Access {
       onlyKey(SystemKeys.restoreMarker),
       onlyKey(SystemKeys.partitionMarker),
       onlyKey(SystemKeys.tenantMarker),
+      onlyKey(SystemKeys.idempotencyPrefix),
       keysWithin(SystemKeys.arrivalPauses),
       onlyKey(StoreIdentity.originKey),
       onlyKey(StoreIdentity.predecessorsKey),

@@ -53,6 +53,7 @@ const metadata = {
   failure: Schema.optionalKey(Schema.String),
   logged: optionalCount,
   retried: optionalMillis,
+  prefix: Schema.optionalKey(Schema.String),
   trace: Schema.optionalKey(Schema.String),
   progress: Schema.optionalKey(Schema.Json),
   result: Schema.optionalKey(Output),

@@ -1,11 +1,12 @@
 /**
- * Gives new idempotency keys to the steps of a child workflow that were undone and now run again.
+ * Gives the steps of a workflow other idempotency keys than Effect would: in a tenant or a partition, and when the
+ * steps of a child were undone and now run again.
  *
  * Say a child has booked a room, and its compensation has cancelled the booking. If the step ran again with its old
  * key, the vendor would answer with the cancelled booking.
  *
  * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to
- * it. So `handleJob.ts` gives such a child a `WebCrypto` that puts the step's generation number before the hashed text.
+ * it. So `handleJob.ts` gives such an execution a `WebCrypto` that puts a salt before the hashed text.
  */
 import type { WebCrypto } from "effect/crypto/WebCrypto"
 
@@ -27,10 +28,10 @@ const withMember = <A extends object, K extends keyof A>(self: A, name: K, membe
 export const withDigest = (crypto: Crypto, digest: Crypto["subtle"]["digest"]): Crypto =>
   withMember(crypto, "subtle", withMember(crypto.subtle, "digest", digest))
 
-/** `generationOf` gets the name of a key, perhaps after its attempt and a dash. Generation 0 has the keys of Effect. */
-export const withGenerations = (crypto: Crypto, executionId: string, generationOf: (name: string) => number): Crypto =>
+/** `saltOf` gets the name of a key, perhaps after its attempt and a dash. An empty salt gives the key of Effect. */
+export const withSalt = (crypto: Crypto, executionId: string, saltOf: (name: string) => string): Crypto =>
   withDigest(crypto, (algorithm, data) => {
     const text = data instanceof Uint8Array ? new TextDecoder().decode(data) : ""
-    const generation = text.startsWith(`${executionId}-`) ? generationOf(text.slice(executionId.length + 1)) : 0
-    return crypto.subtle.digest(algorithm, generation > 0 ? new TextEncoder().encode(`${generation}:${text}`) : data)
+    const salt = text.startsWith(`${executionId}-`) ? saltOf(text.slice(executionId.length + 1)) : ""
+    return crypto.subtle.digest(algorithm, salt === "" ? data : new TextEncoder().encode(salt + text))
   })

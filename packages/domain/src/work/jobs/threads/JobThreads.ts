@@ -47,6 +47,7 @@ export type ThreadRun<R = never, C = unknown> = Pick<
   | "check"
   | "checkpoint"
   | "id"
+  | "idempotencyKey"
   | "name"
   | "postpone"
   | "progress"
@@ -109,8 +110,8 @@ const runIn = Effect.fnUntraced(function* <R>(
   run: ThreadRun<R, any>,
   checkpoints: Json
 ) {
-  const { attempts, id, name, queue, scheduledMillis } = run
-  yield* thread.send({ _tag: "Run", queue, id, name, attempts, scheduledMillis, value })
+  const { attempts, id, idempotencyKey, name, queue, scheduledMillis } = run
+  yield* thread.send({ _tag: "Run", queue, id, idempotencyKey, name, attempts, scheduledMillis, value })
   for (;;) {
     const message = yield* Queue.take(thread.inbox)
     if (message._tag === "Succeeded" || message._tag === "Failed") return message
@@ -217,7 +218,7 @@ type Reply = Extract<ToThread, { _tag: "Reply" }>
 const methodsOf = <C>(
   call: (request: Call) => Effect.Effect<unknown, JobLost | StoreError>,
   checkpoints: Json
-): Omit<ThreadRun<never, C>, "attempts" | "id" | "name" | "queue" | "scheduledMillis"> => ({
+): Omit<ThreadRun<never, C>, "attempts" | "id" | "idempotencyKey" | "name" | "queue" | "scheduledMillis"> => ({
   progress: (progress) =>
     Schema.is(Schema.Json)(progress)
       ? Effect.asVoid(call({ _tag: "Progress", progress }))
@@ -272,6 +273,7 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
         const handled = run(yield* decode(codecs.value, value), {
           queue: name,
           id,
+          idempotencyKey: job.idempotencyKey,
           name: job.name,
           attempts,
           scheduledMillis,

@@ -12,6 +12,7 @@ export type ToThread =
       readonly _tag: "Run"
       readonly queue: string
       readonly id: string
+      readonly idempotencyKey: string
       readonly name: string | undefined
       readonly attempts: number
       readonly scheduledMillis: number | undefined

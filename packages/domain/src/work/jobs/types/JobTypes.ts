@@ -161,6 +161,12 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
  *   can also fail as those of `DJobs` do.
  */
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
+  /**
+   * The key by which another system, such as a payment provider, can recognize a repeated call. It is the same in each
+   * attempt, and for a job that is added again under its id. Unlike `id`, it differs between queues, tenants and
+   * partitions. It is ASCII, and contains the queue's name and the id.
+   */
+  readonly idempotencyKey: string
   /** As `Job.name`. */
   readonly name: string | undefined
   /** How often a handler has started, including this run. */

@@ -26,6 +26,12 @@ const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
   return new JobLost({ id, message })
 }
 
+/** Other systems store these keys, so the format must never change. The escapes keep the parts apart, and fit a header. */
+export const idempotencyKeyOf = (queue: string, { id, metadata: { prefix } }: ActiveJob<unknown>): string => {
+  const key = `${encodeURIComponent(queue)}:${encodeURIComponent(id)}`
+  return prefix === undefined ? key : `${prefix}:${key}`
+}
+
 /**
  * `store` has the job. The run keeps it, because its handler may provide another one, such as a tenant's. `complete`
  * completes the job, and returns `false` if the job no longer belongs to this run.
@@ -60,6 +66,7 @@ export const runOf = <A, B>(
   return {
     queue: cells.name,
     id: job.id,
+    idempotencyKey: idempotencyKeyOf(cells.name, job),
     name: job.metadata.name,
     attempts: attemptsOf(job.metadata),
     scheduledMillis: job.metadata.scheduled,

@@ -175,6 +175,8 @@ export const Entry = Schema.Struct({
   /** The store's time when the entry was made. */
   at: Schema.Finite,
   value: Schema.Json,
+  /** Only in `start`: the idempotency prefix that the store had at the first start (`idempotencyPrefix.ts`). */
+  prefix: Schema.optionalKey(Schema.String),
   /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
   /** The `Repair` of the failures inside a step or a race that has failed. */

@@ -1,0 +1,83 @@
+/**
+ * The *idempotency prefix* of a store sets the idempotency keys of its jobs and workflows apart from those of other
+ * tenants and partitions, which use the same ids. Any other store has none.
+ *
+ * The prefix is a cell, so every process finds it, and moves and backups take it along. It changes when a store gets
+ * another owner, as a clone does. So a job or an execution stores the prefix when it is added, and keeps its keys.
+ */
+import * as Effect from "effect/Effect"
+import * as Formatter from "effect/Formatter"
+import { descriptionsOf } from "../../backend/copies.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
+import { idempotencyPrefix, restoreMarker } from "../../core/SystemKeys.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { StoreShape } from "../engine/StoreKey.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import * as Operation from "../operations/Operation.ts"
+import { getUsuallyAbsent } from "../reads/guesses.ts"
+import { refuseDuringRestore } from "./restoreMarker.ts"
+import { Store } from "./Store.ts"
+
+interface Owner {
+  /** The name of a tenant, or the index of a partition. */
+  readonly name: string | number
+  /** The id of the tenant's directory, or the partition's set. A tenant without a directory has none. */
+  readonly group?: string
+}
+
+interface Claim extends Owner {
+  readonly prefix: string
+}
+
+/** For the engine of each tenant without a directory, the prefix that its store should have. */
+const claims = /* @__PURE__ */ descriptionsOf<Claim>("idempotency prefix")
+
+// Only this module writes the cell.
+const decode = (value: Value | undefined) => value && (jsonOf(value) as Claim)
+
+/** The prefix is a hash of 96 bits, because a name may be long or private. */
+const claimOf = (owner: Owner, seed: string): Claim => {
+  const parts = [0, 1, 2].map((part) => murmur3(JSON.stringify([part, seed, owner.name])))
+  return { ...owner, prefix: parts.map((part) => part.toString(36).padStart(7, "0")).join("") }
+}
+
+/** Decides which prefix holds. A tenant keeps its own when it joins a directory, or is adopted into that one again. */
+const resolve = (stored: Claim | undefined, claim: Claim): Claim => {
+  if (stored === undefined) return claim
+  const isSameName = stored.name === claim.name
+  if (claim.group === undefined) return isSameName || stored.group !== undefined ? stored : claim
+  return isSameName && (stored.group ?? claim.group) === claim.group ? { ...claim, prefix: stored.prefix } : claim
+}
+
+const write = (tx: TxView, claim: Claim): void => {
+  const stored = decode(tx.get(idempotencyPrefix))
+  const resolved = resolve(stored, claim)
+  if (resolved !== stored) tx.set(idempotencyPrefix, jsonValue(resolved))
+}
+
+/** Gives a store the prefix of its owner, in the commit that marks it. `seed` tells apart owners with the same name. */
+export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void => write(tx, claimOf(owner, seed))
+
+/**
+ * Like `assignPrefix`, at each opening of a tenant without a directory. `id` is that of its class. The tenant must also
+ * open during a restore, and for a user who may not write the cell. This process uses the prefix even then.
+ */
+export const assignPrefixByName = (store: StoreShape, id: string, name: unknown): Effect.Effect<void> =>
+  Effect.suspend(() => {
+    const claim = claimOf({ name: typeof name === "string" ? name : Formatter.format(name) }, id)
+    claims.set(store.engine, claim)
+    const assign = Operation.make(Store, "tenant", (tx) => {
+      tx.prefetch([restoreMarker, idempotencyPrefix], [])
+      refuseDuringRestore(tx)
+      write(tx, claim)
+    })
+    return Effect.ignore(Effect.provideService(assign, Store, store))
+  })
+
+/** Returns the prefix for the work that a transaction adds. */
+export const currentPrefix = (tx: TxView): string | undefined => {
+  const stored = decode(getUsuallyAbsent(tx, idempotencyPrefix))
+  const claim = claims.get(tx.store)
+  return (claim === undefined ? stored : resolve(stored, claim))?.prefix
+}
