@@ -13,10 +13,15 @@
  *   live long enough to win a challenge.
  *
  * While all processes agree, they only read the cell.
+ *
+ * These rules need processes that stay, but a tenant closes, and misses releases. So a tenant of a directory takes only
+ * the empty set, which needs no challenge there.
  */
+import { invalidInput } from "../../../backend/errors.ts"
 import { fromBytes } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { tenantMarker } from "../../../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import { withSchemaNumber } from "../../../core/values/ValueCodec.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -36,6 +41,13 @@ const maxKnownSets = 32
  * restarts an old process.
  */
 const deployMillis = 600_000
+
+const refusedInTenant = (queue: string) =>
+  invalidInput(
+    `Job queue ${JSON.stringify(queue)}: a tenant can't declare schedules, because closed tenants would miss them. Nothing was changed. ` +
+      "Declare one schedule in the shared store, and let it add a shared job for each of `Tenants.names`, with an id of the name and `run.scheduledMillis`. " +
+      "For a tenant's own times, call `repeat` once. To end what was declared here, declare an empty list"
+  )
 
 const plan = <A>(queue: JobQueue<A>, tx: TxView, set: string, schedules: ReadonlyArray<DeclaredSchedule<A>>) => {
   const twice = [...Map.groupBy(schedules, ({ id }) => id)].find(([, all]) => all.length > 1)
@@ -108,6 +120,9 @@ export const declareSchedules = <A>(
   const { base, cells, ids } = queue
   ids.encode(cells.jobs, set)
   const key = cells.scheduleSets + encodePart(set)
+  tx.prefetch([key, tenantMarker], [])
+  const isTenant = tx.get(tenantMarker) !== undefined
+  if (isTenant && schedules.length > 0) throw refusedInTenant(cells.name)
   const cell = tx.get(key)
   // The cast is right, because only this function and imports write the cell.
   const stored = cell && (jsonOf(cell) as StoredSet)
@@ -126,7 +141,7 @@ export const declareSchedules = <A>(
   // current deploy. Later it does if the cell is gone, or if its challenge is overdue and still has no answer.
   const wins =
     last === undefined
-      ? isInForce || !digests.includes(digest) || now - contested > deployMillis
+      ? isTenant || isInForce || !digests.includes(digest) || now - contested > deployMillis
       : stored === undefined || (!isInForce && last.isOverdue && isChallenged && last.challenge === challenges)
   if (wins) {
     const declared = apply(queue, tx, set, stored?.ids ?? [], planned ?? plan(queue, tx, set, schedules))

@@ -405,9 +405,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * present set for five minutes. So an old process that restarts during a deploy changes nothing, and a rollback still
    * works.
    *
-   * - Errors: those of `repeat`. `InvalidInput` without a `name`. It can't run inside a transaction.
+   * - Errors: those of `repeat`. `InvalidInput` without a `name`, and in a tenant of a directory unless the list is
+   *   empty. It can't run inside a transaction.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
-   * - Cost: one commit with all schedules. Then 1 read every 15 seconds, and 1 write while the processes disagree.
+   * - Cost: one commit with all schedules. Then 2 reads every 15 seconds, and 1 write while the processes disagree.
    */
   readonly declareSchedules: (
     schedules: Iterable<DeclaredSchedule<A>>,

@@ -1,0 +1,76 @@
+/** A tenant declares no schedules. The guide's recipe runs one for all tenants from the shared store. */
+import { Deferred, Effect, Layer, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import { isNoSuchTenant } from "../../src/backend/errors.ts"
+import { DJobs, DList, DSet, Tx } from "../../src/index.ts"
+import { mails } from "../support/tenantSuite.ts"
+import { type Process, Shared, simulate } from "./Fleet.ts"
+
+const declare = (...ids: Array<string>) => {
+  const schedules = ids.map((id) => ({ id, times: "1 day" as const, value: "" }))
+  return Effect.scoped(mails.declareSchedules(schedules, { name: "shop" }))
+}
+
+it("a tenant refuses to declare schedules, and an empty list ends the earlier ones immediately", () =>
+  simulate(
+    Effect.fnUntraced(function* (fleet) {
+      const { run, Tenants, use } = yield* fleet.start()
+      // Elsewhere, the empty list would now have to win a challenge.
+      yield* fleet.directly("a")(Effect.all([declare(), declare("daily")]))
+      yield* run(Tenants.adopt("a"))
+      for (const refused of [use("a", declare("daily")), fleet.directly("a")(declare("new"))])
+        expect(String(yield* Effect.exit(refused))).toContain("Declare one schedule in the shared store")
+      yield* use("a", Effect.all([mails.repeat("own", "1 day", ""), declare()]))
+      expect(yield* use("a", mails.schedules())).toMatchObject([{ id: "own" }])
+    })
+  ))
+
+const periods = DJobs.make("periods", { value: Schema.Null, store: Shared })
+const bills = DJobs.make("bills", {
+  value: Schema.Struct({ name: Schema.String, period: Schema.Finite }),
+  store: Shared
+})
+const billed = DSet.make("billed", { value: Schema.Finite })
+const invoices = DList.make("invoices", { value: Schema.Finite })
+
+/** The recipe of docs/guide/tenants.md. It calls `reach` between its steps. */
+const billing = ({ Tenants }: Process, reach: (point: string) => Effect.Effect<unknown>) => {
+  const addBills = periods.worker((_, run) =>
+    Stream.runForEach(Tenants.names, (name) => {
+      const period = run.scheduledMillis!
+      return Effect.andThen(bills.add({ name, period }, { id: `${name}/${period}` }), reach(`added ${name}`))
+    })
+  )
+  const bill = bills.worker(({ name, period }) =>
+    reach(`began ${name}`).pipe(
+      Effect.andThen(Tx.transact(Effect.when(invoices.append(period), billed.add(period)))),
+      Effect.provide(Tenants.store(name)),
+      Effect.catchIf(isNoSuchTenant, () => Effect.void),
+      Effect.andThen(reach(`billed ${name}`))
+    )
+  )
+  const schedule = periods.declareSchedules([{ id: "bill", times: "1 minute", value: null }], { name: "shop" })
+  return Effect.scoped(Effect.all([schedule, addBills, bill], { concurrency: "unbounded" }))
+}
+
+it.each(["added b", "began b", "billed b"])("the recipe bills each period once, despite a kill at: %s", (killAt) =>
+  simulate(
+    Effect.fnUntraced(function* (fleet) {
+      const [first, second] = [yield* fleet.start(), yield* fleet.start({ layer: () => Layer.empty })]
+      yield* first.create("a", "b", "leaves")
+      const reached = yield* Deferred.make<void>()
+      const hang = Effect.andThen(Deferred.succeed(reached, undefined), Effect.never)
+      yield* Effect.forkDetach(first.run(billing(first, (point) => (point === killAt ? hang : Effect.void))))
+      yield* Effect.all([Deferred.await(reached), Effect.sleep("1 second"), first.kill])
+      const remove = Effect.orDie(second.run(second.Tenants.remove("leaves")))
+      yield* Effect.forkScoped(
+        second.run(billing(second, (point) => (point === "began leaves" ? remove : Effect.void)))
+      )
+      yield* Effect.all([Effect.sleep("50 seconds"), second.create("new"), Effect.sleep("20 seconds")])
+      const found = yield* Effect.forEach(["a", "b", "new"], (name) => fleet.directly(name)(invoices.values()))
+      expect(found.map((all) => all.map((period) => new Date(period).getUTCMinutes()))).toEqual([[1, 2], [1, 2], [2]])
+      expect(yield* second.run(bills.counts)).toMatchObject({ waiting: 0, active: 0, delayed: 0, dead: 0 })
+      expect(second.seen.openings).toEqual([])
+    })
+  )
+)
