@@ -118,6 +118,14 @@ test("a restore revives no tenant that is removed before or during it", function
   expect(wakeUps.map(Option.isSome)).toEqual([false, false, true])
 })
 
+test("an unfinished removal keeps its job through a restore", function* (tools) {
+  const { load, save, script, stores, tenants, write } = tools
+  yield* Effect.all([write("a", "monday"), save])
+  stores.before("commit", "a", down)
+  yield* Effect.all([Effect.flip(script(tenants.remove("a"))), load()])
+  expect(Option.isSome(yield* script(directory.removals.get("a")))).toBe(true)
+})
+
 test("a restore stops if it can't read the directory", function* ({ load, notes, save, stores, write }) {
   yield* Effect.all([write("a", "monday"), save, write("newer", "tuesday")])
   const error = yield* Effect.flip(load(Effect.sync(() => stores.before("read", "shared", down))))

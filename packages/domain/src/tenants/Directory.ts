@@ -11,13 +11,19 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { SessionNames } from "../backend/SessionNames.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
-import { WakeUps } from "./WakeUps.ts"
+import { transactWith } from "../stm/Tx.ts"
+import * as DJobs from "../work/jobs/DJobs.ts"
+import { withoutInbox } from "../work/jobs/inbox/handles.ts"
+import { backoff, WakeUps } from "./WakeUps.ts"
 
 /** `refused` is `creating` after a final error. Nothing is unfinished then, and the next call keeps the token. */
 const states = ["refused", "creating", "ready", "removing", "removed"] as const
 
 /** A name is the id of its tenant's wake-up, so it must be short enough for that. */
 const maxTenantNameCharacters = 255
+
+/** A removal that has not ended after this many milliseconds is continued by a job. Its caller may still run, too. */
+const removalDelayMillis = 30_000
 
 export const Entry = Schema.Struct({
   state: Schema.Literals(states),
@@ -53,6 +59,8 @@ export class Directory<D> {
   readonly store: StoreKey<D>
   readonly entries: DMap.DMap<string, Entry, D>
   readonly wakeUps: WakeUps<D>
+  /** A job for each entry that is `removing`. Its id and its value are the name. */
+  readonly removals: DJobs.DJobs<string, unknown, D>
 
   /** `id` is that of the class. */
   constructor(id: string, store: StoreKey<D>) {
@@ -60,6 +68,8 @@ export class Directory<D> {
     this.store = store
     this.entries = DMap.make(`weft.tenants.${id}`, { key: Schema.String, value: Entry, store, partitionBy: "local" })
     this.wakeUps = new WakeUps(id, store)
+    const removals = DJobs.make(`weft.tenants.${id}/removals`, { value: Schema.String, retry: backoff, store })
+    this.removals = withoutInbox(removals)
   }
 
   /** The names of the tenants that `get` accepts, in order. */
@@ -102,9 +112,15 @@ export class Directory<D> {
     return Effect.asVoid(this.entries.modify(name, refused))
   }
 
-  /** Brings an entry to a state, unless it is in a later one. */
+  /** Brings an entry to a state, unless it is in a later one. The job of a removal comes and goes in that commit. */
   advance(name: string, state: Entry["state"]): Effect.Effect<void, StoreError, D> {
     const later = (entry: Entry) => (states.indexOf(entry.state) < states.indexOf(state) ? { ...entry, state } : entry)
-    return Effect.asVoid(this.entries.modify(name, later))
+    const advance = Effect.gen({ self: this }, function* () {
+      yield* this.entries.modify(name, later)
+      if (state === "removed") yield* this.removals.remove(name)
+      if (state === "removing") yield* this.removals.add(name, { id: name, delay: removalDelayMillis })
+    })
+    // The casts are right, because the body uses only the directory's store.
+    return transactWith({ store: this.store })(advance as Effect.Effect<void>) as Effect.Effect<void, StoreError, D>
   }
 }

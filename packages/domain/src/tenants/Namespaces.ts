@@ -92,7 +92,8 @@ export interface Tenants<out E, out R, out D> {
   readonly adopt: (name: string) => Effect.Effect<void, E | StoreError, R | D>
   /**
    * Deletes all data of a tenant, and closes its store for good. Once it has returned, no process can write there, and
-   * the name is never given again. If it fails or is killed, call it again. Does nothing for a removed tenant.
+   * the name is never given again. Once `names` lacks the tenant, any process with the `layer` of the class finishes a
+   * removal that fails or is stopped. Does nothing for a removed tenant.
    * It also removes a tenant whose `create` has not ended.
    *
    * - Errors: `InvalidInput` if the store is being moved, or has left its address. Nothing has changed then.

@@ -97,6 +97,13 @@ export class TenantStores<E, R, D> {
     })
   }
 
+  /** Finishes the removals whose callers have stopped. A restore of the directory may have left a job without one. */
+  get finishRemovals(): Effect.Effect<never, StoreError, R | D> {
+    const finish = (name: string) =>
+      Effect.flatMap(this.directory.entryOf(name), (entry) => (isRemoved(entry) ? this.remove(name) : Effect.void))
+    return this.directory.removals.worker(finish, { grace: 0 })
+  }
+
   private reserve(name: string) {
     return Effect.gen({ self: this }, function* () {
       yield* onlyOutside("Creating a tenant")
@@ -143,6 +150,6 @@ const asTool: StoreOptions = { reportMillis: 0 }
 /** Rewords an error from the middle of a removal. The original says that nothing was changed. */
 const unfinished = (name: string) => (cause: StoreError) =>
   unavailable(
-    `The tenant ${JSON.stringify(name)} is closed, but some of its data may remain. Call \`remove\` again when this is solved: ${cause.message}`,
+    `The tenant ${JSON.stringify(name)} is closed, but some of its data may remain. Call \`remove\` again when this is solved, or leave that to a process with the \`layer\` of its class: ${cause.message}`,
     { cause }
   )

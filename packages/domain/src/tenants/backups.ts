@@ -155,13 +155,14 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       if (isRemoved(entries.get(tenant)) || (copy === undefined && entries.has(tenant))) continue
       entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
     }
-    // The wake-ups are of another moment than the tenants' jobs, so each tenant wakes once.
+    // The wake-ups are of another moment than the tenants' jobs, so each tenant wakes once. `advance` gives an
+    // unfinished removal its job.
     yield* Effect.forEach(
       entries,
       ([tenant, entry]) =>
         Effect.andThen(
           directory.entries.set(tenant, entry),
-          entry.state === "ready" ? directory.wakeUps.wakeBy(tenant) : Effect.void
+          entry.state === "ready" ? directory.wakeUps.wakeBy(tenant) : directory.advance(tenant, entry.state)
         ),
       several
     )

@@ -6,6 +6,7 @@ import * as Scope from "effect/Scope"
 import { isNoSuchTenant } from "../backend/errors.ts"
 import { wholeOption } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { despiteErrors } from "../stm/context/patiently.ts"
 import type { LayerOption } from "../stm/store/buildOnStore.ts"
 import type { Store } from "../stm/store/Store.ts"
 import { FailedOpenings } from "./FailedOpenings.ts"
@@ -52,6 +53,7 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   })
   const map: Tenants = yield* openTenants(id, open, options.idleTimeToLive)
   if (hasWorkers) yield* takeWakeUps(wakeUps, map, maxWoken)
+  yield* Effect.forkScoped(despiteErrors(wakeUps.store, "Removals of tenants", stores.finishRemovals))
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants
 })
