@@ -13,10 +13,12 @@ export type What =
   | ("mails" | "mailed" | "skips" | "sleeps" | "wakes")
   // In such a loop, the old step of an iteration runs, or the patched one that replaces it.
   | ("chargesOld" | "chargesNew")
+  // A patched fallback runs. Code without or with that patch runs the step that follows.
+  | ("fallsBack" | "shipsOld" | "shipsNew")
   // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
   | ("begins" | "does" | "fails" | "leaks")
   // The operator has done something.
-  | ("sent" | "interrupting" | "interrupted" | "resuming" | "names")
+  | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed")
   // The operator has seen an execution in a state.
   | ("halted" | "ended" | "stalled" | "hangs" | "spins")
 

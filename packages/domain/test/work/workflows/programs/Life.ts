@@ -70,12 +70,13 @@ export class Life {
     return this.visits.some((it) => is(it.node, ...kinds) && ownNodes(it.node.parts[1]!).includes(node))
   }
 
-  /** This life, and the earlier ones of the same child. An outermost execution that was removed leaves nothing. */
+  /** This life, and the earlier ones of the same child. An execution that was removed leaves nothing. */
   get sofar(): ReadonlyArray<Life> {
     if (this.start.node === undefined) return [this]
-    return this.allLives
+    const lives = this.allLives
       .slice(0, this.allLives.indexOf(this) + 1)
       .filter(({ start }) => start.place === this.start.place)
+    return lives.slice(lives.findLastIndex((life) => life !== this && life.has("removed")) + 1)
   }
 
   /** The events of this life, and of the earlier ones. */

@@ -20,7 +20,7 @@ const [undoing, halting] = inspect.among(["workflow/journal", "workflow/runs/Und
 
 type Address = Pick<Start, "key" | "halts">
 
-const idOf = ({ halts, key }: Address) => workflowOf(halts).executionId({ key, json: "" })
+const idOf = ({ halts, key }: Address) => workflowOf(halts).executionId({ key, amount: 0, json: {} })
 
 const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
   ownNodes(program)
@@ -44,7 +44,7 @@ export class Operator {
   constructor(ledger: Writer, scenario: Scenario, life: string) {
     const { halts = false, program, seed } = scenario
     this.ledger = ledger
-    this.root = { key: `${seed}`, life, place: life, program, halts, since: ledger.now() }
+    this.root = { key: `${seed}`, life, place: life, amount: 1, program, halts, since: ledger.now() }
   }
 
   start() {
@@ -53,10 +53,10 @@ export class Operator {
   }
 
   /** Removes the outermost execution. Its next start has this `life`, and needs its signals again. */
-  remove(life: string) {
+  remove(life: string, corrects = false) {
     return Effect.gen({ self: this }, function* () {
       yield* WeftWorkflow.remove(workflowOf(this.root.halts), yield* idOf(this.root))
-      this.root = { ...this.root, life }
+      this.root = { ...this.root, life, amount: corrects ? 2 : 1 }
     })
   }
 
@@ -95,8 +95,8 @@ export class Operator {
     return Effect.gen({ self: this }, function* () {
       const found = yield* this.executions()
       for (const it of found) {
-        const { life, place, since } = it.start
-        if (!this.served.has(place)) yield* this.serve(it.start)
+        const { amount, life, place, since } = it.start
+        if (!this.served.has(`${place} ${amount}`)) yield* this.serve(it.start)
         if ("outcome" in it) {
           if (!this.ended.has(life)) this.ledger.note({ what: "ended", life, value: it.outcome })
           this.ended.add(life)
@@ -113,6 +113,9 @@ export class Operator {
   private repair(start: Start, id: string, failure: string, steps: ReadonlyArray<string> = []) {
     return Effect.gen({ self: this }, function* () {
       const [{ life }, found] = [start, start.halts ? halting! : undoing!]
+      const refused = /weft workflow remove \w+ (\w+)/.exec(failure)?.[1]
+      if (refused !== undefined) return yield* Effect.andThen(this.removeChild(refused), this.resume(start))
+      if (failure.includes("planned decline")) return yield* this.resume(start, ["card"])
       const halts = this.halts.get(life) ?? 0
       this.halts.set(life, halts + 1)
       if (failure.includes("interrupt the execution by force")) {
@@ -130,6 +133,14 @@ export class Operator {
     })
   }
 
+  private removeChild(id: string) {
+    return Effect.gen({ self: this }, function* () {
+      const { halts, life } = (yield* this.executions()).find((it) => it.id === id)!.start
+      yield* WeftWorkflow.remove(workflowOf(halts), id)
+      this.ledger.note({ what: "removed", life })
+    })
+  }
+
   /** Notes the executions that have not ended. */
   giveUp() {
     return Effect.map(this.executions(), (found) => {
@@ -141,10 +152,10 @@ export class Operator {
     })
   }
 
-  /** Sends each signal and each piece of data once, at its time. It sends nothing again to a child that starts again. */
+  /** Sends each signal and each piece of data once, at its time. A child gets them again only with another amount. */
   private serve(start: Start) {
-    const { halts, life, place, program } = start
-    this.served.add(place)
+    const { amount, halts, life, place, program } = start
+    this.served.add(`${place} ${amount}`)
     const send = Effect.fnUntraced({ self: this }, function* (node: Node) {
       if (node.comes === "never") return
       yield* Effect.sleep(node.comes ?? 0)

@@ -18,6 +18,8 @@ export type Kind =
   | ("signal" | "sleep" | "fail")
   // A loop of sleeps with the index in their names. A deploy adds a step to it by `patched`, and replaces another.
   | "iterations"
+  // A card and its patched fallback fail. After the resume, the card succeeds, and a sleep and a shipment follow.
+  | "fallback"
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
   // These have a body. A loop runs it twice, under one name.
@@ -85,6 +87,12 @@ export interface Scenario {
   readonly expires?: true
   /** The program starts a second time with the same key, after the operator has removed its outermost execution. */
   readonly removes?: true
+  /** The start after the removal has another amount. */
+  readonly corrects?: true
+  /** The first workers have the patch already. */
+  readonly startsPatched?: true
+  /** The deploy of a patch cuts off steps, and nothing else does. */
+  readonly cutsOff?: true
 }
 
 export const is = (node: Node, ...kinds: ReadonlyArray<Kind>): boolean => kinds.includes(node.kind)

@@ -1,5 +1,6 @@
 /** Makes a random scenario from a seed. */
 import { Prng } from "../../../../testing/Prng.ts"
+import { withCorrection } from "./corrections.ts"
 import {
   allNodes,
   type Change,
@@ -249,5 +250,5 @@ export const generate = (seed: number): Scenario => {
   const patched = random.chance(0.15) ? withPatch(random, programs, scenario) : scenario
   const removes = !scenario.expires && random.chance(allNodes(program).some(isChild) ? 0.3 : 0.05)
   const whole = { ...patched, program: withNaps(random, patched.program), ...(removes && { removes }) }
-  return random.below(10) === 4 ? withRest(random, programs, whole) : whole
+  return random.below(10) === 4 ? withRest(random, programs, whole) : withCorrection(whole)
 }

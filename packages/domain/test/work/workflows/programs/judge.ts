@@ -1,4 +1,5 @@
 /** Finds the faults of a scenario, and describes the smallest scenario that has the same. */
+import { replacedSteps } from "./corrections.ts"
 import { type Fault, faultsOf } from "./laws.ts"
 import { printEvents } from "./Ledger.ts"
 import { print, type Scenario } from "./Program.ts"
@@ -12,7 +13,8 @@ export const judge = async (scenario: Scenario): Promise<ReadonlyArray<Fault>> =
     isPlanned &&
     (isCalm || scenario.incidents.some(({ kind }) => kind === "stop")) &&
     !scenario.incidents.some(({ change }) => change)
-  return faultsOf(await simulate(scenario), isCalm ? 600 : Infinity, hasGrace)
+  const events = await simulate(scenario)
+  return [...faultsOf(events, isCalm ? 600 : Infinity, hasGrace), ...(scenario.cutsOff ? replacedSteps(events) : [])]
 }
 
 export const describeFault = async (scenario: Scenario, { law }: Fault): Promise<string> => {

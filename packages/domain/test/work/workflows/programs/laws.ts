@@ -1,4 +1,5 @@
 /** Checks the laws of workflows (docs/guide/workflows.md) in a ledger. Each law yields what has broken it. */
+import { corrections } from "./corrections.ts"
 import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
 import { allNodes, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
@@ -359,6 +360,7 @@ export const faultsOf = (
       ...compensations,
       ...replays,
       ...repairs,
+      ...corrections,
       ...(hasGrace && stops),
       ...owners,
       ...waits,

@@ -19,7 +19,7 @@ function* smallerNodes(node: Node): Generator<Node> {
   for (const [i, part] of parts.entries())
     for (const smaller of smallerNodes(part)) yield { ...node, parts: parts.with(i, smaller) }
   yield* withoutOne(node, "flaw", "pause", "comes", "concurrency", "inMemory", "named", "halts")
-  if (!is(node, "sleep", "limit")) yield* withoutOne(node, "millis")
+  if (!is(node, "sleep", "limit", "fallback")) yield* withoutOne(node, "millis")
 }
 
 const waitsForEver = (node: Node): boolean =>
