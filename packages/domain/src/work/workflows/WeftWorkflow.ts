@@ -42,7 +42,7 @@ import { handleJob } from "./handleJob.ts"
 import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
 import { awaitChild, startChild } from "./operations/children.ts"
-import { sendOnce } from "./operations/commands.ts"
+import { resumeOnce, sendOnce } from "./operations/commands.ts"
 import * as Patches from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
@@ -148,8 +148,12 @@ const dieIfUnknown = Effect.fnUntraced(function* ({ executions }: Shared, ref: R
 const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
   const run = yield* CurrentRun
   if (run !== undefined && (yield* CurrentStep) === undefined) {
-    const text = `It resumes an execution of "${ref[0]}" outside a step, so each replay would repeat that one's latest failure. Nothing was resumed. Put the call into an Activity, deploy, and resume`
-    return yield* Effect.die(new Error(run.refuse(text)))
+    if (run.shared !== shared) {
+      const text = `It resumes an execution of "${ref[0]}" in another engine outside a step, so each replay would repeat that one's latest failure. Nothing was resumed. Put the call into an Activity, deploy, and resume`
+      return yield* Effect.die(new Error(run.refuse(text)))
+    }
+    const { idle, refusal = idle } = yield* resumeOnce(run, ref)
+    return yield* refusal === undefined ? Effect.void : run.warnOnce(`has resumed nothing. ${refusal}`)
   }
   const { idle, isResumed } = yield* Effect.catchIf(
     Resume.resume(shared.executions, ref),

@@ -10,7 +10,9 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as inspect from "./inspect.ts"
+import { resumeOnce } from "./operations/commands.ts"
 import type { Shared } from "./run/RunState.ts"
+import { CurrentRun, CurrentStep } from "./run/WorkflowRun.ts"
 import { jsonCodec } from "./stored/outcomes.ts"
 
 /** The store and the collections of each engine that `WeftWorkflow.layer` has made. */
@@ -19,13 +21,13 @@ export const engines: WeakMap<object, Shared> = sharedByCopies("workflowEngines"
 /** Uses a workflow of the caller's engine, on the store of that engine. */
 const withWorkflow = <A>(
   workflow: Workflow.Any,
-  use: (found: inspect.Found) => Effect.Effect<A, StoreError, Store>
+  use: (found: inspect.Found, shared: Shared) => Effect.Effect<A, StoreError, Store>
 ): Effect.Effect<A, StoreError, WorkflowEngine> =>
   WorkflowEngine.use((engine) => {
     const shared = engines.get(engine)
     return shared === undefined
       ? invalidInput("This WorkflowEngine is not Weft's. Provide WeftWorkflow.layer()")
-      : Effect.provideService(use(inspect.of(shared.executions, workflow._tag)), Store, shared.store)
+      : Effect.provideService(use(inspect.of(shared.executions, workflow._tag), shared), Store, shared.store)
   })
 
 /** An execution, as `list` and `get` return it. Times are milliseconds since 1970. */
@@ -118,7 +120,7 @@ export const get = <W extends Workflow.Any>(
 /**
  * Lets a failed or stalled execution run again, as `weft workflow resume` does. With `steps`, a failed execution repeats
  * these failed steps, and no others. With an empty list it repeats none, so that mended code goes on. It never repeats a
- * failure that comes after the call. Joins your transaction.
+ * failure that comes after the call. Joins your transaction. In a workflow, a replay gets the first response.
  *
  * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
  * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their ends.
@@ -132,8 +134,14 @@ export const resume = (
   executionId: string,
   options?: { readonly steps?: ReadonlyArray<string> | undefined }
 ): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
-  withWorkflow(workflow, (found) =>
-    Effect.map(inspect.resume(found, executionId, { steps: options?.steps }), ({ isResumed }) => isResumed)
+  withWorkflow(workflow, (found, shared) =>
+    Effect.gen(function* () {
+      const [run, steps] = [yield* CurrentRun, options?.steps]
+      if (run?.shared !== shared || (yield* CurrentStep) !== undefined)
+        return (yield* inspect.resume(found, executionId, { steps })).isResumed
+      const { isResumed, refusal } = yield* run.guard(resumeOnce(run, [found.tag, executionId], steps))
+      return refusal === undefined ? isResumed : yield* invalidInput(refusal)
+    })
   )
 
 /**

@@ -63,11 +63,34 @@ law("a resume in a backoff says that it does nothing", function* ({ log, note })
   assert.match(log.join("\n"), /^charge\n.*backoffs keep their ends$/)
 })
 
-law("a workflow resumes another only in a step, because a replay would do it again", function* ({ log, note }) {
+law("a workflow resumes another once for each call, however often it is replayed", function* ({ log, note }) {
   const charge = step("charge", all(note("charge"), Effect.fail("no")))
   const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
-  let resume: ReturnType<typeof all> = other.workflow.resume(other.id)
-  const it = yield* scenario(() => all(resume, sleep("rest", 120_000)))
+  const resume = other.workflow.resume(other.id)
+  const calls = [resume, resume, step("resume", resume), WeftWorkflow.resume(other.workflow, other.id)]
+  const it = yield* scenario(() => all(...calls.flatMap((call, i) => [call, sleep(`${i}`, 5_000)])))
+  yield* all(other.work, other.start, aWhile, it.work, it.result, aWhile)
+  assert.lengthOf(log, 1 + calls.length)
+})
+
+law("a replay gets the first response to a resume, also a refusal", function* ({ log, note }) {
+  const other = yield* scenario(() => fails, { workflow: "Other", halts: true })
+  const resume = (name: string) =>
+    Effect.matchEffect(WeftWorkflow.resume(other.workflow, other.id, { steps: [name] }), {
+      onSuccess: (isResumed) => note(`${isResumed}`),
+      onFailure: ({ reason }) => note(reason._tag)
+    })
+  const it = yield* scenario(() => all(resume("typo"), resume("fails"), signal("go"), other.workflow.resume(other.id)))
+  yield* all(other.work, other.start, aWhile, it.work, it.start, aWhile, other.interrupt, aWhile)
+  yield* all(it.send("go"), it.result)
+  assert.deepStrictEqual(log, ["InvalidInput", "true", "InvalidInput", "true"])
+})
+
+law("a workflow resumes an execution of another engine only in a step", function* ({ log, note }) {
+  const charge = step("charge", all(note("charge"), Effect.fail("no")))
+  const other = yield* scenario(() => charge, { name: "other", halts: true })
+  let resume: ReturnType<typeof all> = other.resume
+  const it = yield* scenario(() => all(resume, sleep("rest", 5_000)))
   yield* all(other.work, other.start, aWhile, it.work, it.start, aWhile)
   assert.include((yield* it.job)?.failure, "outside a step")
   resume = step("resume", resume)

@@ -1,23 +1,51 @@
 /**
- * Sends the signals and interrupts that the function gives to an execution outside a step. Each is sent only once. A
- * replay could otherwise approve or stop a new execution with the same key, or repeat a compensation that has failed.
+ * Sends the signals, interrupts and resumes that the function gives to an execution outside a step. Each is sent only
+ * once. A replay could otherwise approve or stop a new execution with the same key, or repeat work that has failed anew.
  */
 import * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
 import * as Tx from "../../../stm/Tx.ts"
 import { idOf } from "../run/History.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import type { Ref } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
+import * as Resume from "../stored/resume.ts"
 
-/** Commits `command` together with a journal entry, unless an earlier run has. `what` names it and its receiver. */
-export const sendOnce = Effect.fnUntraced(function* <E, R>(
+/**
+ * Commits a command together with its response, unless an earlier run has, and returns that response. `what` names the
+ * command and its receiver. `prepare` makes the command, outside the transaction.
+ */
+const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
   run: WorkflowRun | undefined,
   what: string,
-  command: Effect.Effect<unknown, E, R>
+  prepare: Effect.Effect<Effect.Effect<A, E, R>, E, R>
 ) {
-  if (run === undefined || (yield* CurrentStep) !== undefined) return yield* Effect.asVoid(Tx.transact(command))
+  if (run === undefined || (yield* CurrentStep) !== undefined) return yield* Tx.transact(yield* prepare)
   const { history, journal, storage } = run
   const name = idOf(history.newPath(run.coroutineOf(yield* Effect.fiber).path, what))
-  if (journal.has("sent", name)) return
-  const note = storage.record("sent", name, { at: yield* now, value: null })
-  yield* Tx.transact(Effect.andThen(Effect.all([storage.fence, note], together), command))
+  // The cast is right, because the name says which command has made the entry.
+  if (journal.has("sent", name)) return journal.get("sent", name)!.value as A
+  const at = yield* now
+  const command = Effect.tap(yield* prepare, (value) => storage.record("sent", name, { at, value }))
+  return yield* Tx.transact(
+    Effect.andThen(Effect.all([storage.fence, storage.prefetch("sent", name)], together), command)
+  )
 })
+
+export const sendOnce = <E, R>(run: WorkflowRun | undefined, what: string, command: Effect.Effect<unknown, E, R>) =>
+  Effect.asVoid(once(run, what, Effect.succeed(Effect.as(command, null))))
+
+/** A refusal is a response, too, so that each replay gets it. */
+type Response = { readonly isResumed: boolean; readonly idle?: string; readonly refusal?: string }
+
+export const resumeOnce = (run: WorkflowRun, ref: Ref, steps?: Resume.Request["steps"]) => {
+  const { executions } = run.shared
+  const command = (failureId: string) =>
+    Resume.resume(executions, ref, { failureId, steps }).pipe(
+      Effect.map((resumed): Response => resumed),
+      Effect.catchReason("StoreError", "InvalidInput", ({ message }) =>
+        Effect.succeed<Response>({ isResumed: false, refusal: message })
+      )
+    )
+  return once(run, `resume to ${ref.join("/")}`, Effect.map(Resume.readFailureId(executions, ref), command))
+}

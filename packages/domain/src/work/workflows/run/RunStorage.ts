@@ -114,6 +114,11 @@ export class RunStorage {
     return isNew
   }
 
+  /** Reads an entry along with other reads, so that a later `record` needs no round trip. */
+  prefetch(kind: Kind, name: string) {
+    return this.run.shared.executions.entry(this.run.ref, kind, name)
+  }
+
   /** Adds an entry to the journal, in the current transaction. */
   record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
     const { journal, ref, shared } = this.run

@@ -128,8 +128,8 @@ export interface Values {
   readonly owned: Owned
   /** A child that this execution has started, but does not own, and so never stops. */
   readonly detached: Ref
-  /** A signal or an interrupt that the function has sent outside a step (`commands.ts`). */
-  readonly sent: null
+  /** The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`). */
+  readonly sent: Schema.Json
   /** Its name is the label of what the compensation undoes. */
   readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
