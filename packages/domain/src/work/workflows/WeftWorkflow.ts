@@ -53,6 +53,7 @@ import { Executions, startPriority } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
+import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 
 export { type Execution, get, list, remove, resume } from "./manage.ts"
@@ -224,7 +225,7 @@ const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["exe
     const run = yield* runOf(shared)
     if (run === undefined || (detached && !discard)) return yield* ofCallers(workflow, options)
     const child: Ref = [workflow._tag, executionId]
-    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(options.payload))
+    const payload = yield* Payload.make(workflow.payloadSchema, options.payload)
     return yield* discard
       ? Effect.as(startChild(run, child, payload, detached), executionId)
       : awaitChild(run, workflow, child, payload)

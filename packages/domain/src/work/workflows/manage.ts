@@ -153,9 +153,11 @@ export const resume = (
  * `execute` that has not read the result yet dies, or gets the result of the new execution.
  *
  * Its children keep their keys, and the new execution takes them over. A child that has succeeded stays done, unless
- * its compensation has run. Any other child goes on as after a resume of its parent.
+ * its compensation has run. Any other child goes on as after a resume of its parent. If such a child has work that
+ * belongs to another payload, the new execution stops as failed, and its error says what to do.
  *
- * - Errors: `InvalidInput` if the execution has not ended, or if it is a child and one of its ancestors has not.
+ * - Errors: `InvalidInput` if the execution has not ended, or if it is a child and one of its ancestors has not. A
+ *   child can be removed, though, while its parent is failed and has no outcome of it.
  * - Cost: one commit for each 500 entries of its journal, and for each 200 children. If it is interrupted between two, call it again.
  */
 export const remove = (

@@ -10,46 +10,67 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Random from "effect/Random"
-import type * as Schema from "effect/Schema"
 import * as Activity from "effect/workflow/Activity"
 import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
 import * as Tx from "../../../stm/Tx.ts"
+import type { Work } from "../run/Wait.ts"
 import { asEngine, CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
-import { now } from "../stored/Executions.ts"
+import { now, type OtherPayload, together } from "../stored/Executions.ts"
 import type { Item } from "../stored/items.ts"
 import type { Schemas } from "../stored/outcomes.ts"
-import { describe } from "../stored/timeline.ts"
+import type { Payload } from "../stored/Payload.ts"
+import { commandOf } from "../stored/resume.ts"
+import { describe, listOf } from "../stored/timeline.ts"
 
 /** The part of a commit that starts a child which this execution owns, and records that in the journal. */
 const startOwned = Effect.fnUntraced(function* (
   { journal, ref, shared, storage }: WorkflowRun,
   child: Ref,
-  payload: Schema.Json
+  payload: Payload
 ) {
   const [name, at] = [childSignal(child), yield* now]
-  const owned = storage.record("owned", name, { at, value: { state: "running", child } })
   const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value)
-  const [value] = yield* Effect.all([started, owned], { concurrency: 2 })
+  const [value] = yield* Effect.all([started, storage.prefetch("owned", name)], together)
+  yield* storage.record("owned", name, { at, value: { state: "running", child } })
   if (value !== undefined) yield* storage.record("signal", name, { at, value })
 })
 
-const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
+const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Payload) {
   const { journal, owned, ref, shared, storage } = run
   // This execution has stopped the child earlier. Only an owner can start a stopped child again, so it first restarts
   // the child as its owner, and gives up the ownership below.
   if (owned.stateOf(childSignal(child)) === "stopped")
     yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
-  if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
+  if (!(yield* shared.executions.start(child, payload.json))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
+
+/** A job keeps only 500 characters of its failure, so the list comes last. */
+const refusalOf = ({ shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string =>
+  `Its child ${JSON.stringify(child[0])} has run with another payload: ${difference}. Nothing was repeated or undone. Deploy code that passes the old one, or remove the child (${commandOf(shared.executions, "remove", child)}). Then resume. A removed child repeats its own steps, so first check ${listOf(work)}`
+
+/**
+ * Makes the work of a wait from the start of a child. A refusal pauses only the waits for that child. So steps in flight
+ * finish before the execution stops, and no handler of errors or compensation runs.
+ */
+const workOf = (run: WorkflowRun, child: Ref, start: ReturnType<typeof startOwned>): Work => {
+  const pause = (error: OtherPayload) => {
+    for (const wait of run.waits.values())
+      if (wait.name === childSignal(child)) wait.state = { _tag: "paused", fault: refusalOf(run, child, error) }
+  }
+  return {
+    _tag: "outside",
+    start: Effect.catchTag(start, "OtherPayload", (error) => Tx.onCommit(Effect.sync(() => pause(error))))
+  }
+}
 
 /** Starts a child, and does not wait for its end. Inside a transaction, the start joins that. */
 export const startChild = Effect.fnUntraced(function* (
   run: WorkflowRun,
   child: Ref,
-  payload: Schema.Json,
+  payload: Payload,
   isDetached: boolean
 ) {
   const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
@@ -63,10 +84,13 @@ export const startChild = Effect.fnUntraced(function* (
     }
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
-      yield* Effect.orDie(asEngine(Tx.transact(start), run.shared))
+      yield* asEngine(Tx.transact(start), run.shared).pipe(
+        Effect.catchTag("OtherPayload", (error) => Effect.die(new Error(run.refuse(refusalOf(run, child, error))))),
+        Effect.orDie
+      )
     return
   }
-  yield* run.ask({ kind, name, work: { _tag: "outside", start } })
+  yield* run.ask({ kind, name, work: workOf(run, child, start) })
   if (!isDetached) run.owned.hold(run.coroutineOf(yield* Effect.fiber), name)
 })
 
@@ -74,9 +98,9 @@ export const awaitChild = Effect.fnUntraced(function* (
   run: WorkflowRun,
   schemas: Schemas,
   child: Ref,
-  payload: Schema.Json
+  payload: Payload
 ) {
-  const work = { _tag: "outside", start: startOwned(run, child, payload) } as const
+  const work = workOf(run, child, startOwned(run, child, payload))
   const exit = yield* run.outcome({ kind: "signal", name: childSignal(child), work }, schemas)
   // As in Effect's engines, the interrupt of a child is a defect of its parent.
   const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)

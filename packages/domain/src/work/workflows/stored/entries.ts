@@ -92,7 +92,7 @@ export interface Values {
   readonly parents: Parents
   /**
    * Set when a parent starts its child again, until the child's next run has cleaned up the journal (`reopen.ts`).
-   * `isUndone` says that the parent has undone the child as a whole.
+   * `isUndone` says that the child is undone as a whole.
    */
   readonly reopened: { readonly isUndone: boolean; readonly generation: number }
   /**

@@ -12,14 +12,22 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { childSignal, isFailure, isSameRef, labelOf, type Ref } from "./entries.ts"
-import { type Executions, together } from "./Executions.ts"
+import { type Executions, hasFailed, together } from "./Executions.ts"
 import { Journal } from "./Journal.ts"
-import { withRelatives } from "./reopen.ts"
+import { undoneWork } from "./reopen.ts"
 
 /** Most children that one transaction makes orphans. */
 const maxOrphans = 200
 
 const nameOf = ([workflow, id]: Ref) => `${id} of workflow ${JSON.stringify(workflow)}`
+
+/** Whether a parent waits for an operator, and has no outcome of this child, as after a refused payload. */
+const canStartAnew = Effect.fnUntraced(function* (executions: Executions, parent: Ref, child: Ref) {
+  const { job } = yield* executions.find(parent)
+  const owned = yield* executions.entry(parent, "owned", childSignal(child))
+  const outcome = yield* executions.entry(parent, "signal", childSignal(child))
+  return job !== undefined && hasFailed(job) && owned?.value.state === "stopped" && outcome === undefined
+})
 
 /** Refuses to remove a child that an ancestor may still start again, which needs the child's journal. */
 const checkAncestors = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
@@ -29,6 +37,7 @@ const checkAncestors = Effect.fnUntraced(function* (executions: Executions, ref:
       if (seen.some((it) => isSameRef(it, parent))) continue
       // Without this entry, the parent is gone. Another execution may have its key now.
       if ((yield* executions.entry(parent, "owned", childSignal(child))) === undefined) continue
+      if (yield* canStartAnew(executions, parent, child)) continue
       if (!(yield* executions.results.has(parent)))
         return yield* invalidInput(
           `Execution ${nameOf(ref)} was not removed, because it belongs to execution ${nameOf(parent)}, which has not ended. Resume or interrupt that one, and wait for its end`
@@ -55,8 +64,7 @@ const childrenOf = Effect.fnUntraced(function* (
   const { orphan, owner } = journal.get("parents")?.value ?? {}
   const siblings = owner && !orphan ? yield* childrenOf(executions, owner) : []
   const isAllUndone = orphan?.isUndone ?? siblings.some(({ child, isUndone }) => isUndone && isSameRef(child, ref))
-  const compensated = [...journal.all("compensation")].flatMap(([label, { value }]) => (value === "done" ? label : []))
-  const undone = withRelatives(journal, compensated)
+  const undone = undoneWork(journal)
   return [...journal.all("owned")].flatMap(([name, { value }]) => {
     if (!("child" in value)) return []
     const isCompensated = undone.has(labelOf("signal", name)) || undone.has(labelOf("owned", name))

@@ -16,7 +16,10 @@ export interface Question {
   readonly choices: Repair["choices"]
 }
 
-const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "begun" | "signal" | "clock" | "owned">) =>
+const labelsOf = (
+  journal: Journal,
+  ...kinds: ReadonlyArray<"step" | "begun" | "signal" | "clock" | "owned" | "detached">
+) =>
   kinds.flatMap((kind) =>
     [...journal.all(kind).keys()].map((name) =>
       labelOf(kind === "begun" ? "step" : kind === "clock" ? "signal" : kind, name)
@@ -31,6 +34,25 @@ export const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): 
     label.startsWith("owned ") ? labelOf("signal", splitLabel(label)[1]) : []
   )
   return new Set([...labels, ...ofChildren, ...related.flat()])
+}
+
+const hasEffect = (label: string) => isWork(label) && !isTimer(splitLabel(label)[1]) && !label.includes(prefixes.race)
+
+/** Returns the labels of the work that compensations have undone, and of its relatives. */
+export const undoneWork = (journal: Journal): Set<string> =>
+  withRelatives(
+    journal,
+    [...journal.all("compensation")].flatMap(([label, { value }]) => (value === "done" ? label : []))
+  )
+
+/** Returns the labels of the work that a child has begun, and has not undone. Even a failed step may have taken effect. */
+export const remainingWork = (journal: Journal): ReadonlyArray<string> => {
+  const undone = undoneWork(journal)
+  // A child or an item has two entries, and a compensation names only one of them.
+  const children = [...journal.all("owned").keys()].map((name) => labelOf("signal", name))
+  return [...labelsOf(journal, "step", "begun", "signal", "detached"), ...children].filter(
+    (label) => hasEffect(label) && !undone.has(label) && !journal.has("undoing", label)
+  )
 }
 
 /**
@@ -81,7 +103,6 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   )
   const gone = withRelatives(journal, isUndone ? all : compensated)
   const entryOf = (label: string) => journal.get(...splitLabel(label))
-  const hasEffect = (label: string) => isWork(label) && !isTimer(splitLabel(label)[1]) && !label.includes(prefixes.race)
   const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
   const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
   // Three things may have undone any of the finished steps, without the journal telling which: a finalizer that belongs
@@ -109,7 +130,9 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
     if (gone.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
   const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
-  journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal)])])
+  // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
+  const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
+  journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal), ...deleted])])
   for (const label of [...compensated, ...named]) journal.remove("compensation", label, "now")
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   for (const name of isUndone ? [...journal.all("sent").keys()] : []) journal.remove("sent", name, "now")

@@ -1,0 +1,165 @@
+/** No child runs with a new payload on the results or the signals of another. */
+import { assert, it as test } from "@effect/vitest"
+import { Context, Effect, Equal, Hash, Layer, Schema, SchemaGetter, SchemaTransformation } from "effect"
+import { DurableDeferred, Workflow } from "effect/workflow"
+import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import { scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, type Code, fails, law } from "./laws.ts"
+
+class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
+const withVault = Effect.provideService(Vault, { iv: 0 })
+
+/** Needs a service, takes time, and gives other JSON each time. */
+const Encrypted = Schema.String.pipe(
+  Schema.decodeTo(Schema.Int, {
+    decode: SchemaGetter.transformEffect((text) => Vault.use(() => Effect.as(Effect.sleep(1), parseInt(text)))),
+    encode: SchemaGetter.transformEffect((value) => Vault.useSync((vault) => `${value} ${vault.iv++}`))
+  })
+)
+
+const Salary = Workflow.make("Salary", { payload: { cents: Encrypted }, error: Schema.Any, idempotencyKey: () => "a" })
+const approved = DurableDeferred.make("approved")
+const approval = DurableDeferred.await(approved)
+const salary = (cents: number) => withVault(Salary.execute({ cents }))
+const begin = (cents: number, detached = false) => withVault(Salary.execute({ cents }, { discard: true, detached }))
+
+const payroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: number) => Code, halts = false) {
+  const it = yield* scenario(parent, { halts })
+  const executionId = yield* Salary.executionId({ cents: 0 })
+  const token = DurableDeferred.tokenFromExecutionId(approved, { workflow: Salary, executionId })
+  yield* all(it.call(withVault(Layer.build(Salary.toLayer(({ cents }) => all(child(cents)))))), it.work, it.start, aWhile)
+  return {
+    ...it,
+    anew: all(it.call(WeftWorkflow.remove(it.workflow, it.id)), it.start, aWhile),
+    approve: all(it.call(DurableDeferred.succeed(approved, { token, value: undefined })), aWhile),
+    removeChild: it.call(WeftWorkflow.remove(Salary, executionId)),
+    isRefused: Effect.map(it.job, (job) => {
+      assert.strictEqual(job?.state, "dead")
+      assert.match(job!.failure!, new RegExp(`"cents" differs.*weft workflow remove Salary ${executionId}.*step "tax"`))
+    })
+  }
+})
+
+/** Deducts a tax, and pays the rest. The first payment fails. */
+const taxed = (log: Array<string>) => {
+  let attempts = 0
+  const pay = (net: number) => (attempts++ === 0 ? Effect.fail("no") : Effect.sync(() => log.push(`pay ${net}`)))
+  return (cents: number) =>
+    Effect.flatMap(step("tax", Effect.succeed(cents * 0.8)), (net) => step("pay", Effect.suspend(() => pay(net))))
+}
+
+for (const [how, start] of Object.entries<(cents: number) => Code>({
+  "waits for": salary,
+  "has a step with": (cents) => step("outer", salary(cents)),
+  "only starts": (cents) => all(begin(cents), sleep("rest", 2_000)),
+  "has a transaction with": (cents) => all(transactional("starts", begin(cents)), sleep("rest", 2_000))
+}))
+  law(`a new parent that ${how} a corrected child stops, and the advice helps`, function* ({ does, log, undone }) {
+    let code = start(100_000)
+    const it = yield* payroll(() => code, taxed(log))
+    code = all(undone(does("fee"), "refund"), Effect.catchCause(start(1_000), () => does("handler")))
+    yield* all(it.anew, it.isRefused, it.resume, aWhile, it.isRefused)
+    yield* all(it.removeChild, it.resume, it.result)
+    assert.deepStrictEqual(log, ["fee", "pay 800"])
+  })
+
+law("a refusal cuts off no step, and an interrupt ends the parent", function* ({ log, slow, undone }) {
+  let code: Code = salary(100)
+  const it = yield* payroll(() => code, taxed(log))
+  code = beside(undone(slow("fee"), "refund"), all(sleep("nap", 100), undone(salary(200), "recall")))
+  yield* all(it.anew, aWhile, it.isRefused, it.interrupt, Effect.exit(it.result))
+  assert.deepStrictEqual(log, ["fee begins", "fee", "refund"])
+})
+
+for (const advice of ["the old payload", "a removal"])
+  law(`a resume with another payload is refused, and goes on after ${advice}`, function* ({ log }) {
+    let cents = 100
+    const it = yield* payroll(() => salary(cents), taxed(log), true)
+    assert.include((yield* Effect.flip(it.removeChild)).message, "has not ended")
+    cents = 200
+    yield* all(it.resume, aWhile, it.isRefused)
+    if (advice === "a removal") yield* it.removeChild
+    else cents = 100
+    yield* all(it.resume, it.result)
+    assert.deepStrictEqual(log, [`pay ${cents * 0.8}`])
+  })
+
+law("a stopped child with a result is not detached with another payload", function* ({ does }) {
+  const it = yield* payroll(
+    () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), begin(2, true)),
+    () => all(does("tax"), approval)
+  )
+  yield* all(Effect.flip(it.removeChild), aWhile, it.isRefused)
+})
+
+for (const by of ["its parent", "itself"])
+  for (const second of [100, 90_000])
+    law(`a child that ${by} has undone has its approval only for 100: ${second}`, function* ({ does, log, undone }) {
+      let [cents, rest]: [number, Code] = [100, Effect.fail("no")]
+      const undoing = (who: string, self: Code) => (who === by ? all(undone(self, "refund"), rest) : self)
+      const it = yield* payroll(
+        () => undoing("its parent", salary(cents)),
+        (amount) => all(approval, undoing("itself", does(`pay ${amount}`)))
+      )
+      yield* it.approve
+      cents = second
+      rest = Effect.void
+      yield* it.anew
+      assert.lengthOf(log, second === 100 ? 3 : 2)
+      yield* all(it.approve, it.result)
+      assert.deepStrictEqual(log, ["pay 100", "refund", `pay ${second}`])
+    })
+
+law("a stopped child that has only waited takes a new payload, but no late signal", function* ({ does, log }) {
+  const it = yield* payroll(
+    () => all(Effect.race(salary(1), sleep("limit", 500)), sleep("rest", 4_000), salary(2)),
+    (cents) => all(sleep("nap", 10), approval, does(`pay ${cents}`))
+  )
+  yield* it.approve
+  assert.deepStrictEqual(log, [])
+  yield* all(it.approve, it.result)
+  assert.deepStrictEqual(log, ["pay 2"])
+})
+
+law("a child that runs or has succeeded ignores another payload", function* ({ does, log }) {
+  let code = all(begin(1), salary(2))
+  const it = yield* payroll(() => code, (cents) => all(approval, does(`pay ${cents}`)))
+  yield* it.approve
+  code = salary(3)
+  yield* all(it.anew, it.result)
+  assert.deepStrictEqual(log, ["pay 1"])
+})
+
+/** Hides its amount, and equals any other. */
+class Money {
+  readonly #cents: number
+  constructor(cents: number) {
+    this.#cents = cents
+  }
+  get cents() {
+    return this.#cents
+  }
+  [Equal.symbol]() {
+    return true
+  }
+  [Hash.symbol]() {
+    return 0
+  }
+}
+
+test.effect("payloads are compared field by field, under today's Schema", () =>
+  Effect.gen(function* () {
+    const asMoney = SchemaTransformation.transform({ decode: (it: number) => new Money(it), encode: (it) => it.cents })
+    const schema = Schema.Struct({
+      money: Schema.Int.pipe(Schema.decodeTo(Schema.instanceOf(Money), asMoney)),
+      currency: Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("EUR"))),
+      memo: Schema.optionalKey(Schema.String)
+    }).pipe(Schema.encodeKeys({ memo: "text" }))
+    const { differenceFrom } = yield* Payload.make(schema, { money: new Money(1), currency: "EUR" })
+    assert.isUndefined(yield* differenceFrom({ money: 1, dropped: true }))
+    assert.strictEqual(yield* differenceFrom({ money: 2 }), '"money" differs')
+    assert.strictEqual(yield* differenceFrom({ money: 1, text: "bonus" }), '"memo" differs')
+    assert.include(yield* differenceFrom({}), "can't read")
+  })
+)
