@@ -26,6 +26,7 @@ import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 import { drive, lacksCompensations, noteAwaited } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
+import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** The execution has failed, and waits until an operator resumes it. */
@@ -237,10 +238,16 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     )
   })
   yield* Effect.addFinalizer(() =>
-    Effect.all([Effect.sync(() => compensationLog.countUnnamed()), run.close, releaseResources])
+    Effect.all([Effect.sync(() => compensationLog.countUnnamed()), run.close, storeStartedSteps(run), releaseResources])
   )
 
-  yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
+  // The process may be killed before its grace ends, so the steps are also stored when the grace begins.
+  const onStop = () =>
+    Effect.andThen(
+      Effect.sync(() => run.changed()),
+      storeStartedSteps(run)
+    )
+  yield* Effect.forkScoped(Effect.flatMap(run.stopped.await, onStop))
   const exit = yield* exitOf(run, run.fork(body, context))
   if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)
   // The undoing has begun in an earlier run, but the function has not ended in this replay: mended code may go further

@@ -116,7 +116,7 @@ export interface Values {
   readonly begun: "running" | "waiting" | "lost"
   /**
    * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
-   * of a signal, a race, an item in another store, or a step that waits for data.
+   * of a signal, a race, an item in another store, a step that waits for data, or one in flight at a stop.
    */
   readonly awaited: null
   /** What `patched` has answered for the new step of this name. */

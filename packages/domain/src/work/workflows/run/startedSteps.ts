@@ -1,0 +1,26 @@
+/**
+ * Stores which plain steps are in flight when their worker stops. Such a step usually has no entry before its end. If the
+ * stop cuts it off, `patched` would let the next release replace it, and two providers would charge one order.
+ */
+import * as Effect from "effect/Effect"
+import { releaseInBackground } from "../../../stm/run/eventually.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import { labelIn } from "../stored/entries.ts"
+import { together } from "../stored/Executions.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+/** Returns the commit for the steps that are in flight at this call. It does not wait for the end of an outage. */
+export const storeStartedSteps = ({ journal, nowMillis: at, stopped, storage, waits }: WorkflowRun) => {
+  if (!stopped.isOpen()) return Effect.void
+  const started = [...waits.values()].filter(({ fiber, work }) => work?._tag === "plain" && fiber !== undefined)
+  const records = [...new Set(started.flatMap(({ path }) => path.map(labelIn)))]
+    .filter((label) => !journal.has("awaited", label))
+    .map((label) => storage.record("awaited", label, { at, value: null }))
+  if (records.length === 0) return Effect.void
+  const commit = Tx.transact(Effect.all([storage.fence, ...records], together))
+  return releaseInBackground(
+    Store,
+    Effect.catchTag(commit, "JobLost", () => Effect.void)
+  )
+}
