@@ -47,7 +47,7 @@ import * as Patches from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
-import { asEngine, CurrentRun, CurrentStep, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { prefixes, type Ref } from "./stored/entries.ts"
 import { Executions, startPriority } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
@@ -223,7 +223,8 @@ const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["exe
       return yield* Effect.die(new Error(message))
     }
     const run = yield* runOf(shared)
-    if (run === undefined || (detached && !discard)) return yield* ofCallers(workflow, options)
+    if (run === undefined || (detached && !discard))
+      return yield* Effect.andThen(endDryRun, ofCallers(workflow, options))
     const child: Ref = [workflow._tag, executionId]
     const payload = yield* Payload.make(workflow.payloadSchema, options.payload)
     return yield* discard
@@ -277,7 +278,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* shared.recognizer.learnCopyOf(workflow)
       yield* startChores
-      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
+      const watch = yield* dataWaits.watcher(concurrency)
+      const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>() }
       const queue = executions.queue(workflow._tag)
       const sharing: SharingOptions = { concurrency, grace, fairPriority: startPriority }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
@@ -348,7 +350,7 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  *
  * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
  * item by its idempotency key. If another new step follows, name that and what follows it, because an execution may
- * have missed the first deploy. Weft can't check the spelling: with a wrong name, the answer is `true`.
+ * have missed the first deploy. With a wrong name, the answer is `true`.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
@@ -356,7 +358,8 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  * ```
  *
  * - Errors: none. The execution is failed if `before` has a form that can never match, if a key in it also names an
- *   earlier child or item, or if one `name` is used at two places.
+ *   earlier child or item, or if one `name` is used at two places. It is also failed if, after a `true`, it comes to
+ *   a step that had finished earlier, and not to what `before` names.
  * - Cost: one entry of the journal. The first `true` takes at most one commit.
  */
 export const patched = (

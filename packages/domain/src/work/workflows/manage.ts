@@ -122,6 +122,8 @@ export const get = <W extends Workflow.Any>(
  * these failed steps, and no others. With an empty list it repeats none, so that mended code goes on. It never repeats a
  * failure that comes after the call. Joins your transaction. In a workflow, a replay gets the first response.
  *
+ * If an execution has stalled at a patch after a resume, its error names what to pass in `steps`.
+ *
  * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
  * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their ends.
  *

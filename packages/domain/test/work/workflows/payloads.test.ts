@@ -5,7 +5,7 @@ import { DurableDeferred, Workflow } from "effect/workflow"
 import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, fails, law } from "./laws.ts"
+import { all, aWhile, beside, type Code, law } from "./laws.ts"
 
 class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
 const withVault = Effect.provideService(Vault, { iv: 0 })
@@ -28,7 +28,12 @@ const payroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: 
   const it = yield* scenario(parent, { halts })
   const executionId = yield* Salary.executionId({ cents: 0 })
   const token = DurableDeferred.tokenFromExecutionId(approved, { workflow: Salary, executionId })
-  yield* all(it.call(withVault(Layer.build(Salary.toLayer(({ cents }) => all(child(cents)))))), it.work, it.start, aWhile)
+  yield* all(
+    it.call(withVault(Layer.build(Salary.toLayer(({ cents }) => all(child(cents)))))),
+    it.work,
+    it.start,
+    aWhile
+  )
   return {
     ...it,
     anew: all(it.call(WeftWorkflow.remove(it.workflow, it.id)), it.start, aWhile),
@@ -46,7 +51,12 @@ const taxed = (log: Array<string>) => {
   let attempts = 0
   const pay = (net: number) => (attempts++ === 0 ? Effect.fail("no") : Effect.sync(() => log.push(`pay ${net}`)))
   return (cents: number) =>
-    Effect.flatMap(step("tax", Effect.succeed(cents * 0.8)), (net) => step("pay", Effect.suspend(() => pay(net))))
+    Effect.flatMap(step("tax", Effect.succeed(cents * 0.8)), (net) =>
+      step(
+        "pay",
+        Effect.suspend(() => pay(net))
+      )
+    )
 }
 
 for (const [how, start] of Object.entries<(cents: number) => Code>({
@@ -58,7 +68,10 @@ for (const [how, start] of Object.entries<(cents: number) => Code>({
   law(`a new parent that ${how} a corrected child stops, and the advice helps`, function* ({ does, log, undone }) {
     let code = start(100_000)
     const it = yield* payroll(() => code, taxed(log))
-    code = all(undone(does("fee"), "refund"), Effect.catchCause(start(1_000), () => does("handler")))
+    code = all(
+      undone(does("fee"), "refund"),
+      Effect.catchCause(start(1_000), () => does("handler"))
+    )
     yield* all(it.anew, it.isRefused, it.resume, aWhile, it.isRefused)
     yield* all(it.removeChild, it.resume, it.result)
     assert.deepStrictEqual(log, ["fee", "pay 800"])
@@ -124,7 +137,10 @@ law("a stopped child that has only waited takes a new payload, but no late signa
 
 law("a child that runs or has succeeded ignores another payload", function* ({ does, log }) {
   let code = all(begin(1), salary(2))
-  const it = yield* payroll(() => code, (cents) => all(approval, does(`pay ${cents}`)))
+  const it = yield* payroll(
+    () => code,
+    (cents) => all(approval, does(`pay ${cents}`))
+  )
   yield* it.approve
   code = salary(3)
   yield* all(it.anew, it.result)

@@ -4,9 +4,10 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
+import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { idOf } from "../run/History.ts"
-import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { CurrentStep, endDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
 import type { Ref } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
 import * as Resume from "../stored/resume.ts"
@@ -18,13 +19,15 @@ import * as Resume from "../stored/resume.ts"
 const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
   run: WorkflowRun | undefined,
   what: string,
-  prepare: Effect.Effect<Effect.Effect<A, E, R>, E, R>
+  prepare: Effect.Effect<Effect.Effect<A, E, R>, E, Store>
 ) {
-  if (run === undefined || (yield* CurrentStep) !== undefined) return yield* Tx.transact(yield* prepare)
+  if (run === undefined || (yield* CurrentStep) !== undefined)
+    return yield* Effect.andThen(endDryRun, Tx.transact(yield* prepare))
   const { history, journal, storage } = run
   const name = idOf(history.newPath(run.coroutineOf(yield* Effect.fiber).path, what))
   // The cast is right, because the name says which command has made the entry.
   if (journal.has("sent", name)) return journal.get("sent", name)!.value as A
+  yield* endDryRun
   const at = yield* now
   const command = Effect.tap(yield* prepare, (value) => storage.record("sent", name, { at, value }))
   return yield* Tx.transact(

@@ -58,6 +58,20 @@ const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next
   return yield* refuse(run, name, text)
 })
 
+const take = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next: ReadonlyArray<string>) {
+  const { failures, journal, patches } = run
+  const fiber = yield* Effect.fiber
+  const stored = journal.get("patch", name)?.value || undefined
+  if (stored === undefined) yield* patches.refuseMisplaced(fiber)
+  const position = stored?.position ?? journal.all("patch").size
+  patches.misplaced.noteTaken(fiber, { name, next, position })
+  if (stored !== undefined && stored.bypass === undefined) return
+  const within = patches.around(run.coroutineOf(fiber)).at(-1)
+  const value = { next, position, followsFailure: failures.hasAny, ...(within !== undefined && { within }) }
+  // A `true` is stored before the new step starts. After a crash in that step, old code would otherwise take the old path.
+  journal.put("patch", name, { at: run.nowMillis, value }, "beforeWork")
+})
+
 export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: string, before: Next) {
   const { journal, patches } = run
   const fault = faultOf(before)
@@ -70,10 +84,7 @@ export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: stri
     return yield* refuse(run, name, text)
   }
   patches.noteAsked(name, next, isNew && runs)
-  if (!isNew) return runs
-  const within = patches.around(run.coroutineOf(yield* Effect.fiber)).at(-1)
-  const taken = { next, ...(within !== undefined && { within }) }
-  // A `true` is stored before the new step starts. After a crash in that step, old code would otherwise take the old path.
-  journal.put("patch", name, { at: run.nowMillis, value: runs && taken }, runs ? "beforeWork" : "later")
+  if (runs) yield* take(run, name, next)
+  else if (isNew) journal.put("patch", name, { at: run.nowMillis, value: false }, "later")
   return runs
 })

@@ -216,6 +216,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
         took: at - began,
         ...undoes,
         ...unwinds,
+        ...(run.journal.all("patch").size > 0 && { patches: run.journal.all("patch").size }),
         ...(wait.children.size > 0 && { children: [...wait.children] })
       }))
     const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {

@@ -59,10 +59,13 @@ const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
 export class Failures {
   /** The failures, by the names that operators use for them. The latest comes last. */
   private readonly all = new Map<string, Failed>()
+  /** Whether any work has failed so far, even if the function has handled that. */
+  hasAny = false
 
   /** `inner` is the repair of what has failed inside a step or a race. */
   add(label: string, coroutine: Coroutine, cause: Cause.Cause<unknown>, inner?: Repair): void {
     const [name, forget] = [choiceOf(label), inner?.forget ?? []]
+    this.hasAny = true
     const earlier = this.all.get(name)
     const others = Object.entries(inner?.choices ?? {}).filter(([, labels]) => !forget.includes(labels[0]!))
     for (const [other, labels] of others)

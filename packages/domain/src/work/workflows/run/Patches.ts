@@ -4,17 +4,20 @@
  *
  * A taken patch binds all code. In a rolling deploy or after a rollback, code that lacks a new approval would pay out
  * what that has refused. So a run that has not come to a taken patch does not begin what follows it, and leaves the
- * execution to another worker.
+ * execution to another worker. `bypassedPatches.ts` has the exception after a resume.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
-import { isWork, labelIn, labelOf, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
+import { isWork, labelIn, labelOf, splitLabel, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
+import { commandOf } from "../stored/resume.ts"
 import { describe } from "../stored/timeline.ts"
 import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
 import type { Coroutine } from "./Coroutine.ts"
+import { MisplacedPatches } from "./MisplacedPatches.ts"
 import type { RunState } from "./RunState.ts"
 
 interface Run extends RunState {
@@ -23,7 +26,7 @@ interface Run extends RunState {
 }
 
 /** Returns the labels of the waits that an entry shows to have begun. */
-const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
+export const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
   const signal = labelOf("signal", name)
   if (kind === "step" || kind === "begun") return [labelOf("step", name)]
   if (kind === "clock" || kind === "owned" || kind === "detached") return [signal]
@@ -35,8 +38,14 @@ const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<s
   return events.flatMap(([how, path]) => (how === "forgotten" ? path : path.map(labelIn)))
 }
 
+/** Most names of patches that a worker remembers. Names may contain data, so there may be any number of them. */
+const maxKnownPatches = 10_000
+
 export class Patches {
   private readonly run: Run
+  /** The patches that the worker's code has called in any run. */
+  private readonly known: Set<string>
+  readonly misplaced: MisplacedPatches
   /** The patches that earlier runs have taken, and to which this run has not come yet. */
   private readonly unknown = new Map<string, TakenPatch>()
   private cachedBegun: WaitNames | undefined
@@ -47,11 +56,13 @@ export class Patches {
   /** What this run has named as following each new step. `isFirstYes`: no earlier run had chosen to run that step. */
   readonly asked = new Map<string, { readonly next: ReadonlyArray<string>; readonly isFirstYes: boolean }>()
 
-  constructor(run: Run) {
+  constructor(run: Run, known: Set<string>) {
     this.run = run
+    this.known = known
+    this.misplaced = new MisplacedPatches(run, this.reached)
     for (const [name, { value }] of run.journal.all("patch")) {
       this.answered.add(`step ${name}`)
-      if (value !== false) this.unknown.set(name, value)
+      if (value !== false && value.bypass !== "waived") this.unknown.set(name, value)
     }
   }
 
@@ -69,6 +80,8 @@ export class Patches {
 
   noteAsked(name: string, next: ReadonlyArray<string>, isFirstYes: boolean): void {
     this.unknown.delete(name)
+    if (this.known.size >= maxKnownPatches) this.known.clear()
+    this.known.add(name)
     if (!this.asked.has(name)) this.asked.set(name, { next, isFirstYes })
   }
 
@@ -77,9 +90,20 @@ export class Patches {
    * wait follows a taken patch that this code lacks.
    */
   admit(label: string): Effect.Effect<void> {
-    const reach = Effect.sync(() => this.reached.add(label))
+    const reach = Effect.withFiber((fiber) => {
+      this.reached.add(label)
+      this.misplaced.noteReached(fiber, label)
+      return this.misplaced.hasSuspect(fiber) && !this.begun.hasLabel(label) ? this.refuseMisplaced(fiber) : Effect.void
+    })
     if (this.unknown.size === 0) return reach
     return Effect.andThen(Effect.provideService(this.check(label), WorkflowInstance, this.run.instance), reach)
+  }
+
+  /** Stops the execution as failed if this fiber has taken a patch whose `before` is wrong. */
+  refuseMisplaced(fiber: AnyFiber): Effect.Effect<void> {
+    return Effect.flatMap(this.misplaced.fault([fiber]), (text) =>
+      text === undefined ? Effect.void : Effect.die(new Error(this.run.refuse(text)))
+    )
   }
 
   private check(label: string) {
@@ -90,13 +114,20 @@ export class Patches {
       // The function of an execution that is interrupted or being undone starts nothing, and must be able to end.
       if (coroutine.step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
       const [here, around] = [new WaitNames([label]), this.around(coroutine)]
-      for (const [name, { next, within }] of this.unknown) {
+      for (const [name, { bypass, next, within }] of this.unknown) {
+        if (bypass !== undefined && this.known.has(name)) continue
         // A replay does not run a step, a race or a compensation that has ended. So even new code misses a patch inside.
         if (within !== undefined && !around.includes(within)) continue
-        if (!(yield* here.hasAny(next))) continue
+        const named = yield* Effect.findFirst(next, (each) => here.hasAny([each]))
+        if (Option.isNone(named)) continue
         // A later deploy has removed the call of `patched`, and kept the new step.
         if (yield* this.reached.hasAny(waitKinds.map((kind) => `${kind} ${name}`))) continue
-        const text = `${run.label} has stalled, because this code comes to ${describe(label)} without the patch ${JSON.stringify(name)}, which the execution has taken. Nothing is lost. Deploy code that calls patched with that name first, or interrupt the execution`
+        const waive = commandOf(run.shared.executions, "resume", run.ref, "--step", splitLabel(named.value)[1])
+        const advice =
+          bypass === undefined
+            ? "Deploy code that calls patched with that name first, or interrupt the execution"
+            : `Deploy code that has it. If all workers have it, a resume has changed the path. Then run: ${waive}`
+        const text = `${run.label} has stalled, because this code comes to ${describe(label)} without the patch ${JSON.stringify(name)}, which the execution has taken. Nothing is lost. ${advice}`
         return yield* run.abandon(Cause.fail(new UnreadableWork(text)))
       }
     })

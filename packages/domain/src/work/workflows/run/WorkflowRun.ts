@@ -50,6 +50,11 @@ export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/Wef
   defaultValue: () => undefined
 })
 
+/** Ends the current run if it is dry. Call this before the function changes another execution. */
+export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
+  run?.isDry ? run.abandon(Cause.fail("The dry run has come to new work")) : Effect.void
+)
+
 /** Most warnings that a process remembers. Names may contain data, so there may be any number of them. */
 const maxReported = 1_000
 
@@ -65,6 +70,14 @@ const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
 export const asEngine = <A, E, R>(self: Effect.Effect<A, E, R>, { store }: Shared) =>
   Effect.provideService(Effect.provideService(self, InWorkflow, undefined), Store, store)
 
+/** What the runs of one workflow share in a process. */
+export interface Worker {
+  readonly shared: Shared
+  readonly workflow: Workflow.Any
+  /** The names with which its code has called `patched`. */
+  readonly knownPatches: Set<string>
+}
+
 export class WorkflowRun implements RunState {
   readonly shared: Shared
   readonly ref: Ref
@@ -77,6 +90,8 @@ export class WorkflowRun implements RunState {
   hasPlace = true
   /** Whether the run has suspended although it had more to do. The next run is then due at once. */
   hasLeftEarly = false
+  /** Whether the run only replays, and starts and stores nothing (`bypassedPatches.ts`). */
+  isDry = false
   readonly history: History
   readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)
@@ -113,8 +128,7 @@ export class WorkflowRun implements RunState {
   private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
-    shared: Shared,
-    workflow: Workflow.Any,
+    { knownPatches, shared, workflow }: Worker,
     job: WorkflowRun["job"],
     journal: Journal,
     stopped: Latch.Latch,
@@ -127,7 +141,7 @@ export class WorkflowRun implements RunState {
     this.instance = WorkflowInstance.initial(workflow, job.id)
     this.journal = journal
     this.history = new History(journal.events)
-    this.patches = new Patches(this)
+    this.patches = new Patches(this, knownPatches)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
     this.startMillis = this.nowMillis = nowMillis
     this.lastEvent = { millis: nowMillis }

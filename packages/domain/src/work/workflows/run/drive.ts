@@ -27,6 +27,12 @@ type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
  */
 const listenAfterMillis = 1_000
 
+/** A dry run waits so many milliseconds for a promise or a timer in the function. */
+const maxDryWaitMillis = 1_000
+
+/** The moves that neither start work nor use the store. */
+const replayMoves = new Set<Move["_tag"]>(["give", "drop", "revive", "passHistory", "interruptCoroutine"])
+
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
@@ -207,6 +213,19 @@ const suspend = (run: WorkflowRun): void => {
   noteUnsettled(run)
   run.state = { _tag: "closed" }
 }
+
+/** Like `drive`, for a dry run. It repeats the stored outcomes, and returns at the first move that would do more. */
+export const driveDry = Effect.fnUntraced(function* (run: WorkflowRun) {
+  const fiber = yield* Effect.fiber
+  while (run.state._tag !== "closed" && run.coroutines.roots.length > 0) {
+    run.storage.knownMillis = run.nowMillis = Math.max(run.nowMillis, yield* now)
+    const move = run.coroutines.isQuiet ? nextMove(run) : undefined
+    if (move !== undefined && replayMoves.has(move._tag)) yield* make(run, fiber, move) ?? Effect.void
+    else if (move !== undefined && run.coroutines.absent().length === 0) return
+    else if (run.nowMillis >= run.lastEventMillis + maxDryWaitMillis) return
+    else yield* run.nextChange(fiber, maxDryWaitMillis)
+  }
+})
 
 /** Makes moves until `isDone`, and returns `true`. Returns `false` if the run can only wait, and has closed. */
 export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {

@@ -24,7 +24,7 @@ import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
-import { drive, lacksCompensations, noteAwaited } from "./drive.ts"
+import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -213,15 +213,10 @@ const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
   return !run.journal.has("parents") || (yield* untilStopped(run)) ? undefined : pauseOf(run, false)
 })
 
-/** Runs the workflow until it ends or pauses, and releases the resources of the run. Fails if the run is broken. */
-export const runPhases = Effect.fnUntraced(function* <R>(
-  run: WorkflowRun,
-  body: Effect.Effect<unknown, unknown, R>,
-  context: Context.Context<R>
-): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
-  const { compensationLog, instance, journal } = run
-  const finalizers: Array<Finalizer> = []
-  const releaseResources = Effect.suspend(() => {
+/** Runs the finalizers that belong to this run, not to the execution. `finalizers` have left the scope already. */
+const releaseResources = (run: WorkflowRun, finalizers: ReadonlyArray<Finalizer>) =>
+  Effect.suspend(() => {
+    const { compensationLog, instance } = run
     const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter(
       (each) => !compensationLog.isDurable(each)
     )
@@ -237,8 +232,34 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       )
     )
   })
+
+/** Replays the function only to see which patches it calls (`bypassedPatches.ts`). */
+export const runDry = Effect.fnUntraced(function* <R>(
+  run: WorkflowRun,
+  body: Effect.Effect<unknown, unknown, R>,
+  context: Context.Context<R>
+) {
+  run.isDry = true
+  yield* Effect.addFinalizer(() => Effect.andThen(run.close, releaseResources(run, [])))
+  run.fork(body, context)
+  yield* driveDry(run)
+}, Effect.scoped)
+
+/** Runs the workflow until it ends or pauses, and releases the resources of the run. Fails if the run is broken. */
+export const runPhases = Effect.fnUntraced(function* <R>(
+  run: WorkflowRun,
+  body: Effect.Effect<unknown, unknown, R>,
+  context: Context.Context<R>
+): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
+  const { compensationLog, instance, journal } = run
+  const finalizers: Array<Finalizer> = []
   yield* Effect.addFinalizer(() =>
-    Effect.all([Effect.sync(() => compensationLog.countUnnamed()), run.close, storeStartedSteps(run), releaseResources])
+    Effect.all([
+      Effect.sync(() => compensationLog.countUnnamed()),
+      run.close,
+      storeStartedSteps(run),
+      releaseResources(run, finalizers)
+    ])
   )
 
   // The process may be killed before its grace ends, so the steps are also stored when the grace begins.
@@ -249,7 +270,10 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     )
   yield* Effect.forkScoped(Effect.flatMap(run.stopped.await, onStop))
   const exit = yield* exitOf(run, run.fork(body, context))
-  if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)
+  const pause = exit === undefined && !journal.has("undo") ? pauseOf(run, false) : undefined
+  const misplaced = run.hasLeftEarly ? undefined : yield* run.patches.misplaced.fault()
+  if (misplaced !== undefined) return haltedFor(misplaced, false)
+  if (pause !== undefined) return pause
   // The undoing has begun in an earlier run, but the function has not ended in this replay: mended code may go further
   // than the code that failed. So the function is stopped here.
   if (exit === undefined) yield* run.close

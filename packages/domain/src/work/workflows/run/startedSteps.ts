@@ -8,13 +8,20 @@ import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { labelIn } from "../stored/entries.ts"
 import { together } from "../stored/Executions.ts"
+import { begunBy } from "./Patches.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** Returns the commit for the steps that are in flight at this call. It does not wait for the end of an outage. */
-export const storeStartedSteps = ({ journal, nowMillis: at, stopped, storage, waits }: WorkflowRun) => {
+export const storeStartedSteps = ({ journal, nowMillis: at, ref, stopped, storage, waits }: WorkflowRun) => {
   if (!stopped.isOpen()) return Effect.void
-  const started = [...waits.values()].filter(({ fiber, work }) => work?._tag === "plain" && fiber !== undefined)
-  const records = [...new Set(started.flatMap(({ path }) => path.map(labelIn)))]
+  const started = [...waits.values()].filter(({ fiber }) => fiber !== undefined)
+  if (started.length === 0) return Effect.void
+  const plain = started.flatMap(({ path, work }) => (work?._tag === "plain" ? path.map(labelIn) : []))
+  // A short sleep or a signal just before a step is only stored with that step's outcome.
+  const unsaved = storage.unsaved.flatMap(({ entry, kind, name }) =>
+    entry ? begunBy([[...ref, kind, name], entry]) : []
+  )
+  const records = [...new Set([...plain, ...unsaved])]
     .filter((label) => !journal.has("awaited", label))
     .map((label) => storage.record("awaited", label, { at, value: null }))
   if (records.length === 0) return Effect.void

@@ -77,6 +77,15 @@ export class Journal {
     return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!.value).flat(), ...this.newEvents]
   }
 
+  /** When each label was last forgotten. The time is `Infinity` if this run has just forgotten it. */
+  get forgottenTimes(): ReadonlyMap<string, number> {
+    const times = new Map<string, number>()
+    for (const { at, value } of [...this.all("events").values(), { at: Infinity, value: this.newEvents }])
+      for (const [how, labels] of value)
+        if (how === "forgotten") for (const label of labels) times.set(label, Math.max(at, times.get(label) ?? at))
+    return times
+  }
+
   /** For each event, the labels of its wait and of the races and steps around that. */
   get paths(): ReadonlyArray<ReadonlyArray<string>> {
     return this.events.flatMap(([how, path]) => (how === "forgotten" ? [] : [path.map(labelIn)]))

@@ -83,7 +83,16 @@ export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "f
  * A new step that an execution runs. `next` has the wait names (`WaitNames.ts`) of what follows it, and `within` names
  * the step, race or compensation around the call of `patched`.
  */
-export type TakenPatch = { readonly next: ReadonlyArray<string>; readonly within?: string }
+export type TakenPatch = {
+  readonly next: ReadonlyArray<string>
+  readonly within?: string
+  /** How many patches the journal had before this one. */
+  readonly position: number
+  /** Whether any work had failed when the run came to the patch. */
+  readonly followsFailure: boolean
+  /** Set from a resume until a run comes to the patch again (`bypassedPatches.ts`). */
+  readonly bypass?: "possible" | "waived"
+}
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {
@@ -121,6 +130,8 @@ export interface Values {
   readonly awaited: null
   /** What `patched` has answered for the new step of this name. */
   readonly patch: false | TakenPatch
+  /** A copy of an entry that a resume has forgotten, under its label (`bypassedPatches.ts`). */
+  readonly superseded: Schema.Json
   /** When a durable sleep ends. */
   readonly clock: number
   /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
@@ -157,6 +168,7 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "begun",
   "awaited",
   "patch",
+  "superseded",
   "clock",
   "signal",
   "owned",
@@ -177,6 +189,8 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
+  /** How many patches the journal had when a step finished (`MisplacedPatches.ts`). Default: 0. */
+  patches: Schema.optionalKey(Schema.Int),
   /** The `Repair` of the failures inside a step or a race that has failed. */
   repair: Schema.optionalKey(Repair),
   /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */

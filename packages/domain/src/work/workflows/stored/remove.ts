@@ -37,7 +37,7 @@ const checkAncestors = Effect.fnUntraced(function* (executions: Executions, ref:
       if (seen.some((it) => isSameRef(it, parent))) continue
       // Without this entry, the parent is gone. Another execution may have its key now.
       if ((yield* executions.entry(parent, "owned", childSignal(child))) === undefined) continue
-      if (yield* canStartAnew(executions, parent, child)) continue
+      if (child === ref && (yield* canStartAnew(executions, parent, child))) continue
       if (!(yield* executions.results.has(parent)))
         return yield* invalidInput(
           `Execution ${nameOf(ref)} was not removed, because it belongs to execution ${nameOf(parent)}, which has not ended. Resume or interrupt that one, and wait for its end`

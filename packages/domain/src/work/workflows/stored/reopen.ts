@@ -6,6 +6,7 @@
  * deleted, so they can run again. It keeps its signals and all other steps. These changes may take several commits,
  * with a crash in between. So they are made in an order that lets the next run call `reopen` again and do the rest.
  */
+import { markBypassed } from "./bypassedPatches.ts"
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, splitLabel, prefixes, type Repair } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
 import { listOf, notUndone } from "./timeline.ts"
@@ -130,6 +131,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
     if (gone.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
   const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
+  markBypassed(journal, [...repair.forget, ...(answer ?? [])])
   // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
   const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal), ...deleted])])

@@ -9,8 +9,10 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
-import { type Halt, isFailure, type Ref } from "./entries.ts"
+import { bypassedPatches } from "./bypassedPatches.ts"
+import { type Halt, isFailure, type Ref, splitLabel } from "./entries.ts"
 import { type Executions, hasFailed, together } from "./Executions.ts"
+import { Journal } from "./Journal.ts"
 
 /** The name of a workflow on the command line. */
 export const nameOf = (engine: string, tag: string): string => (engine === "workflow" ? tag : `${engine}/${tag}`)
@@ -66,6 +68,15 @@ export interface Resumed {
   readonly idle?: string
 }
 
+/** Lets any code pass the bypassed patches whose `before` has one of these names. Returns whether there are any. */
+const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref, names: ReadonlyArray<string>) {
+  const patches = bypassedPatches(new Journal(yield* journal.entries({ prefix: [...ref, "patch"] })))
+  const named = patches.filter(([, { value }]) => value.next.some((each) => names.includes(splitLabel(each)[1])))
+  for (const [name, { at, value }] of named)
+    yield* journal.set([...ref, "patch", name], { at, value: { ...value, bypass: "waived" } })
+  return named.length > 0
+})
+
 const resumeSeen = Effect.fnUntraced(function* (
   executions: Executions,
   ref: Ref,
@@ -90,6 +101,7 @@ const resumeSeen = Effect.fnUntraced(function* (
   }
   if (entry === undefined || (job !== undefined && !hasFailed(job))) {
     if (steps?.some((step) => step !== none) !== true) return { isResumed: yield* executions.resume(ref) }
+    if (yield* waivePatches(executions, ref, steps)) return { isResumed: yield* executions.resume(ref) }
     if (!(yield* executions.journal.has([...ref, "start", ""]))) return { isResumed: false }
     return yield* refuse(
       `it has no failed step to name. Resume it without one: ${commandOf(executions, "resume", ref)}`

@@ -11,7 +11,7 @@ const startingWith = (kind: Node["kind"], millis: number, rest: Node): Node => {
 
 /** Has a generator of its own, so that the other scenarios keep their seeds. */
 export const withCorrection = (scenario: Scenario): Scenario => {
-  const random = new Prng(scenario.seed + 1).fork()
+  const random = new Prng(scenario.seed + 2).fork()
   const { halts: _, ...undoing } = scenario
   // A parent that halts would repair its children before its removal.
   if (scenario.removes) return random.chance(0.6) ? { ...undoing, corrects: true } : scenario
@@ -54,5 +54,7 @@ export const corrections: Record<string, (life: Life) => Iterable<string>> = {
 export const replacedSteps = (events: ReadonlyArray<Event>) =>
   events
     .filter(({ what }) => what === "chargesNew")
-    .filter(({ life, value }) => events.some((it) => it.what === "chargesOld" && it.life === life && it.value === value))
+    .filter(({ life, value }) =>
+      events.some((it) => it.what === "chargesOld" && it.life === life && it.value === value)
+    )
     .map(({ value }) => ({ law: "no patch replaces a step that a stop has cut off", detail: value! }))

@@ -1,0 +1,75 @@
+/**
+ * Finds a patch whose `before` is wrong, as after a typo. Such a patch is taken although the execution is past its place,
+ * so a loop would run the new step for each past iteration.
+ *
+ * The sign is that the same fiber then comes to a step which had finished before the patch was taken. That step may only
+ * have been moved. So the replay goes on, and the patch is right if the run comes to what `before` names. The execution
+ * stops if it would first begin other work, take another patch, suspend or end.
+ */
+import * as Effect from "effect/Effect"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import type { AnyFiber } from "../../../stm/interop/fibers.ts"
+import { choiceOf, splitLabel } from "../stored/entries.ts"
+import { describe } from "../stored/timeline.ts"
+import type { WaitNames } from "../stored/WaitNames.ts"
+import type { RunState } from "./RunState.ts"
+
+interface Taken {
+  readonly name: string
+  readonly position: number
+  /** What today's code names in `before`. */
+  readonly next: ReadonlyArray<string>
+}
+
+export class MisplacedPatches {
+  private readonly run: RunState
+  private readonly reached: WaitNames
+  /** The last taken patch to which each fiber has come. */
+  private readonly latest = new WeakMap<AnyFiber, Taken>()
+  /** The patches that a finished step has followed, with the label of that step. */
+  private readonly suspects = new Map<AnyFiber, Taken & { readonly finished: string }>()
+  /** When a resume has forgotten each label. */
+  private readonly forgotten: ReadonlyMap<string, number>
+  /** The time of the latest resume whose work this run has come to. Older steps may be from the path of its failure. */
+  private resumedMillis = -Infinity
+
+  constructor(run: RunState, reached: WaitNames) {
+    this.run = run
+    this.reached = reached
+    this.forgotten = run.journal.forgottenTimes
+  }
+
+  noteTaken(fiber: AnyFiber, patch: Taken): void {
+    this.latest.set(fiber, patch)
+  }
+
+  noteReached(fiber: AnyFiber, label: string): void {
+    this.resumedMillis = Math.max(this.resumedMillis, this.forgotten.get(label) ?? -Infinity)
+    const patch = this.latest.get(fiber)
+    if (patch === undefined || choiceOf(label) === patch.name) return
+    const [kind, name] = splitLabel(label)
+    const step = kind === "step" ? this.run.journal.get(kind, name) : undefined
+    if (step === undefined || (step.patches ?? 0) > patch.position || step.at <= this.resumedMillis) return
+    this.latest.delete(fiber)
+    this.suspects.set(fiber, { ...patch, finished: label })
+  }
+
+  hasSuspect(fiber: AnyFiber): boolean {
+    return this.suspects.has(fiber)
+  }
+
+  /** Returns why the execution must stop, if one of these fibers has a misplaced patch. Default: all fibers. */
+  fault(fibers: Iterable<AnyFiber> = this.suspects.keys()) {
+    return Effect.gen({ self: this }, function* () {
+      // An execution that is interrupted or being undone must be able to end.
+      if (this.run.journal.has("interrupt") || this.run.journal.has("undo")) return undefined
+      for (const fiber of fibers) {
+        const patch = this.suspects.get(fiber)
+        this.suspects.delete(fiber)
+        if (patch === undefined || (yield* this.reached.hasAny(patch.next))) continue
+        return `It has taken the patch ${JSON.stringify(patch.name)}, but had already finished ${describe(patch.finished)}, which comes later. So the new step may have run for the past. Nothing was undone. Let before name what follows the patch, deploy, and resume. It has not come to the ${patch.next.join(" or the ")}`
+      }
+      return undefined
+    }).pipe(Effect.provideService(WorkflowInstance, this.run.instance))
+  }
+}
