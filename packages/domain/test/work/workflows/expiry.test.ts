@@ -11,6 +11,8 @@ import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { executions } from "../../support/workflows/support.ts"
 
+const payload = { json: null, differenceFrom: () => Effect.undefined }
+
 const { ended, journal, results } = executions
 const start = ["Order", "a", "start", ""] as const
 const keepMillis = 1_000
@@ -98,7 +100,7 @@ it.live("a child that starts again does not expire, and has its late signals, bu
     const send = (name: string) => Tx.transact(executions.signal(ref, name, null, 60_000))
     yield* Effect.all([end, send("to no child"), executions.setParents(ref, [parent], parent), send("late")])
     yield* inbox.set([...ref, "interrupt", ""], entry)
-    yield* Tx.transact(executions.startChild(ref, null, parent, { state: "stopped", child: ref }))
+    yield* Tx.transact(executions.startChild(ref, payload, parent, { state: "stopped", child: ref }))
     yield* expireSome(executions, keepMillis)
     assert.isTrue(yield* journal.has(start))
     assert.deepStrictEqual(yield* inbox.keys(), [[...ref, "signal", "late"]])

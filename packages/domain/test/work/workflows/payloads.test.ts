@@ -2,9 +2,10 @@
 import { assert, it as test } from "@effect/vitest"
 import { Context, Effect, Equal, Hash, Layer, Schema, SchemaGetter, SchemaTransformation } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
+import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
-import { scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { executions, scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
 import { all, aWhile, beside, type Code, law } from "./laws.ts"
 
 class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
@@ -135,6 +136,19 @@ law("a stopped child that has only waited takes a new payload, but no late signa
   assert.deepStrictEqual(log, ["pay 2"])
 })
 
+law("an undone child drops its results, even if it is aborted before its next run", function* ({ log, note, undone }) {
+  let code = all(undone(salary(100), "refund"), Effect.fail("no"))
+  const it = yield* payroll(
+    () => code,
+    (cents) => step("pay", note(`pay ${cents}`))
+  )
+  const [runs, id] = [executions.queue("Salary"), yield* Salary.executionId({ cents: 0 })]
+  code = salary(200)
+  yield* all(runs.pause, it.anew, inspect.stop(inspect.of(executions, "Salary"), id, "abort"), aWhile)
+  yield* all(runs.resume, it.anew)
+  assert.deepStrictEqual(log, ["pay 100", "refund", "pay 200"])
+})
+
 law("a child that runs or has succeeded ignores another payload", function* ({ does, log }) {
   let code = all(begin(1), salary(2))
   const it = yield* payroll(
@@ -147,14 +161,15 @@ law("a child that runs or has succeeded ignores another payload", function* ({ d
   assert.deepStrictEqual(log, ["pay 1"])
 })
 
+const amounts = new WeakMap<object, number>()
+
 /** Hides its amount, and equals any other. */
 class Money {
-  readonly #cents: number
   constructor(cents: number) {
-    this.#cents = cents
+    amounts.set(this, cents)
   }
   get cents() {
-    return this.#cents
+    return amounts.get(this)!
   }
   [Equal.symbol]() {
     return true

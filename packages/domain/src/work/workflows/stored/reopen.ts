@@ -115,7 +115,8 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
     ...done.filter((label) => entryOf(label)!.children?.some((name) => !journal.has("signal", name)))
   ]
   const isInDoubt = doubts.length > 0 && done.length > 0
-  if (answer === undefined && (isInDoubt || (repair.forget.length === 0 && Object.keys(repair.choices).length > 0))) {
+  const isCauseUnclear = !isUndone && repair.forget.length === 0 && Object.keys(repair.choices).length > 0
+  if (answer === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
     for (const label of isInDoubt ? done : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
     const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step has made it fail"
