@@ -134,7 +134,7 @@ for (const what of ["step", "interrupt", "detached child"] as const)
 for (const suspends of [false, true])
   law(`a typo in before costs one fee${suspends ? ", which suspends" : ""}`, function* ({ does, log, undone }) {
     const month = (i: number, prefix?: string) => {
-      const fee = all(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
+      const fee = beside(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
       const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
       return all(undone(step(`charge ${i}`, Effect.void), "refund"), added, signal(`month ${i}`))
     }
