@@ -5,7 +5,7 @@ export const termsToRename: ReadonlyArray<string> = `
   fast path, fault, fence, fingerprint, first position, flaw, flow, flush, follower, forget, front, function, gap,
   gate, generation, grace, guard, head, hear, held, history, hold, hole, id cell, inbox, item, kind, label, late,
   layout, lease, line, locator, long, look, loss, lost, mask, member, mode, move, mover, name, next, node, nonce,
-  notice, objection, open, origin, own, owner, pair, parent, path, patient, pending, period, plain, position,
+  notice, objection, open, origin, own, owner, pair, parent, path, patient, pending, period, position,
   priority cell, private, probe, program, put off, reader, receipt, relay, reminder, report, reservation, reserve,
   resume, retired, roll call, rollup, row, run, schedule, scheduler, seal, selector, serial, set, set aside,
   settled, shard, share, signature, simple, span, speculative row, stale flag, stall, stamp, step, subject, suffix,

@@ -14,7 +14,7 @@ import { ReceivedSignals } from "./ReceivedSignals.ts"
 export interface Compensation {
   /** The labels of what has succeeded inside it. */
   readonly labels: Set<string>
-  /** Whether the run has skipped a step inside it, without running that step (`skip` in `nextMove.ts`). */
+  /** Whether the run has skipped a step inside it, without running that step (`skipNewStep`). */
   hasSkipped: boolean
 }
 

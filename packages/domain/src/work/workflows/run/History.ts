@@ -1,6 +1,6 @@
 /**
  * Keeps the order in which the waits of an execution have ended, and tells a replay which event comes next
- * (`nextMove.ts`). Pure. A wait is named by its *path*: the labels of the races and steps around it, and then its own.
+ * (`replay.ts`). Pure. A wait is named by its *path*: the labels of the races and steps around it, and then its own.
  * A *label* is the kind and the name of a journal entry.
  *
  * Each wait ends by one *event*: the run gives it its outcome, or drops it because its coroutine was interrupted. A

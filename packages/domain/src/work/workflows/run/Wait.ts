@@ -56,7 +56,7 @@ export type StepState =
  *
  * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
  * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win at once.
- * So the run holds it back, and the step gets the time that it would have had (`headStartEnd` in `nextMove.ts`).
+ * So the run holds it back, and the step gets the time that it would have had (`headStart.ts`).
  */
 export interface HeadStart {
   readonly cameMillis: number

@@ -109,12 +109,12 @@ export class WorkflowRun implements RunState {
   readonly waits = new Map<string, Wait>()
   /**
    * The steps that were waiting for signals inside their own code when the last run suspended. This run must start such
-   * a step again before it asks for its signal, so the step gets a head start (`headStartEnd` in `nextMove.ts`).
+   * a step again before it asks for its signal, so the step gets a head start (`headStart.ts`).
    */
   readonly resumed = new Map<string, HeadStart>()
   /**
    * The labels of the steps that this run has skipped, to reach the compensations behind them (`skipNewStep` in
-   * `nextMove.ts`).
+   * `interruptExecution.ts`).
    */
   readonly skipped: Array<string> = []
   /** How often coroutines have asked for each label. A wait that was dropped does not count, and a race counts at its end. */

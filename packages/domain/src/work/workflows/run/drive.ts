@@ -15,7 +15,10 @@ import { LendPlace } from "../../jobs/worker/LentPlaces.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
-import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
+import type { Move } from "./decisions/Move.ts"
+import { nextMove } from "./decisions/nextMove.ts"
+import { interruptPath } from "./decisions/replay.ts"
+import { unfinishedSteps } from "./decisions/waitStatus.ts"
 import { isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -31,7 +34,7 @@ const listenAfterMillis = 1_000
 const maxDryWaitMillis = 1_000
 
 /** The moves that neither start work nor use the store. */
-const replayMoves = new Set<Move["_tag"]>(["give", "drop", "revive", "passHistory", "interruptCoroutine"])
+const replayMoves = new Set<Move["_tag"]>(["give", "drop", "discardEvent", "skipEvents", "interruptCoroutine"])
 
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
@@ -95,7 +98,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
  */
 const noteUnsettled = (run: WorkflowRun): void => {
   const { journal, owned, state } = run
-  const [wait] = state._tag === "stopping" ? stepsToSettle(run) : [...run.waits.values()].filter(isCancelled)
+  const [wait] = state._tag === "stopping" ? unfinishedSteps(run) : [...run.waits.values()].filter(isCancelled)
   const [name] = owned.namesIn("released", "stopping")
   const label = wait?.label ?? (name && labelOf("signal", name))
   if (label === undefined) journal.remove("unsettled", "", "later")
@@ -154,7 +157,7 @@ const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 }
 
 const interruptFunction = (run: WorkflowRun): void => {
-  run.noteEvent("given", stopPath, "beforeWork")
+  run.noteEvent("given", interruptPath, "beforeWork")
   if (run.state._tag === "finalizing") return
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
   run.coroutines.reason = "failed"
@@ -178,9 +181,9 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return run.owned.release(move.wait.name)
     case "releaseAll":
       return run.owned.releaseAll()
-    case "revive":
+    case "discardEvent":
       return run.history.discard(move.wait.id)
-    case "passHistory":
+    case "skipEvents":
       return run.history.passUntil(move.until)
     case "interruptCoroutine":
       return run.coroutines.interrupt(move.coroutine)
@@ -200,11 +203,11 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return Effect.andThen(run.storage.save(), Effect.fail(error))
     }
     case "suspend":
-    case "leave":
+    case "handOver":
       // Stop the released children and items first. Only that commit tells whether they end at once, or the execution
       // must wait for their outcomes.
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
-      run.hasLeftEarly = move._tag === "leave"
+      run.hasLeftEarly = move._tag === "handOver"
       return checkRoom(run, 0) ?? suspend(run)
   }
 }

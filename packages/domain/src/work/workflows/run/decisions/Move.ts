@@ -1,0 +1,39 @@
+/** What a decision tells `drive.ts` to do. */
+import type { Entry } from "../../stored/entries.ts"
+import type { Coroutine } from "../Coroutine.ts"
+import type { Wait } from "../Wait.ts"
+import type { WorkflowRun } from "../WorkflowRun.ts"
+
+/** `give` ends a wait with its outcome, and `drop` ends a cancelled one without. `isLogged`: the history may record it. */
+type EndWait =
+  | { readonly _tag: "give"; readonly wait: Wait; readonly entry: Entry; readonly isLogged: boolean }
+  | { readonly _tag: "drop"; readonly wait: Wait; readonly isLogged: boolean }
+
+/** Departs from the history, because the code has changed. */
+type Diverge =
+  | { readonly _tag: "discardEvent"; readonly wait: Wait }
+  | { readonly _tag: "skipEvents"; readonly until: number }
+
+/** `abort` interrupts a running step, and `release` stops a child or a queued item. */
+type Cancel =
+  | { readonly _tag: "abort" | "release"; readonly wait: Wait }
+  | { readonly _tag: "interruptCoroutine"; readonly coroutine: Coroutine }
+
+/** `skip` passes a step without running it. `stall` fails the job, because the code lacks a compensation. */
+type InterruptExecution =
+  | { readonly _tag: "releaseAll" | "interruptFunction" | "stall" }
+  | { readonly _tag: "skip"; readonly wait: Wait }
+
+type Advance = { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> } | { readonly _tag: "readInbox" }
+
+/** Stays in this process until something changes. With `lend`, another execution may use the run's slot meanwhile. */
+type Stay = { readonly _tag: "wait" | "lend"; readonly untilMillis: number }
+
+/** Ends the run. After `handOver`, the next run is due immediately. */
+type EndRun = { readonly _tag: "suspend" | "handOver" }
+
+export type Move = EndWait | Diverge | Cancel | InterruptExecution | Advance | Stay | EndRun
+
+/** Returns a move that waits until this time, unless it has passed. */
+export const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
+  run.nowMillis < untilMillis ? { _tag: "wait", untilMillis } : undefined

@@ -1,0 +1,41 @@
+/**
+ * Decides how long a run waits for fibers that are blocked in memory: on a promise, a timer or a semaphore. The journal
+ * knows nothing of these waits, and such a fiber may wake up at any time. `Coroutines.absent` lists them.
+ */
+import * as Latch from "effect/Latch"
+import { isInterruptible } from "../../../../stm/interop/fibers.ts"
+import type { Coroutine, OuterStep } from "../Coroutine.ts"
+import type { WorkflowRun } from "../WorkflowRun.ts"
+import { type Move, waitUntil } from "./Move.ts"
+
+/** How long a run waits for a fiber that is blocked in memory, and may still ask for a step or a signal. */
+export const fiberWaitMillis = 1_000
+
+/** Whether the workflow function, or `step`, waits for something in memory, such as a promise or a timer. */
+export const waitsInMemory = (run: WorkflowRun, step?: OuterStep): boolean =>
+  run.coroutines.absent(step).some((it) => it.isAwaited)
+
+/**
+ * Waits for the fibers that are blocked in memory, usually for `fiberWaitMillis`. Waits up to `settleTime` if the run
+ * needs such a fiber: for the next event of the history, or for a compensation that is still missing.
+ */
+export const waitForFibers = (run: WorkflowRun): Move | undefined => {
+  const isExpected = (run.history.next?.how ?? "given") !== "given"
+  if (isExpected ? run.coroutines.absent().length === 0 : !waitsInMemory(run)) return undefined
+  const isNeeded = isExpected || run.compensationLog.missing.length > 0
+  return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : fiberWaitMillis))
+}
+
+/**
+ * Whether a fiber that is blocked in memory will wake up by itself, as after a timer or a promise. One that waits for a
+ * semaphore or a queue may depend on another fiber, which in turn waits days for a signal.
+ */
+export const wakesByItself = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
+
+/**
+ * Whether a fiber that is blocked in memory keeps the run from suspending. It does if it will wake up by itself. It
+ * also does if it is uninterruptible: a suspension would wait for its end, after interrupting the fiber that could wake
+ * it.
+ */
+export const preventsSuspension = (coroutine: Coroutine): boolean =>
+  coroutine.isAwaited && (wakesByItself(coroutine) || !isInterruptible(coroutine.fiber))

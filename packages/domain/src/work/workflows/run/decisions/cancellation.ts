@@ -1,0 +1,60 @@
+/**
+ * Decides what happens to a wait whose fiber is interrupted, because it has lost a race or another fiber has failed.
+ * The fiber stays blocked until the work has stopped or finished. So no work outlives its fiber, and each success gets
+ * its compensation.
+ */
+import { isTimer } from "../../stored/entries.ts"
+import type { Coroutine } from "../Coroutine.ts"
+import { isCancelled, type Wait } from "../Wait.ts"
+import type { WorkflowRun } from "../WorkflowRun.ts"
+import { deliver } from "./delivery.ts"
+import type { Move } from "./Move.ts"
+import { isInFlight, mustRunAgain } from "./waitStatus.ts"
+
+/** Returns the next move for a cancelled wait, or `undefined` while its work must continue. */
+const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | undefined => {
+  const { interruption, name, state, work } = wait
+  const drop: Move = { _tag: "drop", wait, isLogged }
+  if (state._tag === "committing" || state._tag === "aborting") return undefined
+  if (state._tag === "running" || state._tag === "waitsForData") {
+    const mustFinish = work?._tag === "plain" && interruption !== "lost" && !isTimer(name) && isInFlight(run, wait)
+    return mustFinish ? undefined : { _tag: "abort", wait }
+  }
+  // The wait has broken a rule (`fault`). Losing a race must not hide that, so only an interrupt of the execution drops
+  // it. A journal entry with its name is not used either, because that may belong to another wait.
+  if (state._tag === "paused" && state.fault !== undefined)
+    return run.journal.has("interrupt") && !mustRunAgain(run, wait) ? drop : undefined
+  const entry = run.journal.get(wait.kind, name)
+  if (entry !== undefined) return deliver(wait, entry, isLogged)
+  if (mustRunAgain(run, wait)) return undefined
+  // A child inside `withCompensation` may still succeed before it stops, and must be undone then. So the wait stays
+  // until the child has ended.
+  const owned = work?._tag === "outside" && interruption === undefined ? run.owned.stateOf(name) : undefined
+  if (owned === "running") return run.owned.isNeeded(name) ? drop : { _tag: "release", wait }
+  return owned === "released" || owned === "stopping" ? undefined : drop
+}
+
+/** Returns the next move for the first cancelled wait that has one. */
+export const cancelWaits = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
+  for (const wait of waits) {
+    const move = isCancelled(wait) ? cancelWait(run, wait, isLogged) : undefined
+    if (move !== undefined) return move
+  }
+  return undefined
+}
+
+/**
+ * Inside `withCompensation`, the interrupt of a fiber is deferred (`CompensationLog.ts`). This delivers it once neither
+ * the fiber nor its descendants have a wait left, and none of them is about to register a compensation.
+ */
+export const deliverDeferredInterrupt = (run: WorkflowRun): Move | undefined => {
+  if (run.coroutines.deferred.size === 0) return undefined
+  const hasSuccess = (coroutine: Coroutine) =>
+    run.compensationLog.around(coroutine).some(({ labels }) => labels.size > 0)
+  const waiting = Array.from(run.waits.values(), ({ coroutine }) => coroutine).filter(
+    (it) => it.deferred ?? it.outerCompensations[0]
+  )
+  const busy = new Set([...waiting, ...run.coroutines.absent().filter(hasSuccess)].flatMap(({ ancestry }) => ancestry))
+  const coroutine = [...run.coroutines.deferred].find((each) => !busy.has(each) || !run.compensationLog.isInside(each))
+  return coroutine && { _tag: "interruptCoroutine", coroutine }
+}

@@ -1,0 +1,23 @@
+/**
+ * Winds down a run whose worker is shutting down, or that has lost its slot. Running steps may finish, and may start
+ * the steps nested in them. No other step starts, and the run hands the execution over as soon as it can.
+ */
+import type { WorkflowRun } from "../WorkflowRun.ts"
+import { preventsSuspension } from "./blockedFibers.ts"
+import type { Move } from "./Move.ts"
+import { startWork } from "./startWork.ts"
+import { firstDue, isInFlight } from "./waitStatus.ts"
+
+/** Replaces a move that would start work or wait. */
+export const drain = (run: WorkflowRun, move: Move): Move => {
+  const waits = [...run.waits.values()]
+  const nested = startWork(
+    run,
+    waits.filter(({ coroutine }) => coroutine.step !== undefined)
+  )
+  if (nested !== undefined) return nested
+  const isBusy = waits.some((wait) => isInFlight(run, wait))
+  if (move._tag === "wait")
+    return isBusy || run.coroutines.absent().some(preventsSuspension) ? move : { _tag: "handOver" }
+  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "handOver" }
+}

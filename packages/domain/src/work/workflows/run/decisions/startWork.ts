@@ -1,0 +1,18 @@
+/** Decides which steps, children and queued items start. */
+import type { Wait } from "../Wait.ts"
+import type { WorkflowRun } from "../WorkflowRun.ts"
+import type { Move } from "./Move.ts"
+import { canStart } from "./waitStatus.ts"
+
+/**
+ * Returns the move that starts the work of those waits that may start. Waits with one name share their work, so only
+ * the first starts it.
+ */
+export const startWork = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
+  const wanted = waits.filter((wait) => canStart(run, wait))
+  if (wanted.length === 0) return undefined
+  const names = new Set([...run.waits.values()].flatMap(({ name, state }) => (state._tag === "idle" ? [] : name)))
+  // Keep a wait only if its name is new: adding the name makes the set grow.
+  const firsts = wanted.filter(({ name }) => names.size < names.add(name).size)
+  return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }
+}

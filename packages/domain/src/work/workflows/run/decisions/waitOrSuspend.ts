@@ -1,0 +1,78 @@
+/**
+ * Decides whether a run with nothing to deliver or start stays in its process, or suspends. A suspension frees the
+ * worker, but costs some commits and a replay.
+ */
+import type { Wait } from "../Wait.ts"
+import type { WorkflowRun } from "../WorkflowRun.ts"
+import { fiberWaitMillis, preventsSuspension, waitsInMemory, wakesByItself } from "./blockedFibers.ts"
+import { type Move, waitUntil } from "./Move.ts"
+import { firstDue, isInFlight } from "./waitStatus.ts"
+
+/**
+ * A run stays for sleeps of so many milliseconds in all, because a suspension would cost four commits and a replay.
+ * Without a limit on the sum, a loop of short sleeps would keep other executions from running.
+ */
+const maxSleepInRunMillis = 1_000
+
+/**
+ * A run whose journal has more than `minEntries` stays for each sleep of up to `maxMillis`, and lends its place. If each
+ * round of a loop caused a replay, the cost would grow with the square of their number.
+ */
+const longJournal = { minEntries: 60, maxMillis: 60_000 }
+
+/**
+ * A parent with more than `minChildren` children does not suspend at once, but waits for the next child to end:
+ * `millisEach` for each child that it has, up to `maxMillis`. If the end of each child caused a replay, the cost would
+ * grow with the square of their number.
+ */
+const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
+
+/** Whether the run stays for the sleep that ends at `dueMillis`. */
+const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
+  let millis = dueMillis - nowMillis
+  for (const { at, value } of journal.all("clock").values()) {
+    if (at >= startMillis && value <= nowMillis) millis += value - at
+    if (millis > maxSleepInRunMillis) return false
+  }
+  return millis <= maxSleepInRunMillis
+}
+
+/**
+ * Whether the run lends its place until `dueMillis`, instead of suspending. A paused wait needs the end of the run: its
+ * fault is reported then, or the next run starts it again.
+ */
+const lendsFor = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, dueMillis: number): boolean =>
+  journal.size > longJournal.minEntries &&
+  Math.floor(dueMillis - nowMillis) <= longJournal.maxMillis &&
+  !mustLeave &&
+  ![...waits.values()].some(({ state }) => state._tag === "paused")
+
+/** Returns how long after its last event the run delays a suspension, because more is likely to happen. */
+const lingerMillis = (run: WorkflowRun): number => {
+  const absent = run.coroutines.absent()
+  const children = run.journal.all("owned").size
+  const lingers = children > linger.minChildren && run.owned.namesIn("running", "released", "stopping").length > 0
+  return Math.max(
+    lingers ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
+    absent.length > 0 ? fiberWaitMillis : 0,
+    // The function may be waiting for a forked fiber through a queue, as a stream does. If that fiber sleeps and the
+    // run suspended, each replay would start the sleep anew. So the run stays for up to `settleTime`.
+    waitsInMemory(run) && absent.some(wakesByItself) ? run.shared.settleMillis : 0
+  )
+}
+
+export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move => {
+  const dueMillis = firstDue(run, waits, run.storage.knownMillis)
+  const absent = run.coroutines.absent()
+  const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(preventsSuspension)
+  if (isBusy || (absent.length > 0 && run.waits.size === 0 && waitsInMemory(run)))
+    return { _tag: "wait", untilMillis: dueMillis }
+  // A wait is left that an earlier run has dropped, but nothing is going to interrupt it now. So the code has changed,
+  // and the stored event is discarded.
+  const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
+  if (dropped !== undefined) return { _tag: "discardEvent", wait: dropped }
+  if (staysFor(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
+  const stayMillis = lingerMillis(run)
+  const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
+  return stay ?? (lendsFor(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
+}
