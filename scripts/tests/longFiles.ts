@@ -51,6 +51,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/loops.test.ts",
   "packages/domain/test/work/workflows/mistakes.test.ts",
   "packages/domain/test/work/workflows/names.test.ts",
+  "packages/domain/test/work/workflows/nestedSteps.test.ts",
   "packages/domain/test/work/workflows/patchPaths.test.ts",
   "packages/domain/test/work/workflows/patchRules.test.ts",
   "packages/domain/test/work/workflows/patchedWork.test.ts",

@@ -57,7 +57,8 @@ import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 
 export { type Execution, get, list, remove, resume } from "./manage.ts"
-export { Transact, type Transactor } from "./operations/steps.ts"
+export type { Transactor } from "./operations/insideTransaction.ts"
+export { Transact } from "./operations/steps.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
 export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
@@ -300,6 +301,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
     if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
+    // The winner of a race inside a transaction is not stored (`arrivals.ts`).
+    if (isOwn && name.startsWith(prefixes.race)) return
     // If the signal is the outcome of a queued item that this fiber has taken, the item's job is completed in the same
     // commit.
     const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined

@@ -10,7 +10,7 @@ import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
 import * as LocalLock from "../../../src/data/locks/LocalLock.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
-import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
+import { race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
 import { all, aWhile, beside, fails, law, type Code } from "./laws.ts"
 
 const counter = DCounter.make("counter")
@@ -66,7 +66,7 @@ const mistakes: Record<string, readonly [Code, RegExp]> = {
   "one step side by side": [beside(nothing, nothing), /twice/],
   "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry by Activity.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
-  "a repeated race": [twice(race(Effect.void)), /the race "race" twice/],
+  "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
   "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]
 }
 for (const [what, [part, message]] of Object.entries(mistakes))
@@ -78,6 +78,52 @@ for (const [what, [part, message]] of Object.entries(mistakes))
     yield* Effect.all([it.interrupt, Effect.exit(it.result)])
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
+
+const places: Record<string, (part: Code) => Code> = {
+  "the function": (part) => part,
+  "a plain step": (part) => step("place", part),
+  "a transactional step": (part) => transactional("place", part),
+  "a race": (part) =>
+    DurableDeferred.raceAll({ name: "place", success: Schema.Any, error: Schema.Any, effects: [part] }),
+  "a compensation": (part) =>
+    all(
+      Workflow.withCompensation(step("place", Effect.void), () => Effect.asVoid(Effect.orDie(part))),
+      Effect.fail("undo")
+    )
+}
+
+/** Returns what a mistake leads to. A step may write and lock, and a transaction stores no names. */
+const expectedOf = (what: string, where: string, message: RegExp): RegExp => {
+  if (!where.endsWith("step") || what === "a compensation inside a step") return message
+  if (what === "a rate limiter" || /sleep|time limit/.test(what)) return /^Success/
+  if (where === "a plain step") return what === "a lock" ? /which has taken/ : message
+  return what.includes("lock") ? /inside a transaction/ : what === "Effect.retry" ? /Fail\("no"\)/ : /^Success/
+}
+
+for (const [where, place] of Object.entries(places)) {
+  for (const [what, [part, message]] of Object.entries(mistakes))
+    law(`${what} in ${where} ends the same way after a replay`, function* () {
+      const it = yield* scenario(() => place(part))
+      yield* it.work
+      for (const run of [Effect.asVoid(it.start), Effect.ignoreCause(it.resume)]) {
+        yield* Effect.andThen(run, aWhile)
+        const end = (yield* it.job)?.failure ?? String(yield* Effect.exit(it.result))
+        assert.match(end, expectedOf(what, where, message))
+      }
+    })
+
+  if (where !== "the function")
+    for (const [what, part] of Object.entries(onlyInSteps))
+      law(`${what} in ${where} counts once, or is refused`, function* () {
+        const it = yield* scenario(() => all(place(Effect.asVoid(part)), sleep("after", 1_500)))
+        yield* Effect.all([queue.offer(1), it.work, it.start, aWhile])
+        const end = (yield* it.job)?.failure ?? String(yield* Effect.exit(it.result))
+        const needsSession = /^a lock|permit|election|leased/.test(what)
+        const isAllowed = where === "a plain step" || (where === "a transactional step" && !needsSession)
+        assert.match(end, isAllowed ? /^Success/ : /outside a step|inside a transaction/)
+        assert.strictEqual(yield* counter.get, isAllowed ? 1 : 0)
+      })
+}
 
 law("a loop that is mended as its error says charges no iteration twice", function* ({ log, note }) {
   let nameOf = (_: number) => "charge"

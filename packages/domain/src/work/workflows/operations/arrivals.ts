@@ -18,7 +18,7 @@ import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { type AnyExit, countFinalizers } from "../../../stm/interop/compensations.ts"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
 import { idOf } from "../run/History.ts"
-import type { WorkflowRun } from "../run/WorkflowRun.ts"
+import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { labelOf, type Outcome, prefixes } from "../stored/entries.ts"
 import { now } from "../stored/Executions.ts"
 import type { Schemas } from "../stored/outcomes.ts"
@@ -64,6 +64,13 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   return Option.none()
 })
 
+/** A race inside a step's transaction is repeated with that transaction, so it has no stored winner. */
+const enterRaceInTransaction = Effect.fnUntraced(function* (label: string) {
+  if ((yield* CurrentStep) !== undefined) return Option.none()
+  const text = `A transaction outside a step can't store the winner of ${describe(label)}. Put the transaction into an Activity`
+  return yield* Effect.die(new Error(text))
+})
+
 /**
  * Effect calls this to look up a `DurableDeferred`: to wait for it, to begin a race, or only to see whether it has a
  * value. It returns `None` only in the last two cases. A wait blocks here until the signal has come.
@@ -85,7 +92,7 @@ export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, sig
       )
     return Option.some(yield* run.outcome(offer ?? { kind: "signal", name: keyOf(run, name) }, signal))
   }
-  if (name.startsWith(prefixes.race) && !isJoining) return yield* enterRace(run, signal)
+  if (name.startsWith(prefixes.race)) return yield* isJoining ? enterRaceInTransaction(label) : enterRace(run, signal)
   const entry = run.journal.get("signal", name)
   return entry === undefined ? Option.none() : Option.some(yield* run.decode(label, signal, entry))
 })

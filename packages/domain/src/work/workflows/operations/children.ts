@@ -23,6 +23,7 @@ import type { Schemas } from "../stored/outcomes.ts"
 import type { Payload } from "../stored/Payload.ts"
 import { commandOf } from "../stored/resume.ts"
 import { describe, listOf } from "../stored/timeline.ts"
+import { refuseCompensation } from "./insideTransaction.ts"
 
 /** The part of a commit that starts a child which this execution owns, and records that in the journal. */
 const startOwned = Effect.fnUntraced(function* (
@@ -77,6 +78,7 @@ export const startChild = Effect.fnUntraced(function* (
   yield* run.patches.admit(labelOf("signal", name))
   const start = (isDetached ? startDetached : startOwned)(run, child, payload)
   if (isInTransaction(yield* Effect.context())) {
+    yield* refuseCompensation(run)
     const state = run.owned.stateOf(name)
     if (state === "released" || state === "stopping") {
       const text = `${run.label} has stalled, because a transaction starts ${describe(labelOf("signal", name))}, which is still stopping. It goes on by itself after that`

@@ -32,11 +32,9 @@ import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { type Entry, isTimer, labelOf, type Outcome } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
 import { encodeExit } from "../stored/outcomes.ts"
+import { abortable, runInsideTransaction, type Transactor } from "./insideTransaction.ts"
 
 type AnyActivity = Activity.Activity<any, any, any>
-
-/** Runs an effect as a transaction of the store, as `Tx.transact` and `PostgresTx.transact` do. */
-export type Transactor = <A, E, R>(body: Effect.Effect<A, E, R>) => Effect.Effect<A, unknown, unknown>
 
 /**
  * Makes an activity a transaction of another kind than `Tx.transact`. With
@@ -84,6 +82,7 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   const probe: Probe = {
     key: wait.name,
     step: Effect.scoped(withoutPromise("transaction", activity.execute)).pipe(
+      abortable,
       Effect.flatMap((value) => encodeExit(activity, Exit.succeed(value))),
       Effect.flatMap(entryOf)
     ),
@@ -201,10 +200,11 @@ const forSteps = (workflow: Workflow.Any): Workflow.Any => {
 const thresholdInside = (outside: Context.Context<any>): Duration.Duration =>
   Duration.max(Context.get(outside, InMemoryThreshold), InMemoryThreshold.defaultValue())
 
+const transactorOf = ({ annotations }: AnyActivity): Transactor | false =>
+  Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
+
 const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Context<any>): Work => {
-  const { annotations } = activity
-  const transactor =
-    Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
+  const transactor = transactorOf(activity)
   const start = (wait: Wait) => {
     const { instance, nowMillis: began, shared, state } = run
     const undoes = state._tag === "finalizing" ? { undoes: state.undoes } : {}
@@ -247,23 +247,11 @@ const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): 
   return journal.has("step", own) || (journal.get("step", key) ?? state).undoes !== state.undoes ? own : key
 }
 
-/** An activity inside a transactional step commits with that step, or not at all. So it needs no entry. */
-const insideTransaction = (activity: AnyActivity, attempt: number, outer: Wait | undefined) => {
-  const refuse = (text: string) => Effect.die(new Error(`The activity "${activity.name}" ${text}`))
-  if (outer?.work?._tag !== "transactional")
-    return refuse("can't run inside a transaction. Annotate it with ClusterSchema.WithTransaction instead")
-  if (attempt > 1 && !outer.name.endsWith(`/${attempt}`))
-    return refuse(
-      "can't be retried inside one transaction, because the writes of all attempts would count. Nothing was written. Put Activity.retry around the transactional step"
-    )
-  return Effect.exit(withoutPromise("transaction", activity.execute))
-}
-
 export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: AnyActivity, attempt: number) {
   const context = yield* Effect.context<any>()
   if (isInTransaction(context))
     return new Workflow.Complete({
-      exit: yield* insideTransaction(activity, attempt, Context.get(context, CurrentStep))
+      exit: yield* Effect.exit(runInsideTransaction(run, activity, attempt, transactorOf(activity)))
     })
   const name = keyOf(run, activity.name, attempt)
   // Effect makes an activity of a short sleep. Inside a step it needs no entry, and so no name of its own.

@@ -65,11 +65,11 @@ export class CompensationLog {
         )
       return undefined
     }
-    if (run.state._tag === "finalizing") {
+    if (run.state._tag === "finalizing" && coroutine.step === undefined) {
       // This `withCompensation` is itself inside a compensation. The workflow's scope has already closed with the
       // failure, so Effect would run the new compensation at once, and undo a part of the undoing. So nothing is
       // registered.
-      if (coroutine.step === undefined) frame.payload = () => Effect.void
+      frame.payload = () => Effect.void
       return undefined
     }
     const compensation: Compensation = { labels: new Set(), hasSkipped: false }

@@ -56,6 +56,8 @@ export class History {
   private readonly inside = new Map<string, Array<StoredEvent>>()
   private readonly given = new Set<string>()
   private readonly counts = new Map<string, number>()
+  /** For each label, the step or race inside which an earlier run has used it. */
+  private readonly reserved = new Map<string, Path>()
   private nextPosition = 0
   /** The position of the last event that this run has taken. `Infinity` once it has added one. */
   private lastPosition = -1
@@ -151,6 +153,20 @@ export class History {
   givenInside(id: string, when: "ever" | "later" = "ever"): Array<string> {
     const events = (this.inside.get(id) ?? []).filter(({ position }) => when === "ever" || position > this.lastPosition)
     return events.flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
+  }
+
+  /**
+   * Called when the run comes to a step or a race. A replay may skip the code inside, and would then miss a second use
+   * of the names there.
+   */
+  reserveNamesInside(path: Path): void {
+    for (const label of this.givenInside(idOf(path))) this.reserved.set(label, path)
+  }
+
+  /** Whether a wait has a name that is reserved for another step or race. */
+  isUsedElsewhere(path: Path): boolean {
+    const owner = this.reserved.get(labelIn(path.at(-1)!))
+    return owner !== undefined && owner.some((segment, i) => segment !== path[i])
   }
 
   /** Lets the replay go on without the events inside a race, which it will not run again. */

@@ -8,6 +8,7 @@ import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Transaction } from "../../../stm/Tx.ts"
 import type { Entry } from "../stored/entries.ts"
+import { describe } from "../stored/timeline.ts"
 import type { Compensation, OuterStep } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 
@@ -79,3 +80,7 @@ export interface Wait extends Request, OuterStep {
 
 /** Whether its coroutine will not go on, so that the wait must start nothing new. */
 export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed
+
+/** Why work is refused whose `withCompensation` is inside `step`. */
+export const compensationInside = (step: OuterStep): string =>
+  `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`

@@ -39,7 +39,7 @@ import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
-import { type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
+import { compensationInside, type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
@@ -304,10 +304,10 @@ export class WorkflowRun implements RunState {
     id,
     kind,
     label,
-    name
+    name,
+    path
   }: Wait): string | undefined {
-    if (step !== undefined && compensations.length > 0)
-      return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
+    if (step !== undefined && compensations.length > 0) return compensationInside(step)
     if (step?.holds !== undefined && kind === "signal" && isTimer(name))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would give that away. Use Effect.sleep or Effect.retry there, or wait outside the step. Deploy, and resume`
     if (step?.holds !== undefined && !isTimer(name))
@@ -317,7 +317,8 @@ export class WorkflowRun implements RunState {
     const count = (this.uses.get(label) ?? 0) + 1
     this.uses.set(label, count)
     const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)
-    if (count <= (isOnce ? 1 : this.shared.maxJournalEntries)) return undefined
+    const isRepeated = count > 1 || this.history.isUsedElsewhere(path)
+    if (isOnce ? !isRepeated : count <= this.shared.maxJournalEntries) return undefined
     const often = isOnce ? "twice" : `more than ${count - 1} times (maxJournalEntries)`
     const once = isTimer(name)
       ? "fork the wait once, and join that fiber"
@@ -355,6 +356,7 @@ export class WorkflowRun implements RunState {
     const fault = this.faultOf(wait)
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
+    this.history.reserveNamesInside(path)
     const isNew = !this.history.noteAsked(wait.id)
     if (isNew && this.coroutines.hasReturned && coroutine.step === undefined)
       this.journal.addEvent(["asked", path], "later")
@@ -431,8 +433,10 @@ export class WorkflowRun implements RunState {
     const isLate = isCancelled(wait)
     // The history needs an event only where a replay could take another order. With rivals, the event must be stored
     // before further work. A step without rivals needs none. A signal needs one, because it may come before or after an
-    // interrupt. So does the start of a child, because a child may be started twice.
-    const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
+    // interrupt. So does the start of a child, because a child may be started twice. A step inside a race needs
+    // one, so that a replay which skips the race knows its name.
+    const needsEvent = kind === "signal" || kind === "owned" || path.length > 1
+    const urgency = isLate || this.hasRivals ? "beforeWork" : needsEvent ? "later" : "never"
     this.noteEvent(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.remove(wait, isTimer(name) ? undefined : headStart)

@@ -11,7 +11,9 @@ import { canStart } from "./waitStatus.ts"
 export const startWork = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const wanted = waits.filter((wait) => canStart(run, wait))
   if (wanted.length === 0) return undefined
-  const names = new Set([...run.waits.values()].flatMap(({ name, state }) => (state._tag === "idle" ? [] : name)))
+  // A refused wait has no fiber. If it blocked its namesake, a step around both would count as in flight for ever.
+  const begun = [...run.waits.values()].filter(({ fiber, state }) => fiber !== undefined && state._tag !== "idle")
+  const names = new Set(begun.map(({ name }) => name))
   // Keep a wait only if its name is new: adding the name makes the set grow.
   const firsts = wanted.filter(({ name }) => names.size < names.add(name).size)
   return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }

@@ -1,0 +1,157 @@
+/** A step keeps its transaction, its Schemas and its name, wherever it is called. */
+import { assert } from "@effect/vitest"
+import { Effect, Schema } from "effect"
+import { ClusterSchema } from "effect/cluster"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
+import { storeError } from "../../../src/backend/errors.ts"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import * as DCounter from "../../../src/data/collections/DCounter.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
+import { race, scenario, signal, sleep, step, workflowNamed } from "../../support/workflows/support.ts"
+import { all, aWhile, beside, type Code, law } from "./laws.ts"
+
+const [wallet, invoiced] = [DCounter.make("wallet"), DCounter.make("invoiced")]
+const balances = Effect.all([wallet.get, invoiced.get])
+
+/** Only its annotation makes this step a transaction. */
+const atomic = (name: string, code: Code) => step(name, code).annotate(ClusterSchema.WithTransaction, true)
+const orInvoice = (pay: Code) => Effect.catchCause(pay, () => atomic("invoice", invoiced.add(30)))
+const namedRace = (name: string, code: Code) =>
+  DurableDeferred.raceAll({ name, success: Schema.Any, error: Schema.Any, effects: [code] })
+
+const overdraws = all(wallet.add(-30), Effect.fail("overdrawn"))
+const debits: Record<string, Code> = {
+  fails: atomic("debit", overdraws),
+  "fails under Transact": step("debit", overdraws).annotate(WeftWorkflow.Transact, Tx.transact),
+  "returns an invalid value": Activity.make({
+    name: "debit",
+    success: Schema.Int,
+    execute: Effect.as(Effect.orDie(wallet.add(-30)), 0.5)
+  }).annotate(ClusterSchema.WithTransaction, true)
+}
+
+for (const [where, outer] of Object.entries({ "a plain step": step, "a transactional step": atomic })) {
+  for (const [how, debit] of Object.entries(debits))
+    law(`in ${where}, a transactional step that ${how} writes nothing`, function* () {
+      const it = yield* scenario(() => outer("pay", orInvoice(debit)))
+      yield* Effect.all([it.work, it.result])
+      assert.deepStrictEqual(yield* balances, [0, 30])
+    })
+
+  law(`in ${where}, a step has its own scope and Schemas`, function* ({ log, note }) {
+    const [Id, value] = [Schema.Struct({ id: Schema.Int }), { id: 1, extra: 2 }]
+    const load = Activity.make({
+      name: "load",
+      success: Id,
+      execute: Effect.as(
+        Effect.addFinalizer(() => note("closed")),
+        value
+      )
+    })
+    const fail = Activity.make({ name: "fail", error: Id, execute: Effect.fail(value) })
+    const noteResult = (code: Code) => Effect.flatMap(code, (result) => note(JSON.stringify(result)))
+    const it = yield* scenario(() => outer("outer", all(noteResult(load), noteResult(Effect.flip(fail)))))
+    yield* Effect.all([it.work, it.result])
+    assert.deepStrictEqual(log, ["closed", '{"id":1}', '{"id":1}'])
+  })
+
+  law(`in ${where}, an outage of a step leads to no fallback`, function* () {
+    let outages = 1
+    const away = storeError(new StoreError.Unavailable({ message: "away" }))
+    const debit = Effect.suspend(() => (outages-- > 0 ? Effect.fail(away) : wallet.add(-30)))
+    const it = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))))
+    yield* Effect.all([it.work, it.result])
+    assert.deepStrictEqual(yield* balances, [-30, 0])
+  })
+
+  law(`in ${where}, steps wait for data, and change one key concurrently`, function* () {
+    const debit = Effect.flatMap(wallet.addAndGet(-30), (left) => Tx.check(left >= 0))
+    const it = yield* scenario(() => outer("pay", beside(atomic("a", debit), atomic("b", debit))))
+    yield* Effect.all([it.work, it.start, aWhile, wallet.add(70), it.result])
+    assert.strictEqual(yield* wallet.get, 10)
+  })
+}
+
+for (const [what, work] of Object.entries({
+  "a step": atomic("debit", wallet.add(-30)),
+  "a child": workflowNamed("Child").execute({ key: "a" }, { discard: true, detached: true })
+}))
+  law(`a transactional step that has waited for data can't compensate ${what}`, function* ({ log, undone }) {
+    const funded = Effect.flatMap(wallet.get, (left) => Tx.check(left > 0))
+    let code: Code = atomic("pay", all(funded, orInvoice(undone(work, "refund"))))
+    const it = yield* scenario(() => all(code, Effect.fail("no")))
+    yield* Effect.all([it.work, it.start, aWhile, wallet.add(30), aWhile])
+    assert.match((yield* it.job)!.failure!, /Move withCompensation out/)
+    assert.deepStrictEqual(yield* balances, [30, 0])
+    code = undone(atomic("pay", work), "refund")
+    yield* Effect.all([it.resume, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["refund"])
+  })
+
+law("a race in a transactional step never gets an earlier winner", function* () {
+  const bill = (i: number) => Effect.tap(atomic(`bill ${i}`, race(Effect.succeed(i))), sleep(`nap ${i}`, 1_500))
+  const it = yield* scenario(() => Effect.all([bill(1), bill(2), race(Effect.succeed(3))]))
+  yield* it.work
+  assert.deepStrictEqual(yield* it.result, [1, 2, 3])
+})
+
+law("a race in a transaction needs a step around it", function* () {
+  const read = Tx.transact(race(wallet.get))
+  const it = yield* scenario(() =>
+    Effect.all([Effect.catchDefect(read, (error) => Effect.succeed(String(error))), step("read", read)])
+  )
+  yield* it.work
+  assert.match(String(yield* it.result), /Put the transaction into an Activity,0$/)
+})
+
+const wrappers: Record<string, (name: string, code: Code) => Code> = {
+  "a step": step,
+  "a race": namedRace,
+  "a race in a step": (name, code) => step(name, namedRace(name, code)),
+  "a step that loses a race": (name, code) =>
+    Effect.raceFirst(step(name, all(code, signal("never"))), sleep(name, 70_000))
+}
+const waits: Record<string, (name: string) => Code> = {
+  step: (name) => step(name, Effect.void),
+  race: (name) => namedRace(name, Effect.void),
+  sleep: (name) => sleep(name, 61_000)
+}
+for (const [where, wrap] of Object.entries(wrappers))
+  for (const [kind, wait] of Object.entries(waits))
+    law(`the name of a ${kind} in ${where} stays used after a replay`, function* ({ does, log }) {
+      let second = "charge"
+      const month = (i: number, name: string) =>
+        all(wrap(`month ${i}`, all(wait(name), does(`book ${i}`))), sleep(`nap ${i}`, 1_500))
+      const it = yield* scenario(() => all(month(1, "charge"), month(2, second)))
+      yield* Effect.all([it.work, it.start, Effect.sleep(75_000)])
+      assert.include((yield* it.job)?.failure, `the ${kind} "charge" twice`)
+      assert.deepStrictEqual(log, ["book 1"])
+      second = "charge 2"
+      yield* Effect.all([it.resume, it.result])
+      assert.deepStrictEqual(log, ["book 1", "book 2"])
+    })
+
+law("a name stays used while the step around it is suspended", function* ({ does, log }) {
+  const later = all(sleep("nap", 1_500), does("charge"), does("ship"))
+  const it = yield* scenario(() => beside(step("bill", all(does("charge"), signal("go"))), later))
+  yield* Effect.all([it.work, it.start, aWhile])
+  assert.deepStrictEqual([yield* it.state, log], ["failed", ["charge"]])
+})
+
+law("a deadline that has lost a race may end inside another branch's race", function* () {
+  const limit = sleep("limit", 4_000)
+  const first = Effect.raceFirst(limit, sleep("a", 1_500))
+  const it = yield* scenario(() =>
+    all(beside(race(all(sleep("b", 3_000), limit)), all(sleep("c", 1), first)), sleep("rest", 1_500))
+  )
+  yield* Effect.all([it.work, it.result])
+})
+
+law("compensations may share the names of their nested steps across a replay", function* ({ does, log }) {
+  const undo = () => Effect.orDie(all(step("undo", does("mail")), sleep("nap", 1_500)))
+  const book = (name: string) => Workflow.withCompensation(step(name, Effect.void), undo)
+  const it = yield* scenario(() => all(step("greet", does("mail")), book("a"), book("b"), Effect.fail("no")))
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["mail", "mail", "mail"])
+})
