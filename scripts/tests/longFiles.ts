@@ -59,6 +59,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/programs/found.test.ts",
   "packages/domain/test/work/workflows/removal.test.ts",
   "packages/domain/test/work/workflows/repairs.test.ts",
+  "packages/domain/test/work/workflows/sleepingSteps.test.ts",
   "packages/domain/test/work/workflows/unasked.test.ts",
   "packages/domain/test/work/workflows/undoing.test.ts",
   "packages/domain/test/work/workflows/unusual.test.ts",

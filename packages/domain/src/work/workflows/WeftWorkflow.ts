@@ -49,7 +49,7 @@ import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { prefixes, type Ref } from "./stored/entries.ts"
-import { Executions, startPriority } from "./stored/Executions.ts"
+import { Executions, now, sleepOf, startPriority } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
@@ -114,6 +114,7 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
   const { job, result } = yield* executions.find(ref)
   if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
   if (job?.state === "delayed" && job.failure === undefined) return new Workflow.Suspended({})
+  if (sleepOf(job, yield* now) !== undefined) return new Workflow.Suspended({})
   if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
   const halt = yield* executions.entry(ref, "halt")
   const defect = halt ? yield* defects.decode(halt.value.defect) : new Error(job.failure ?? "Cancelled")

@@ -6,11 +6,21 @@ import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../../stm/reports/faults.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { type Ref, unnamedFinalizers } from "./stored/entries.ts"
-import { Executions, inCommitOrder, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
+import {
+  Executions,
+  inCommitOrder,
+  maxBackoffMillis,
+  now,
+  sleepOf,
+  type Suspension,
+  together
+} from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
+
+export { isSleep } from "./stored/Executions.ts"
 
 /**
  * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
@@ -165,12 +175,16 @@ export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) 
   return late[0] && { count: late.length, id: late[0][0][1], what: describe(late[0][1].value as string) }
 })
 
-const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
-  job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
+const waitsOf = (job: Job | undefined, nowMillis: number): ReadonlyArray<string> =>
+  job?.state === "delayed" && job.failure === undefined
+    ? (Option.getOrUndefined(job.value)?.waitsFor ?? [])
+    : (sleepOf(job, nowMillis)?.waitsFor ?? [])
 
 /** Returns what a suspended execution waits for. */
 export const waitsFor = ({ executions, tag }: Found, id: string) =>
-  Effect.map(executions.queue(tag).get(id), (job) => waitsOf(Option.getOrUndefined(job)).map(awaited))
+  Effect.zipWith(executions.queue(tag).get(id), now, (job, nowMillis) =>
+    waitsOf(Option.getOrUndefined(job), nowMillis).map(awaited)
+  )
 
 /**
  * Matches the beginning of the engine's error messages, which names the execution and its state. `whyFailed` removes
@@ -187,10 +201,13 @@ export const whyFailed = (job: Job | undefined): string | undefined =>
 const ofJob = (id: string, job: Job | undefined, nowMillis: number) => ({
   id,
   state: job === undefined ? "failed" : stateOf(job, nowMillis),
-  waitsFor: waitsOf(job).map(awaited),
+  waitsFor: waitsOf(job, nowMillis).map(awaited),
   failure: whyFailed(job),
   // 8.64e15 is the latest time that a `Date` can have. A job that is due even later only waits for a signal.
-  nextMillis: job?.state === "delayed" && job.readyMillis <= 8.64e15 ? Math.floor(job.readyMillis) : undefined
+  nextMillis:
+    job?.state === "delayed" && job.readyMillis <= 8.64e15
+      ? Math.floor(job.readyMillis)
+      : sleepOf(job, nowMillis)?.untilMillis
 })
 
 /** Adds the payload and the time of its start to each execution. */
@@ -289,7 +306,7 @@ export const show = Effect.fnUntraced(function* (found: Found, id: string) {
         : [...notUndone(journal), ...(journal.has("finalizers") ? [unnamedFinalizers] : [])].map(describe),
     session: job?.state === "active" ? job.session : undefined,
     parents: (journal.get("parents")?.value.all ?? []).map(([workflow, id]) => ({ workflow, id })),
-    timeline: timelineOf(entries, waitsOf(job), job?.addedMillis ?? 0),
+    timeline: timelineOf(entries, waitsOf(job, yield* now), job?.addedMillis ?? 0),
     failures
   }
 }, Tx.transact)

@@ -39,7 +39,7 @@ export interface Execution<Payload> {
   readonly startedMillis: number | undefined
   /** Why a stalled or failed execution has stopped. */
   readonly failure?: string | undefined
-  /** The first 16 things that a suspended execution waits for. */
+  /** The first 16 things that the execution waits for, if it is suspended or sleeps in its worker. */
   readonly waitsFor?: ReadonlyArray<{ readonly kind: string; readonly name: string }>
   /** How an execution has ended. A `failure` is an error of the workflow's Schema. */
   readonly outcome?: "success" | "failure" | "defect" | "interrupted"

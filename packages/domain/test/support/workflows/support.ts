@@ -41,7 +41,7 @@ export const logged = (log: Array<string>, name: string) =>
     )
   )
 
-/** A sleep of more than a second suspends its execution. Inside a step, only one of more than a minute does. */
+/** A sleep of more than a second suspends its execution. Inside a step, only one of more than an hour does. */
 export const sleep = (name: string, duration: number) => DurableClock.sleep({ name, duration })
 
 const signalNamed = (name: string) => DurableDeferred.make(name, { success: Schema.String })

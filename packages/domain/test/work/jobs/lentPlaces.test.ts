@@ -4,7 +4,13 @@ import { Effect, Fiber } from "effect"
 import { LentPlaces, maxLentPlaces } from "../../../src/work/jobs/worker/LentPlaces.ts"
 
 const placesOf = (isOpen: boolean) =>
-  new LentPlaces({ notify: () => {}, untilClosed: Effect.never, isOpen: Effect.succeed(isOpen) })
+  new LentPlaces({
+    notify: () => {},
+    untilStopped: Effect.never,
+    untilLimited: Effect.never,
+    untilUnpaused: Effect.void,
+    isOpen: Effect.succeed(isOpen)
+  })
 
 const begin = Effect.forkChild({ startImmediately: true })
 
@@ -13,6 +19,7 @@ it.effect("a worker refuses a lender beyond maxLentPlaces, until another has gon
     const places = placesOf(true)
     const [first] = yield* Effect.replicateEffect(begin(places.lend(Effect.never)), maxLentPlaces)
     assert.isFalse(yield* places.lend(Effect.never))
+    assert.isTrue(yield* places.lend(Effect.void, Effect.never), "a pinned handler keeps its place")
     yield* Fiber.interrupt(first!)
     yield* begin(places.lend(Effect.never))
     assert.strictEqual(places.size, maxLentPlaces)

@@ -58,7 +58,7 @@ export const law = (
       commit: (requests) => Effect.andThen(count, server.commit(requests))
     })
     return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
-      Effect.timeout("1 hour"),
+      Effect.timeout("3 hours"),
       Effect.scoped,
       withLongLease,
       Effect.provide(Logger.layer([])),

@@ -1,7 +1,8 @@
 /** A run with a long journal stays for its short sleeps and lends its place. Nothing in a worker starves the rest. */
 import { assert } from "@effect/vitest"
-import { Effect, Schedule } from "effect"
-import { Activity } from "effect/workflow"
+import { Effect, Option, Schedule, Stream } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { all, aWhile, beside, type Code, law, millisOf } from "./laws.ts"
 
@@ -35,7 +36,7 @@ for (const [what, loop] of Object.entries({
 law("a long journal suspends for a sleep of more than a minute", function* () {
   const it = yield* scenario(() => all(longJournal, sleep("nap", 61_000)))
   yield* Effect.all([it.work, it.start, aWhile])
-  assert.strictEqual(yield* it.state, "suspended")
+  assert.strictEqual((yield* it.job)?.state, "delayed")
 })
 
 law("a run that has lent its place gets a signal and an interrupt at once", function* ({ does, log }) {
@@ -72,6 +73,62 @@ law("runs that have lent their places delay neither a new one nor a stop, and ke
   assert.strictEqual((yield* queue.counts).delayed, 3)
 })
 
+const blocks = step("blocks", Effect.never)
+
+for (const cause of ["its time", "a signal", "an interrupt"])
+  law(`a run that ${cause} wakes in a full worker continues in another`, function* ({ does, log }) {
+    const waits = Effect.raceFirst(signal("go"), sleep("nap", cause === "its time" ? 7_000 : 60_000))
+    const code = all(longJournal, Effect.ensuring(waits, does("next")))
+    const it = yield* scenario((key) => (key === "a" ? code : blocks), { concurrency: 1 })
+    yield* Effect.all([it.work, it.start, aWhile, startMany(it, 1), aWhile, it.work])
+    if (cause !== "its time") yield* cause === "a signal" ? it.send("go") : it.interrupt
+    yield* Effect.sleep("6 seconds")
+    assert.deepStrictEqual([yield* it.state, log], ["ended", ["next"]])
+  })
+
+law("an idle worker whose places have gone back to lenders passes its wake-up on", function* ({ does, log }) {
+  const fills = all(longJournal, sleep("nap", 5_000), blocks)
+  const it = yield* scenario(
+    (key) => (key === "a" ? does("next") : key === "0" ? fills : all(longJournal, sleep("nap", 60_000))),
+    { concurrency: 1 }
+  )
+  // Each worker has one active job, so the older one is woken first.
+  yield* Effect.all([it.work, startMany(it, 1), aWhile, it.work, aWhile, startMany(it, 2), aWhile, it.start, aWhile])
+  assert.deepStrictEqual(log, ["next"])
+})
+
+for (const [what, busy] of Object.entries({ "a step": blocks, "a timer in memory": Effect.sleep("1 minute") }))
+  law(`list, get and poll show each sleep of a run, until a signal leads to ${what}`, function* () {
+    const it = yield* scenario(() =>
+      all(longJournal, sleep("first", 5_000), Effect.raceFirst(signal("go"), sleep("second", 60_000)), busy)
+    )
+    const shown = Effect.gen(function* () {
+      const row = Option.getOrThrow(yield* WeftWorkflow.get(it.workflow, it.id))
+      assert.deepStrictEqual(yield* Stream.runCollect(WeftWorkflow.list(it.workflow, { state: "running" })), [row])
+      return [yield* it.state, ...row.waitsFor!.map(({ kind, name }) => `${kind} ${name}`).sort()]
+    }).pipe(it.call)
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.deepStrictEqual(yield* shown, ["suspended", "sleep first"])
+    yield* aWhile
+    assert.deepStrictEqual(yield* shown, ["suspended", "signal go", "sleep second"])
+    yield* Effect.all([it.send("go"), Effect.sleep(busy === blocks ? 500 : 1_500)])
+    assert.deepStrictEqual(yield* shown, ["none"])
+  })
+
+law("suspendedRetrySchedule limits the wait for a run that sleeps in its worker", function* () {
+  const it = yield* scenario(() => all(longJournal, sleep("nap", 60_000)))
+  const impatient = Workflow.make("Law", {
+    payload: it.workflow.payloadSchema,
+    idempotencyKey: ({ key }) => key,
+    suspendedRetrySchedule: Schedule.recurs(2)
+  })
+  yield* it.work
+  assert.include(
+    String(yield* Effect.exit(it.call(impatient.execute({ key: "a" })))),
+    "suspendedRetrySchedule exhausted"
+  )
+})
+
 law("loops and a batch share the places, and never exceed them", function* () {
   let [busy, most] = [0, 0]
   const done = { loop: 0, batch: 0 }
@@ -100,7 +157,7 @@ for (const [what, limits] of Object.entries({
   law(`under ${what}, a long journal suspends`, function* ({ log, note }) {
     const it = yield* scenario(() => all(note("run"), longJournal, sleep("nap", 10_000)), limits)
     yield* Effect.all([it.work, it.start, aWhile])
-    assert.strictEqual(yield* it.state, "suspended")
+    assert.strictEqual((yield* it.job)?.state, "delayed")
     yield* it.result
     assert.deepStrictEqual(log, ["run", "run"])
   })
@@ -108,7 +165,7 @@ for (const [what, limits] of Object.entries({
 law("a pause suspends a run that has lent its place, until the queue is resumed", function* ({ does, log }) {
   const it = yield* scenario(() => all(longJournal, sleep("nap", 10_000), does("next")))
   yield* Effect.all([it.work, it.start, aWhile, queue.pause, aWhile])
-  assert.strictEqual(yield* it.state, "suspended")
+  assert.strictEqual((yield* it.job)?.state, "delayed")
   yield* Effect.sleep("1 minute")
   assert.deepStrictEqual(log, [])
   yield* Effect.all([queue.resume, it.result])

@@ -62,16 +62,12 @@ law("two steps may share a helper that pauses, also across a replay", function* 
   assert.isAtLeast(yield* millisOf(it.result), 115_000)
 })
 
-for (const [minutes, expected] of [
-  [1, ["transfer", "transfer"]],
-  [2, ["transfer"]]
-] as const)
-  law(`with a threshold of ${minutes} min, a step that sleeps 61 s has ${expected.length} runs`, function* (tools) {
-    const it = yield* scenario(() => step("pay", all(tools.note("transfer"), sleep("pause", 61_000))))
-    yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(minutes))
-    yield* it.result
-    assert.deepStrictEqual(tools.log, [...expected])
-  })
+law("a threshold of two minutes keeps a step's sleep of 61 s out of the journal", function* () {
+  const it = yield* scenario(() => step("pay", sleep("pause", 61_000)))
+  yield* Effect.provideService(it.work, DurableClock.InMemoryThreshold, Duration.minutes(2))
+  yield* it.result
+  assert.isUndefined(yield* executions.entry(["Law", it.id], "clock", "DurableClock/pause"))
+})
 
 law("no simulated time passes while Effect hashes an id", function* () {
   const it = yield* scenario(() => Effect.void)

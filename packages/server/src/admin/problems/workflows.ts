@@ -37,10 +37,13 @@ const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   })
 })
 
-/** A run that sleeps in its worker does not hang. Its progress says until when it may be asleep (`RunStorage.ts`). */
+/** A run that sleeps in its worker does not hang. Its progress says when its last sleep ends (`RunStorage.ts`). */
 const sinceLastSleep = ({ id, metadata }: JobFacts["sample"]["active"][number]) => {
   const { progress, started = 0 } = metadata
-  return { id, metadata: { ...metadata, started: Math.max(started, typeof progress === "number" ? progress : 0) } }
+  return {
+    id,
+    metadata: { ...metadata, started: Math.max(started, Workflows.isSleep(progress) ? progress.untilMillis : 0) }
+  }
 }
 
 const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, firstFailed, worstStall }: Summary) {

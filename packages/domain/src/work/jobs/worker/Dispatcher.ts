@@ -190,13 +190,16 @@ export class Dispatcher<A, B> {
         Effect.orElseSucceed(() => false),
         Effect.provideContext(context)
       )
-    const untilLimited = ask((tx) => {
-      if (!limits.isLimited(tx)) throw retry
-      return true
-    })
+    const until = (condition: (tx: TxView) => boolean) =>
+      ask((tx) => {
+        if (!condition(tx)) throw retry
+        return true
+      })
     this.lent = new LentPlaces({
       notify: this.notifySoon,
-      untilClosed: Effect.raceFirst(running.stopping.await, untilLimited),
+      untilStopped: running.stopping.await,
+      untilLimited: until((tx) => limits.isLimited(tx)),
+      untilUnpaused: until((tx) => !limits.isPaused(tx)),
       isOpen: ask((tx) => !limits.isLimited(tx))
     })
     const ofHandlers = Context.add(context, LendPlace, this.lent.lend)
@@ -216,9 +219,9 @@ export class Dispatcher<A, B> {
     const places = this.lent.giveBack(this.concurrency - this.running.size + this.lent.size, this.state !== "idle")
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
     const free = permits?.reserve(this.notify, wanted) ?? wanted
-    // The worker was woken for a job, but this process has no free permit. Another process may have capacity. So the
-    // worker goes to `busy`, because a dispatch in that state wakes another worker.
-    if (wanted > 0 && free === 0 && this.state === "woken") this.state = "busy"
+    // The worker was woken for a job, but lenders have taken its places back, or this process has no free permit. Another
+    // process may have capacity. So the worker goes to `busy`, because a dispatch in that state wakes another worker.
+    if (free === 0 && this.state === "woken") this.state = "busy"
     const mustLeave = this.state === "busy" && this.idleKey !== undefined
     if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
       if (wanted > 0) permits?.wait(this.notify)

@@ -12,12 +12,18 @@ import * as Latch from "effect/Latch"
 /** Most handlers of one worker that have lent their places. Each keeps its memory, and an entry in the active list. */
 export const maxLentPlaces = 1_000
 
+/** A lender that gets no place for so many milliseconds leaves, because another worker may have one. */
+const maxReturnMillis = 3_000
+
 /**
  * Lends the handler's place until `wait` ends, and then waits for a free one. Returns `false` as soon as the handler
- * can't stay: the worker stops or has `maxLentPlaces`, or the queue is paused or has a limit. The handler then has no
- * place, and must end without further work.
+ * can't stay: no place is free within `maxReturnMillis`, the worker stops or has `maxLentPlaces`, or the queue is paused
+ * or has a limit. The handler then has no place, and must end without further work.
+ *
+ * A handler that would lose work by leaving passes `pinnedUntil`. It waits for a place, and for the end of a pause, until
+ * that effect ends or the worker stops. Beyond `maxLentPlaces`, it keeps its place.
  */
-type Lend = (wait: Effect.Effect<unknown>) => Effect.Effect<boolean>
+type Lend = (wait: Effect.Effect<unknown>, pinnedUntil?: Effect.Effect<unknown>) => Effect.Effect<boolean>
 
 export const LendPlace = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/LendPlace", {
   defaultValue: () => () => Effect.succeed(false)
@@ -27,8 +33,10 @@ export const LendPlace = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/L
 interface Worker {
   /** Tells the dispatcher that a place is free, or wanted. */
   readonly notify: () => void
-  /** Waits until the worker stops, or the queue is paused or has a limit. */
-  readonly untilClosed: Effect.Effect<unknown>
+  readonly untilStopped: Effect.Effect<unknown>
+  /** Waits until the queue is paused or has a limit. */
+  readonly untilLimited: Effect.Effect<unknown>
+  readonly untilUnpaused: Effect.Effect<unknown>
   /** Whether the queue is neither paused nor limited now. */
   readonly isOpen: Effect.Effect<boolean>
 }
@@ -49,18 +57,24 @@ export class LentPlaces {
     return this.lenders.size
   }
 
-  readonly lend: Lend = (wait) =>
+  readonly lend: Lend = (wait, pinnedUntil) =>
     Effect.suspend(() => {
-      if (this.size >= maxLentPlaces) return Effect.succeed(false)
-      const { isOpen, notify, untilClosed } = this.worker
+      if (this.size >= maxLentPlaces) return pinnedUntil ? Effect.as(wait, true) : Effect.succeed(false)
+      const { isOpen, notify, untilLimited, untilStopped, untilUnpaused } = this.worker
       const place = Latch.makeUnsafe()
       const join = (set: Set<Latch.Latch>) =>
         Effect.map(
           Effect.sync(() => set.add(place)),
           notify
         )
-      // `untilClosed` learns of a pause a little later. No work may start after a pause has committed, so ask again.
-      const returned = Effect.andThen(Effect.all([join(this.lenders), wait, join(this.returning), place.await]), isOpen)
+      // `untilLimited` learns of a pause a little later. No work may start after a pause has committed, so ask again.
+      const mayContinue = Effect.andThen(place.await, pinnedUntil ? Effect.as(untilUnpaused, true) : isOpen)
+      const giveUp = Effect.as(Effect.delay(pinnedUntil ?? Effect.void, maxReturnMillis), false)
+      const returned = Effect.andThen(
+        Effect.all([join(this.lenders), wait, join(this.returning)]),
+        Effect.raceFirst(mayContinue, giveUp)
+      )
+      const untilClosed = pinnedUntil ? untilStopped : Effect.raceFirst(untilStopped, untilLimited)
       return Effect.ensuring(
         Effect.raceFirst(returned, Effect.as(untilClosed, false)),
         Effect.sync(() => this.forget(place))

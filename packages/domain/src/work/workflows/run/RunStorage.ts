@@ -9,6 +9,7 @@
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import { constVoid } from "effect/Function"
 import { isOutage } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
@@ -18,7 +19,7 @@ import { Store } from "../../../stm/store/Store.ts"
 import { patiently } from "../../../stm/context/patiently.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type { Entry, Kind, Stored } from "../stored/entries.ts"
-import { now, together, WorkflowFailed } from "../stored/Executions.ts"
+import { now, type Sleep, together, WorkflowFailed } from "../stored/Executions.ts"
 import type { Change } from "../stored/Journal.ts"
 import { stalls } from "../stored/outcomes.ts"
 import type { CompensationLog } from "./CompensationLog.ts"
@@ -31,14 +32,11 @@ type Run = RunState & { readonly compensationLog: CompensationLog; readonly owne
 /** Most changes of the journal, and most starts and stops of children, in one commit. */
 const maxChanges = 200
 
-/** `announceSleep` covers so many milliseconds more than its sleep, so that a fast loop rarely pays a commit for it. */
-const announcedAheadMillis = 60_000
-
 export class RunStorage {
   private readonly run: Run
   private readonly limit = new StepLimit(maxChanges)
   private hasAdvanced = false
-  private announcedMillis = 0
+  private announced: Sleep | undefined
   /**
    * What the run knows of its inbox:
    * - `read`: the run has read the inbox, and has not waited or committed since.
@@ -101,6 +99,13 @@ export class RunStorage {
     this.run.changed()
   })
 
+  /** Waits until the inbox has an interrupt. Ignores errors, as `watchInbox` does. */
+  get untilInterrupted(): Effect.Effect<void, never, Store> {
+    const { ref, shared } = this.run
+    const hasInterrupt = Effect.flatMap(shared.executions.inbox.has([...ref, "interrupt", ""]), Tx.check)
+    return Effect.ignore(patiently(Store, Tx.transact(hasInterrupt)))
+  }
+
   /** Lets the current transaction commit only while this run has the job. Returns whether there is a new interrupt. */
   readonly fence = Effect.gen(() => this.fenceSteps());
 
@@ -140,14 +145,20 @@ export class RunStorage {
     yield* Tx.onCommit(Effect.sync(() => void (this.hasAdvanced = true)))
   }
 
-  /**
-   * A loop that sleeps in its run keeps its job active for hours, and `weft problems` would report that it hangs. So the
-   * job's progress says until when the run may be asleep. Returns the commit for that, if one is needed.
-   */
-  announceSleep(untilMillis: number): Effect.Effect<void, JobLost | StoreError, Store> | undefined {
-    if (untilMillis <= this.announcedMillis) return undefined
-    this.announcedMillis = untilMillis + announcedAheadMillis
-    return this.run.job.progress(this.announcedMillis)
+  /** Returns the command that shows a sleep in the job's progress, unless it is shown already. */
+  announceSleep(sleep: Sleep): ReadonlyArray<Command> {
+    if (Equal.equals(sleep, this.announced)) return []
+    this.announced = sleep
+    return [this.run.job.progress(sleep)]
+  }
+
+  /** A shown sleep ends by its time. So only a run that wakes early must announce that. */
+  get isShownAsleep(): boolean {
+    return this.run.nowMillis < (this.announced?.untilMillis ?? 0)
+  }
+
+  announceAwake(): ReadonlyArray<Command> {
+    return this.announceSleep({ untilMillis: this.run.nowMillis, waitsFor: [] })
   }
 
   get unsaved(): ReadonlyArray<Change> {

@@ -7,13 +7,14 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Transaction } from "../../../stm/Tx.ts"
+import type { JobLost } from "../../jobs/DJobs.ts"
 import type { Entry } from "../stored/entries.ts"
 import { describe } from "../stored/timeline.ts"
 import type { Compensation, OuterStep } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 
 /** An effect that runs inside the next commit of the run, such as the start of a child. */
-export type Command = Effect.Effect<void, StoreError, Store | Transaction>
+export type Command = Effect.Effect<void, JobLost | StoreError, Store | Transaction>
 
 /**
  * What the run must start so that a wait gets its outcome: the code of a step (`plain`), a step that commits together
@@ -80,6 +81,8 @@ export interface Wait extends Request, OuterStep {
 
 /** Whether its coroutine will not go on, so that the wait must start nothing new. */
 export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed
+
+export const hasFault = ({ state }: Wait): boolean => state._tag === "paused" && state.fault !== undefined
 
 /** Why work is refused whose `withCompensation` is inside `step`. */
 export const compensationInside = (step: OuterStep): string =>

@@ -242,10 +242,10 @@ export class WorkflowRun implements RunState {
     return Effect.suspend(() => (this.state._tag === "closed" ? suspendFiber : guarded))
   }
 
-  /** Logs a warning once for each workflow and process. */
-  warnOnce(text: string): Effect.Effect<void> {
+  /** Logs a warning once for each topic, workflow and process. */
+  warnOnce(text: string, topic = text): Effect.Effect<void> {
     const { reported } = this.shared
-    const key = `${this.ref[0]} ${text}`
+    const key = `${this.ref[0]} ${topic}`
     if (reported.has(key)) return Effect.void
     if (reported.size >= maxReported) reported.clear()
     reported.add(key)

@@ -18,9 +18,10 @@ import { describe, listOf } from "../stored/timeline.ts"
 import type { Move } from "./decisions/Move.ts"
 import { nextMove } from "./decisions/nextMove.ts"
 import { interruptPath } from "./decisions/replay.ts"
-import { unfinishedSteps } from "./decisions/waitStatus.ts"
-import { isCancelled, type Wait } from "./Wait.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
+import { isPinned } from "./decisions/waitOrSuspend.ts"
+import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
+import { hasFault, isCancelled, type Wait } from "./Wait.ts"
+import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
 
 type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 
@@ -81,6 +82,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
   }
   const commands = waits.flatMap(({ work }) => (work?._tag === "outside" ? [work.start] : []))
+  if (storage.isShownAsleep) commands.push(...storage.announceAwake())
   // The commit of a transactional step may also store the unsaved changes, but only if they are few and small.
   const canCarry = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
   if (commands.length > 0 || mustSave(run) || !canCarry) return storage.save(commands)
@@ -131,6 +133,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
   const lasts = nowMillis >= listenMillis
   if (lasts) noteUnsettled(run)
   if (lasts && journal.hasUnsaved("later")) return storage.save()
+  if (lasts && storage.isShownAsleep) return storage.save(storage.announceAwake())
   const expectsSignal =
     run.waits.size === 0
       ? run.owned.namesIn("stopping").length > 0
@@ -142,17 +145,17 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 
 /**
  * Like `wait`, but another execution may use the run's place in the worker meanwhile. This stands in for a suspension,
- * so it first stores what that would.
+ * so it first stores what that would, and shows what the run waits for.
  */
 const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
   noteUnsettled(run)
   noteAwaited(run)
-  if (mustSave(run) || journal.hasUnsaved("later")) return storage.save()
+  const announcement = storage.announceSleep({ untilMillis, waitsFor: awaitedLabels(run) })
+  if (announcement.length > 0 || mustSave(run) || journal.hasUnsaved("later")) return storage.save(announcement)
   if (storage.inbox !== "watched") return watchInbox(run)
-  const announce = storage.announceSleep(untilMillis)
-  if (announce !== undefined) return announce
-  const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis))
+  const pinnedUntil = isPinned(run) ? asEngine(storage.untilInterrupted, run.shared) : undefined
+  const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
   return Effect.map(returned, (hasPlace) => void (run.hasPlace = hasPlace))
 }
 
@@ -212,9 +215,21 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
   }
 }
 
-const suspend = (run: WorkflowRun): void => {
+const suspend = (run: WorkflowRun): Action => {
   noteUnsettled(run)
   run.state = { _tag: "closed" }
+  return warnOfRepeatedStep(run)
+}
+
+/** Warns if the run suspends because of a wait inside a step. */
+const warnOfRepeatedStep = (run: WorkflowRun): Action => {
+  const waits = [...run.waits.values()]
+  const nested = waits.findLast(({ coroutine }) => coroutine.step !== undefined)
+  if (nested === undefined || run.stopped.isOpen() || waits.some(hasFault)) return Effect.void
+  return run.warnOnce(
+    `suspends inside ${describe(nested.coroutine.step!.label)}, to wait for ${describe(nested.label)}. That step will start again, and repeat its calls. End the step before a signal, a child or a sleep of more than an hour`,
+    "suspends inside a step"
+  )
 }
 
 /** Like `drive`, for a dry run. It repeats the stored outcomes, and returns at the first move that would do more. */
@@ -241,7 +256,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     else if (!run.coroutines.isQuiet) yield* run.nextChange(fiber)
     else if (storage.inbox === "hasNews") yield* storage.readInbox
     // The workflow's own code has called `Workflow.suspend`.
-    else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)
+    else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") yield* suspend(run)
     else if (isDone()) return true
     else {
       const action = make(run, fiber, nextMove(run))

@@ -24,7 +24,7 @@ import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
-import { dueOf } from "./decisions/waitStatus.ts"
+import { awaitedLabels, dueOf } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -95,11 +95,9 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   // will wake the execution. In case it does not, the execution also runs again after a while.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
   const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
-  const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
-  const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
   return {
     _tag: "Suspended",
-    labels: [...new Set([...shown.map(({ label }) => label), ...stopping])],
+    labels: awaitedLabels(run),
     dueMillis: waits.reduce((first, wait) => Math.min(first, dueOf(run, wait) ?? first), latest),
     probes: waits.flatMap(({ state }) => (state._tag === "waitsForData" ? state.probe : []))
   }

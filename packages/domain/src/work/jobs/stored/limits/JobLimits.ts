@@ -59,6 +59,11 @@ export class JobLimits {
     return { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate: rateLimit ?? undefined }
   }
 
+  /** Whether no job may start now, however few are active. */
+  isPaused(tx: TxView): boolean {
+    return this.current(tx).maxActive === 0
+  }
+
   /** Whether the queue has a limit now, or is paused. */
   isLimited(tx: TxView): boolean {
     return isAny(this.current(tx))

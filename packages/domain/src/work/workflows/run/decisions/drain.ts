@@ -6,7 +6,12 @@ import type { WorkflowRun } from "../WorkflowRun.ts"
 import { preventsSuspension } from "./blockedFibers.ts"
 import type { Move } from "./Move.ts"
 import { startWork } from "./startWork.ts"
+import { isPinned } from "./waitOrSuspend.ts"
 import { firstDue, isInFlight } from "./waitStatus.ts"
+
+/** A pinned run can't leave, so it asks for a slot again. */
+const leave = (run: WorkflowRun): Move =>
+  isPinned(run) ? { _tag: "lend", untilMillis: run.lastEventMillis } : { _tag: "handOver" }
 
 /** Replaces a move that would start work or wait. */
 export const drain = (run: WorkflowRun, move: Move): Move => {
@@ -17,7 +22,6 @@ export const drain = (run: WorkflowRun, move: Move): Move => {
   )
   if (nested !== undefined) return nested
   const isBusy = waits.some((wait) => isInFlight(run, wait))
-  if (move._tag === "wait")
-    return isBusy || run.coroutines.absent().some(preventsSuspension) ? move : { _tag: "handOver" }
-  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "handOver" }
+  if (move._tag === "wait") return isBusy || run.coroutines.absent().some(preventsSuspension) ? move : leave(run)
+  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : leave(run)
 }

@@ -2,7 +2,7 @@
  * Decides whether a run with nothing to deliver or start stays in its process, or suspends. A suspension frees the
  * worker, but costs some commits and a replay.
  */
-import type { Wait } from "../Wait.ts"
+import { hasFault, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { fiberWaitMillis, preventsSuspension, waitsInMemory, wakesByItself } from "./blockedFibers.ts"
 import { type Move, waitUntil } from "./Move.ts"
@@ -26,6 +26,22 @@ const longJournal = { minEntries: 60, maxMillis: 60_000 }
  * grow with the square of their number.
  */
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
+
+/** The longest sleep inside a step for which the run stays in its process. */
+const maxSleepInStepMillis = 3_600_000
+
+/**
+ * Whether the run must stay in its process because a step sleeps. After a suspension, that step would start again, and
+ * repeat its calls. Only a stop of the worker, or a fault that must be reported, ends such a run.
+ */
+export const isPinned = ({ journal, stopped, waits }: WorkflowRun): boolean => {
+  const isSleepInStep = ({ coroutine, name }: Wait) => {
+    const clock = coroutine.step && journal.get("clock", name)
+    return clock !== undefined && Math.floor(clock.value - clock.at) <= maxSleepInStepMillis
+  }
+  const all = [...waits.values()]
+  return all.some(isSleepInStep) && !all.some(hasFault) && !stopped.isOpen()
+}
 
 /** Whether the run stays for the sleep that ends at `dueMillis`. */
 const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: number): boolean => {
@@ -74,5 +90,7 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Mov
   if (staysFor(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
   const stayMillis = lingerMillis(run)
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
-  return stay ?? (lendsFor(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
+  return (
+    stay ?? (isPinned(run) || lendsFor(run, dueMillis) ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" })
+  )
 }

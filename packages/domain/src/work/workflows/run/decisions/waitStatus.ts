@@ -1,7 +1,7 @@
 /**
  * The questions that the decisions ask about a wait: does it have an outcome, can its work start, and is that running?
  */
-import { type Entry, isTimer } from "../../stored/entries.ts"
+import { type Entry, isTimer, labelOf } from "../../stored/entries.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { waitsInMemory } from "./blockedFibers.ts"
@@ -90,3 +90,13 @@ export const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boo
 /** The steps that an interrupt waits for. */
 export const unfinishedSteps = (run: WorkflowRun): ReadonlyArray<Wait> =>
   [...run.waits.values()].filter((it) => !isTimer(it.name) && (isInFlight(run, it) || canStart(run, it)))
+
+/** How many of the things that an execution waits for are named in its job. */
+const maxWaitsFor = 16
+
+/** Returns the labels of what an idle run waits for, as operators see them. */
+export const awaitedLabels = ({ owned, waits }: WorkflowRun): ReadonlyArray<string> => {
+  const shown = [...waits.values()].filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
+  const stopping = owned.namesIn("stopping").map((name) => labelOf("signal", name))
+  return [...new Set([...shown.map(({ label }) => label), ...stopping])].slice(0, maxWaitsFor)
+}
