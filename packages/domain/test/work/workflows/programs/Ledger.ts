@@ -17,6 +17,8 @@ export type What =
   | ("fallsBack" | "shipsOld" | "shipsNew")
   // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
   | ("begins" | "does" | "fails" | "leaks")
+  // The same for a transaction inside a step. The value is its name.
+  | ("nestedDoes" | "nestedLeaks")
   // The operator has done something.
   | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed")
   // The operator has seen an execution in a state.

@@ -20,12 +20,20 @@ export type Kind =
   | "iterations"
   // A card and its patched fallback fail. After the resume, the card succeeds, and a sleep and a shipment follow.
   | "fallback"
+  // A sleep with a long journal, and then a step.
+  | "poll"
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
   // These have a body. A loop runs it twice, under one name.
   | ("limit" | "retry" | "child" | "discarded" | "detached" | "lock" | "loop")
   // These have a body and a handler. After that of `wrap`, the function fails with an error of its own.
   | ("wrap" | "compensate" | "catch" | "catchCause" | "onError" | "ensuring")
+
+export interface NestedStep {
+  readonly isTransaction: boolean
+  readonly fails: boolean
+  readonly nested: ReadonlyArray<NestedStep>
+}
 
 export interface Node {
   readonly kind: Kind
@@ -43,6 +51,10 @@ export interface Node {
   readonly inMemory?: true
   /** A plain step spends its time in a `DurableClock.sleep`. */
   readonly naps?: true
+  /** A step runs these before its own work. */
+  readonly nested?: ReadonlyArray<NestedStep>
+  /** A loop puts each iteration into a step or a race of its own. */
+  readonly wrapper?: "step" | "race"
   /** A retry has a name, even if its body is a bare activity. */
   readonly named?: true
   /** A child has `SuspendOnFailure`. */
@@ -79,6 +91,7 @@ export interface Scenario {
   readonly incidents: ReadonlyArray<Incident>
   readonly halts?: true
   readonly twoWorkers?: true
+  readonly hasUnequalLoad?: true
   /** Leases and the grace of a stop are short, and reports are off. Otherwise all has the defaults that users get. */
   readonly hurries?: true
   /** The longest way to the store, or back. Default: 1. */
@@ -101,6 +114,8 @@ export const isChild = (node: Node): boolean => is(node, "child", "discarded", "
 export const isRace = (node: Node): boolean => is(node, "durableRace", "race", "raceFirst", "limit")
 
 export const allNodes = (node: Node): ReadonlyArray<Node> => [node, ...node.parts.flatMap(allNodes)]
+
+export const unusedId = (program: Node): number => Math.max(...allNodes(program).map(({ id }) => id)) + 1
 
 /** Leaves out the programs of children. */
 export const ownNodes = (node: Node): ReadonlyArray<Node> =>

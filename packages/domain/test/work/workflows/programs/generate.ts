@@ -1,6 +1,7 @@
 /** Makes a random scenario from a seed. */
 import { Prng } from "../../../../testing/Prng.ts"
 import { withCorrection } from "./corrections.ts"
+import { withNestedSteps } from "./nestedSteps.ts"
 import {
   allNodes,
   type Change,
@@ -12,6 +13,7 @@ import {
   type Node,
   type Scenario
 } from "./Program.ts"
+import { withUnequalLoad } from "./unequalLoad.ts"
 
 /** No flaw with `until` lasts longer, in milliseconds. */
 export const maxFlawMillis = 4_000
@@ -232,7 +234,7 @@ const withNaps = (random: Prng, node: Node): Node => ({
   ...(is(node, "step") && node.millis !== undefined && random.chance(0.4) && { naps: true })
 })
 
-export const generate = (seed: number): Scenario => {
+const basicScenario = (seed: number): Scenario => {
   const random = new Prng(seed)
   const [programs, size, isFamily] = [new Programs(random), random.between(2, 8), random.chance(0.25)]
   const main = isFamily ? programs.family(size - 1) : programs.program(size)
@@ -251,4 +253,11 @@ export const generate = (seed: number): Scenario => {
   const removes = !scenario.expires && random.chance(allNodes(program).some(isChild) ? 0.3 : 0.05)
   const whole = { ...patched, program: withNaps(random, patched.program), ...(removes && { removes }) }
   return random.below(10) === 4 ? withRest(random, programs, whole) : withCorrection(whole)
+}
+
+/** The last digits of the seed choose the additions. So each range has its share, and the known seeds have none. */
+export const generate = (seed: number): Scenario => {
+  const [scenario, random] = [basicScenario(seed), new Prng(seed).fork()]
+  if (seed % 20 === 8) return withUnequalLoad(random, scenario)
+  return [5, 6, 7].includes(seed % 10) ? withNestedSteps(random, scenario) : scenario
 }

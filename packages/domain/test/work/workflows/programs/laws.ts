@@ -2,7 +2,9 @@
 import { corrections } from "./corrections.ts"
 import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
+import { nestingLaws } from "./nestedSteps.ts"
 import { allNodes, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
+import { loadLaws } from "./unequalLoad.ts"
 
 /** `noticeMillis` is the time within which a worker hears of any commit. With kills or outages it is `Infinity`. */
 type Law = (life: Life, noticeMillis: number) => Iterable<string>
@@ -364,6 +366,8 @@ export const faultsOf = (
       ...(hasGrace && stops),
       ...owners,
       ...waits,
+      ...nestingLaws,
+      ...loadLaws,
       ...ends
     }).flatMap(([law, check]) =>
       lives.flatMap((life) =>

@@ -18,8 +18,8 @@ function* smallerNodes(node: Node): Generator<Node> {
   if (parts.length > 2) for (const i of parts.keys()) yield { ...node, parts: parts.toSpliced(i, 1) }
   for (const [i, part] of parts.entries())
     for (const smaller of smallerNodes(part)) yield { ...node, parts: parts.with(i, smaller) }
-  yield* withoutOne(node, "flaw", "pause", "comes", "concurrency", "inMemory", "named", "halts")
-  if (!is(node, "sleep", "limit", "fallback")) yield* withoutOne(node, "millis")
+  yield* withoutOne(node, "flaw", "pause", "comes", "concurrency", "inMemory", "named", "halts", "nested")
+  if (!is(node, "sleep", "limit", "fallback", "poll")) yield* withoutOne(node, "millis")
 }
 
 const waitsForEver = (node: Node): boolean =>
