@@ -42,21 +42,23 @@ import { handleJob } from "./handleJob.ts"
 import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
 import { awaitChild, startChild } from "./operations/children.ts"
-import { sendOnce } from "./operations/commands.ts"
+import { resumeOnce, sendOnce } from "./operations/commands.ts"
 import * as Patches from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
-import { asEngine, CurrentRun, CurrentStep, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { prefixes, type Ref } from "./stored/entries.ts"
-import { Executions, startPriority } from "./stored/Executions.ts"
+import { Executions, now, sleepOf, startPriority } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
+import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 
 export { type Execution, get, list, remove, resume } from "./manage.ts"
-export { Transact, type Transactor } from "./operations/steps.ts"
+export type { Transactor } from "./operations/insideTransaction.ts"
+export { Transact } from "./operations/steps.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
 export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
@@ -112,6 +114,7 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
   const { job, result } = yield* executions.find(ref)
   if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
   if (job?.state === "delayed" && job.failure === undefined) return new Workflow.Suspended({})
+  if (sleepOf(job, yield* now) !== undefined) return new Workflow.Suspended({})
   if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
   const halt = yield* executions.entry(ref, "halt")
   const defect = halt ? yield* defects.decode(halt.value.defect) : new Error(job.failure ?? "Cancelled")
@@ -148,8 +151,12 @@ const dieIfUnknown = Effect.fnUntraced(function* ({ executions }: Shared, ref: R
 const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
   const run = yield* CurrentRun
   if (run !== undefined && (yield* CurrentStep) === undefined) {
-    const text = `It resumes an execution of "${ref[0]}" outside a step, so each replay would repeat that one's latest failure. Nothing was resumed. Put the call into an Activity, deploy, and resume`
-    return yield* Effect.die(new Error(run.refuse(text)))
+    if (run.shared !== shared) {
+      const text = `It resumes an execution of "${ref[0]}" in another engine outside a step, so each replay would repeat that one's latest failure. Nothing was resumed. Put the call into an Activity, deploy, and resume`
+      return yield* Effect.die(new Error(run.refuse(text)))
+    }
+    const { idle, refusal = idle } = yield* resumeOnce(run, ref)
+    return yield* refusal === undefined ? Effect.void : run.warnOnce(`has resumed nothing. ${refusal}`)
   }
   const { idle, isResumed } = yield* Effect.catchIf(
     Resume.resume(shared.executions, ref),
@@ -218,9 +225,10 @@ const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["exe
       return yield* Effect.die(new Error(message))
     }
     const run = yield* runOf(shared)
-    if (run === undefined || (detached && !discard)) return yield* ofCallers(workflow, options)
+    if (run === undefined || (detached && !discard))
+      return yield* Effect.andThen(endDryRun, ofCallers(workflow, options))
     const child: Ref = [workflow._tag, executionId]
-    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(options.payload))
+    const payload = yield* Payload.make(workflow.payloadSchema, options.payload)
     return yield* discard
       ? Effect.as(startChild(run, child, payload, detached), executionId)
       : awaitChild(run, workflow, child, payload)
@@ -272,7 +280,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* shared.recognizer.learnCopyOf(workflow)
       yield* startChores
-      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
+      const watch = yield* dataWaits.watcher(concurrency)
+      const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>() }
       const queue = executions.queue(workflow._tag)
       const sharing: SharingOptions = { concurrency, grace, fairPriority: startPriority }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
@@ -293,6 +302,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
     if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
+    // The winner of a race inside a transaction is not stored (`arrivals.ts`).
+    if (isOwn && name.startsWith(prefixes.race)) return
     // If the signal is the outcome of a queued item that this fiber has taken, the item's job is completed in the same
     // commit.
     const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
@@ -343,7 +354,7 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  *
  * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
  * item by its idempotency key. If another new step follows, name that and what follows it, because an execution may
- * have missed the first deploy. Weft can't check the spelling: with a wrong name, the answer is `true`.
+ * have missed the first deploy. With a wrong name, the answer is `true`.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
@@ -351,7 +362,8 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  * ```
  *
  * - Errors: none. The execution is failed if `before` has a form that can never match, if a key in it also names an
- *   earlier child or item, or if one `name` is used at two places.
+ *   earlier child or item, or if one `name` is used at two places. It is also failed if, after a `true`, it comes to
+ *   a step that had finished earlier, and not to what `before` names.
  * - Cost: one entry of the journal. The first `true` takes at most one commit.
  */
 export const patched = (

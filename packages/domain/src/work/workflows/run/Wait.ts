@@ -7,12 +7,14 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Transaction } from "../../../stm/Tx.ts"
+import type { JobLost } from "../../jobs/DJobs.ts"
 import type { Entry } from "../stored/entries.ts"
+import { describe } from "../stored/timeline.ts"
 import type { Compensation, OuterStep } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 
 /** An effect that runs inside the next commit of the run, such as the start of a child. */
-export type Command = Effect.Effect<void, StoreError, Store | Transaction>
+export type Command = Effect.Effect<void, JobLost | StoreError, Store | Transaction>
 
 /**
  * What the run must start so that a wait gets its outcome: the code of a step (`plain`), a step that commits together
@@ -56,7 +58,7 @@ export type StepState =
  *
  * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
  * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win at once.
- * So the run holds it back, and the step gets the time that it would have had (`headStartEnd` in `nextMove.ts`).
+ * So the run holds it back, and the step gets the time that it would have had (`headStart.ts`).
  */
 export interface HeadStart {
   readonly cameMillis: number
@@ -79,3 +81,9 @@ export interface Wait extends Request, OuterStep {
 
 /** Whether its coroutine will not go on, so that the wait must start nothing new. */
 export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed
+
+export const hasFault = ({ state }: Wait): boolean => state._tag === "paused" && state.fault !== undefined
+
+/** Why work is refused whose `withCompensation` is inside `step`. */
+export const compensationInside = (step: OuterStep): string =>
+  `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`

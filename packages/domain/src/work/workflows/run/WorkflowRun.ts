@@ -39,7 +39,7 @@ import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
-import { type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
+import { compensationInside, type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
@@ -49,6 +49,11 @@ export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/doma
 export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/WeftWorkflow/CurrentStep", {
   defaultValue: () => undefined
 })
+
+/** Ends the current run if it is dry. Call this before the function changes another execution. */
+export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
+  run?.isDry ? run.abandon(Cause.fail("The dry run has come to new work")) : Effect.void
+)
 
 /** Most warnings that a process remembers. Names may contain data, so there may be any number of them. */
 const maxReported = 1_000
@@ -65,6 +70,14 @@ const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
 export const asEngine = <A, E, R>(self: Effect.Effect<A, E, R>, { store }: Shared) =>
   Effect.provideService(Effect.provideService(self, InWorkflow, undefined), Store, store)
 
+/** What the runs of one workflow share in a process. */
+export interface Worker {
+  readonly shared: Shared
+  readonly workflow: Workflow.Any
+  /** The names with which its code has called `patched`. */
+  readonly knownPatches: Set<string>
+}
+
 export class WorkflowRun implements RunState {
   readonly shared: Shared
   readonly ref: Ref
@@ -77,6 +90,8 @@ export class WorkflowRun implements RunState {
   hasPlace = true
   /** Whether the run has suspended although it had more to do. The next run is then due at once. */
   hasLeftEarly = false
+  /** Whether the run only replays, and starts and stores nothing (`bypassedPatches.ts`). */
+  isDry = false
   readonly history: History
   readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)
@@ -94,12 +109,12 @@ export class WorkflowRun implements RunState {
   readonly waits = new Map<string, Wait>()
   /**
    * The steps that were waiting for signals inside their own code when the last run suspended. This run must start such
-   * a step again before it asks for its signal, so the step gets a head start (`headStartEnd` in `nextMove.ts`).
+   * a step again before it asks for its signal, so the step gets a head start (`headStart.ts`).
    */
   readonly resumed = new Map<string, HeadStart>()
   /**
    * The labels of the steps that this run has skipped, to reach the compensations behind them (`skipNewStep` in
-   * `nextMove.ts`).
+   * `interruptExecution.ts`).
    */
   readonly skipped: Array<string> = []
   /** How often coroutines have asked for each label. A wait that was dropped does not count, and a race counts at its end. */
@@ -113,8 +128,7 @@ export class WorkflowRun implements RunState {
   private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
-    shared: Shared,
-    workflow: Workflow.Any,
+    { knownPatches, shared, workflow }: Worker,
     job: WorkflowRun["job"],
     journal: Journal,
     stopped: Latch.Latch,
@@ -127,7 +141,7 @@ export class WorkflowRun implements RunState {
     this.instance = WorkflowInstance.initial(workflow, job.id)
     this.journal = journal
     this.history = new History(journal.events)
-    this.patches = new Patches(this)
+    this.patches = new Patches(this, knownPatches)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
     this.startMillis = this.nowMillis = nowMillis
     this.lastEvent = { millis: nowMillis }
@@ -228,10 +242,10 @@ export class WorkflowRun implements RunState {
     return Effect.suspend(() => (this.state._tag === "closed" ? suspendFiber : guarded))
   }
 
-  /** Logs a warning once for each workflow and process. */
-  warnOnce(text: string): Effect.Effect<void> {
+  /** Logs a warning once for each topic, workflow and process. */
+  warnOnce(text: string, topic = text): Effect.Effect<void> {
     const { reported } = this.shared
-    const key = `${this.ref[0]} ${text}`
+    const key = `${this.ref[0]} ${topic}`
     if (reported.has(key)) return Effect.void
     if (reported.size >= maxReported) reported.clear()
     reported.add(key)
@@ -290,10 +304,10 @@ export class WorkflowRun implements RunState {
     id,
     kind,
     label,
-    name
+    name,
+    path
   }: Wait): string | undefined {
-    if (step !== undefined && compensations.length > 0)
-      return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
+    if (step !== undefined && compensations.length > 0) return compensationInside(step)
     if (step?.holds !== undefined && kind === "signal" && isTimer(name))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would give that away. Use Effect.sleep or Effect.retry there, or wait outside the step. Deploy, and resume`
     if (step?.holds !== undefined && !isTimer(name))
@@ -303,7 +317,8 @@ export class WorkflowRun implements RunState {
     const count = (this.uses.get(label) ?? 0) + 1
     this.uses.set(label, count)
     const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)
-    if (count <= (isOnce ? 1 : this.shared.maxJournalEntries)) return undefined
+    const isRepeated = count > 1 || this.history.isUsedElsewhere(path)
+    if (isOnce ? !isRepeated : count <= this.shared.maxJournalEntries) return undefined
     const often = isOnce ? "twice" : `more than ${count - 1} times (maxJournalEntries)`
     const once = isTimer(name)
       ? "fork the wait once, and join that fiber"
@@ -341,6 +356,7 @@ export class WorkflowRun implements RunState {
     const fault = this.faultOf(wait)
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
+    this.history.reserveNamesInside(path)
     const isNew = !this.history.noteAsked(wait.id)
     if (isNew && this.coroutines.hasReturned && coroutine.step === undefined)
       this.journal.addEvent(["asked", path], "later")
@@ -417,8 +433,10 @@ export class WorkflowRun implements RunState {
     const isLate = isCancelled(wait)
     // The history needs an event only where a replay could take another order. With rivals, the event must be stored
     // before further work. A step without rivals needs none. A signal needs one, because it may come before or after an
-    // interrupt. So does the start of a child, because a child may be started twice.
-    const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
+    // interrupt. So does the start of a child, because a child may be started twice. A step inside a race needs
+    // one, so that a replay which skips the race knows its name.
+    const needsEvent = kind === "signal" || kind === "owned" || path.length > 1
+    const urgency = isLate || this.hasRivals ? "beforeWork" : needsEvent ? "later" : "never"
     this.noteEvent(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.remove(wait, isTimer(name) ? undefined : headStart)

@@ -15,9 +15,13 @@ import { LendPlace } from "../../jobs/worker/LentPlaces.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
-import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
-import { isCancelled, type Wait } from "./Wait.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
+import type { Move } from "./decisions/Move.ts"
+import { nextMove } from "./decisions/nextMove.ts"
+import { interruptPath } from "./decisions/replay.ts"
+import { isPinned } from "./decisions/waitOrSuspend.ts"
+import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
+import { hasFault, isCancelled, type Wait } from "./Wait.ts"
+import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
 
 type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 
@@ -26,6 +30,12 @@ type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
  * sooner, and so save the cost of that watch.
  */
 const listenAfterMillis = 1_000
+
+/** A dry run waits so many milliseconds for a promise or a timer in the function. */
+const maxDryWaitMillis = 1_000
+
+/** The moves that neither start work nor use the store. */
+const replayMoves = new Set<Move["_tag"]>(["give", "drop", "discardEvent", "skipEvents", "interruptCoroutine"])
 
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
@@ -72,6 +82,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
   }
   const commands = waits.flatMap(({ work }) => (work?._tag === "outside" ? [work.start] : []))
+  if (storage.isShownAsleep) commands.push(...storage.announceAwake())
   // The commit of a transactional step may also store the unsaved changes, but only if they are few and small.
   const canCarry = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
   if (commands.length > 0 || mustSave(run) || !canCarry) return storage.save(commands)
@@ -89,7 +100,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
  */
 const noteUnsettled = (run: WorkflowRun): void => {
   const { journal, owned, state } = run
-  const [wait] = state._tag === "stopping" ? stepsToSettle(run) : [...run.waits.values()].filter(isCancelled)
+  const [wait] = state._tag === "stopping" ? unfinishedSteps(run) : [...run.waits.values()].filter(isCancelled)
   const [name] = owned.namesIn("released", "stopping")
   const label = wait?.label ?? (name && labelOf("signal", name))
   if (label === undefined) journal.remove("unsettled", "", "later")
@@ -122,6 +133,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
   const lasts = nowMillis >= listenMillis
   if (lasts) noteUnsettled(run)
   if (lasts && journal.hasUnsaved("later")) return storage.save()
+  if (lasts && storage.isShownAsleep) return storage.save(storage.announceAwake())
   const expectsSignal =
     run.waits.size === 0
       ? run.owned.namesIn("stopping").length > 0
@@ -133,22 +145,22 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 
 /**
  * Like `wait`, but another execution may use the run's place in the worker meanwhile. This stands in for a suspension,
- * so it first stores what that would.
+ * so it first stores what that would, and shows what the run waits for.
  */
 const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
   noteUnsettled(run)
   noteAwaited(run)
-  if (mustSave(run) || journal.hasUnsaved("later")) return storage.save()
+  const announcement = storage.announceSleep({ untilMillis, waitsFor: awaitedLabels(run) })
+  if (announcement.length > 0 || mustSave(run) || journal.hasUnsaved("later")) return storage.save(announcement)
   if (storage.inbox !== "watched") return watchInbox(run)
-  const announce = storage.announceSleep(untilMillis)
-  if (announce !== undefined) return announce
-  const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis))
+  const pinnedUntil = isPinned(run) ? asEngine(storage.untilInterrupted, run.shared) : undefined
+  const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
   return Effect.map(returned, (hasPlace) => void (run.hasPlace = hasPlace))
 }
 
 const interruptFunction = (run: WorkflowRun): void => {
-  run.noteEvent("given", stopPath, "beforeWork")
+  run.noteEvent("given", interruptPath, "beforeWork")
   if (run.state._tag === "finalizing") return
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
   run.coroutines.reason = "failed"
@@ -172,9 +184,9 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return run.owned.release(move.wait.name)
     case "releaseAll":
       return run.owned.releaseAll()
-    case "revive":
+    case "discardEvent":
       return run.history.discard(move.wait.id)
-    case "passHistory":
+    case "skipEvents":
       return run.history.passUntil(move.until)
     case "interruptCoroutine":
       return run.coroutines.interrupt(move.coroutine)
@@ -194,19 +206,44 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return Effect.andThen(run.storage.save(), Effect.fail(error))
     }
     case "suspend":
-    case "leave":
+    case "handOver":
       // Stop the released children and items first. Only that commit tells whether they end at once, or the execution
       // must wait for their outcomes.
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
-      run.hasLeftEarly = move._tag === "leave"
+      run.hasLeftEarly = move._tag === "handOver"
       return checkRoom(run, 0) ?? suspend(run)
   }
 }
 
-const suspend = (run: WorkflowRun): void => {
+const suspend = (run: WorkflowRun): Action => {
   noteUnsettled(run)
   run.state = { _tag: "closed" }
+  return warnOfRepeatedStep(run)
 }
+
+/** Warns if the run suspends because of a wait inside a step. */
+const warnOfRepeatedStep = (run: WorkflowRun): Action => {
+  const waits = [...run.waits.values()]
+  const nested = waits.findLast(({ coroutine }) => coroutine.step !== undefined)
+  if (nested === undefined || run.stopped.isOpen() || waits.some(hasFault)) return Effect.void
+  return run.warnOnce(
+    `suspends inside ${describe(nested.coroutine.step!.label)}, to wait for ${describe(nested.label)}. That step will start again, and repeat its calls. End the step before a signal, a child or a sleep of more than an hour`,
+    "suspends inside a step"
+  )
+}
+
+/** Like `drive`, for a dry run. It repeats the stored outcomes, and returns at the first move that would do more. */
+export const driveDry = Effect.fnUntraced(function* (run: WorkflowRun) {
+  const fiber = yield* Effect.fiber
+  while (run.state._tag !== "closed" && run.coroutines.roots.length > 0) {
+    run.storage.knownMillis = run.nowMillis = Math.max(run.nowMillis, yield* now)
+    const move = run.coroutines.isQuiet ? nextMove(run) : undefined
+    if (move !== undefined && replayMoves.has(move._tag)) yield* make(run, fiber, move) ?? Effect.void
+    else if (move !== undefined && run.coroutines.absent().length === 0) return
+    else if (run.nowMillis >= run.lastEventMillis + maxDryWaitMillis) return
+    else yield* run.nextChange(fiber, maxDryWaitMillis)
+  }
+})
 
 /** Makes moves until `isDone`, and returns `true`. Returns `false` if the run can only wait, and has closed. */
 export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
@@ -219,7 +256,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     else if (!run.coroutines.isQuiet) yield* run.nextChange(fiber)
     else if (storage.inbox === "hasNews") yield* storage.readInbox
     // The workflow's own code has called `Workflow.suspend`.
-    else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)
+    else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") yield* suspend(run)
     else if (isDone()) return true
     else {
       const action = make(run, fiber, nextMove(run))

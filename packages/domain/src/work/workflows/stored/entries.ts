@@ -83,7 +83,16 @@ export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "f
  * A new step that an execution runs. `next` has the wait names (`WaitNames.ts`) of what follows it, and `within` names
  * the step, race or compensation around the call of `patched`.
  */
-export type TakenPatch = { readonly next: ReadonlyArray<string>; readonly within?: string }
+export type TakenPatch = {
+  readonly next: ReadonlyArray<string>
+  readonly within?: string
+  /** How many patches the journal had before this one. */
+  readonly position: number
+  /** Whether any work had failed when the run came to the patch. */
+  readonly followsFailure: boolean
+  /** Set from a resume until a run comes to the patch again (`bypassedPatches.ts`). */
+  readonly bypass?: "possible" | "waived"
+}
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {
@@ -92,7 +101,7 @@ export interface Values {
   readonly parents: Parents
   /**
    * Set when a parent starts its child again, until the child's next run has cleaned up the journal (`reopen.ts`).
-   * `isUndone` says that the parent has undone the child as a whole.
+   * `isUndone` says that the child is undone as a whole.
    */
   readonly reopened: { readonly isUndone: boolean; readonly generation: number }
   /**
@@ -116,11 +125,13 @@ export interface Values {
   readonly begun: "running" | "waiting" | "lost"
   /**
    * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
-   * of a signal, a race, an item in another store, or a step that waits for data.
+   * of a signal, a race, an item in another store, a step that waits for data, or one in flight at a stop.
    */
   readonly awaited: null
   /** What `patched` has answered for the new step of this name. */
   readonly patch: false | TakenPatch
+  /** A copy of an entry that a resume has forgotten, under its label (`bypassedPatches.ts`). */
+  readonly superseded: Schema.Json
   /** When a durable sleep ends. */
   readonly clock: number
   /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
@@ -128,8 +139,8 @@ export interface Values {
   readonly owned: Owned
   /** A child that this execution has started, but does not own, and so never stops. */
   readonly detached: Ref
-  /** A signal or an interrupt that the function has sent outside a step (`commands.ts`). */
-  readonly sent: null
+  /** The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`). */
+  readonly sent: Schema.Json
   /** Its name is the label of what the compensation undoes. */
   readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
@@ -157,6 +168,7 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "begun",
   "awaited",
   "patch",
+  "superseded",
   "clock",
   "signal",
   "owned",
@@ -179,6 +191,8 @@ export const Entry = Schema.Struct({
   prefix: Schema.optionalKey(Schema.String),
   /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
+  /** How many patches the journal had when a step finished (`MisplacedPatches.ts`). Default: 0. */
+  patches: Schema.optionalKey(Schema.Int),
   /** The `Repair` of the failures inside a step or a race that has failed. */
   repair: Schema.optionalKey(Repair),
   /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */

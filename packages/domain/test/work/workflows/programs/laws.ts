@@ -1,7 +1,10 @@
 /** Checks the laws of workflows (docs/guide/workflows.md) in a ledger. Each law yields what has broken it. */
+import { corrections } from "./corrections.ts"
 import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
+import { nestingLaws } from "./nestedSteps.ts"
 import { allNodes, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
+import { loadLaws } from "./unequalLoad.ts"
 
 /** `noticeMillis` is the time within which a worker hears of any commit. With kills or outages it is `Infinity`. */
 type Law = (life: Life, noticeMillis: number) => Iterable<string>
@@ -359,9 +362,12 @@ export const faultsOf = (
       ...compensations,
       ...replays,
       ...repairs,
+      ...corrections,
       ...(hasGrace && stops),
       ...owners,
       ...waits,
+      ...nestingLaws,
+      ...loadLaws,
       ...ends
     }).flatMap(([law, check]) =>
       lives.flatMap((life) =>
