@@ -33,6 +33,7 @@ import { wholeOption } from "../../backend/input/numbers.ts"
 import { Recognizer } from "../../stm/interop/compensations.ts"
 import { asOwnSide } from "../../stm/interop/ownRaces.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
+import { tracked } from "../jobs/worker/LocalWork.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { adviceIn } from "../../stm/context/advice.ts"
@@ -171,7 +172,10 @@ const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
 const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
-    guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
+    guarded(
+      shared,
+      Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(tracked(Store, "awaiting", self), isOutage)))
+    )
   const interrupt = (how: "safe" | "unsafe") =>
     Effect.fnUntraced(function* (workflow: Workflow.Any, id: string) {
       const ref: Ref = [workflow._tag, id]

@@ -62,6 +62,7 @@ import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
 import { LendPlace, LentPlaces } from "./LentPlaces.ts"
+import { type LocalWork, localWork } from "./LocalWork.ts"
 import type { Running } from "./runWorker.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
 
@@ -164,6 +165,8 @@ export class Dispatcher<A, B> {
   /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
   private beganMillis: number | undefined
   private readonly lent: LentPlaces
+  /** Set in a tenant's store. */
+  private readonly local: LocalWork | undefined
   /** Whether the last take was filled with jobs that are more urgent than `fairPriority`. */
   private owesTurn = false
   private isStopping = false
@@ -195,10 +198,12 @@ export class Dispatcher<A, B> {
         if (!condition(tx)) throw retry
         return true
       })
+    const untilLimited = until((tx) => limits.isLimited(tx))
+    const local = (this.local = localWork.get(Context.getUnsafe(context, base.store).engine))
     this.lent = new LentPlaces({
       notify: this.notifySoon,
       untilStopped: running.stopping.await,
-      untilLimited: until((tx) => limits.isLimited(tx)),
+      untilLimited: local ? Effect.raceFirst(untilLimited, local.takesStopped.await) : untilLimited,
       untilUnpaused: until((tx) => !limits.isPaused(tx)),
       isOpen: ask((tx) => !limits.isLimited(tx))
     })
@@ -215,10 +220,11 @@ export class Dispatcher<A, B> {
   /** Runs one dispatch, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
     if (this.isStopping) return Effect.never
-    const { permits } = this.queue
+    const [{ permits }, local] = [this.queue, this.local]
     const places = this.lent.giveBack(this.concurrency - this.running.size + this.lent.size, this.state !== "idle")
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
-    const free = permits?.reserve(this.notify, wanted) ?? wanted
+    const resumed = local?.takesStopped.isOpen() === true ? local.takesAllowed.await : undefined
+    const free = resumed === undefined ? (permits?.reserve(this.notify, wanted) ?? wanted) : 0
     // The worker was woken for a job, but lenders have taken its places back, or this process has no free permit. Another
     // process may have capacity. So the worker goes to `busy`, because a dispatch in that state wakes another worker.
     if (free === 0 && this.state === "woken") this.state = "busy"
@@ -227,7 +233,7 @@ export class Dispatcher<A, B> {
       if (wanted > 0) permits?.wait(this.notify)
       else permits?.leave(this.notify)
       this.changed.closeUnsafe()
-      return this.changed.await
+      return resumed === undefined ? this.changed.await : Effect.raceFirst(this.changed.await, resumed)
     }
     permits?.leave(this.notify)
     const dispatch = Effect.flatMap(Sessions.current(this.queue.base.store), (session) =>
@@ -243,8 +249,12 @@ export class Dispatcher<A, B> {
         isHandedOver: false
       })
     )
-    return permits?.during(free, dispatch) ?? dispatch
+    return this.tracked(permits?.during(free, dispatch) ?? dispatch)
   })
+
+  private tracked<C, E>(self: Effect.Effect<C, E, any>): Effect.Effect<C, E, any> {
+    return this.local?.track("running", self) ?? self
+  }
 
   private runDispatch(dispatch: Dispatch<A, B>): Effect.Effect<void, StoreError, any> {
     const { base } = this.queue
@@ -417,7 +427,8 @@ export class Dispatcher<A, B> {
   }
 
   private start(job: ActiveJob<A>): void {
-    const fiber = this.forkUnder(job.session)(Effect.suspend(() => this.queue.handler(job))) as Fiber.Fiber<B, unknown>
+    const handler = this.tracked(Effect.suspend(() => this.queue.handler(job)))
+    const fiber = this.forkUnder(job.session)(handler) as Fiber.Fiber<B, unknown>
     this.running.add(fiber)
     const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver((exit) => {

@@ -21,6 +21,7 @@ import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts
 import { despiteOutages } from "../../../stm/context/patiently.ts"
 import { transactWith } from "../../../stm/Tx.ts"
 import type { Death, OnDeadQueue } from "../stored/states/OnDeadQueue.ts"
+import { tracked } from "./LocalWork.ts"
 
 /** The option `onDead`. */
 export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<unknown, unknown, R>
@@ -98,7 +99,9 @@ export class OnDead<A> {
       this.queue.announce(tx)
       return this.queue.first(tx, maxDeaths).filter(({ dueMillis }) => dueMillis <= tx.nowMillis())
     })
-    const handleAll = Effect.flatMap(due, (all) => Effect.forEach(all, (death) => this.handle(death)))
+    const handleAll = Effect.flatMap(due, (all) =>
+      Effect.forEach(all, (death) => tracked(this.base.store, "running", this.handle(death)))
+    )
     return Effect.flatMap(this.base.store, ({ engine }) => {
       if (!this.mutexes.has(engine)) this.mutexes.set(engine, Semaphore.makeUnsafe(1))
       const oneAtATime = this.mutexes.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))

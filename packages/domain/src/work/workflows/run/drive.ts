@@ -10,8 +10,9 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
-import type { Store } from "../../../stm/store/Store.ts"
+import { Store } from "../../../stm/store/Store.ts"
 import { LendPlace } from "../../jobs/worker/LentPlaces.ts"
+import { tracked } from "../../jobs/worker/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
@@ -156,7 +157,7 @@ const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
   if (storage.inbox !== "watched") return watchInbox(run)
   const pinnedUntil = isPinned(run) ? asEngine(storage.untilInterrupted, run.shared) : undefined
   const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
-  return Effect.map(returned, (hasPlace) => void (run.hasPlace = hasPlace))
+  return Effect.map(tracked(Store, "sleeping", returned), (hasPlace) => void (run.hasPlace = hasPlace))
 }
 
 const interruptFunction = (run: WorkflowRun): void => {

@@ -1,0 +1,117 @@
+/**
+ * Tracks what the workers of this process do in a tenant's store, so that the tenant doesn't close in the middle of it.
+ * The store can't tell that: it doesn't know of a take that is in flight, or that a run only sleeps.
+ *
+ * Other stores stay open, and track nothing.
+ */
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import { sharedByCopies } from "../../../backend/copies.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Session } from "../../../data/sessions/Sessions.ts"
+import { engineIn } from "../../../stm/engine/Engine.ts"
+import type { StoreKey, StoreShape } from "../../../stm/engine/StoreKey.ts"
+import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import type { JobLimits } from "../stored/limits/JobLimits.ts"
+
+/**
+ * - `running`: a handler, or a commit that may start one.
+ * - `sleeping`: a part of a running handler in which it only waits for a time.
+ * - `awaiting`: a wait for the result of a job or a workflow.
+ */
+type Kind = "running" | "sleeping" | "awaiting"
+
+export class LocalWork {
+  /** The limits of each queue that has had a worker here. Those from the queue's options are not stored. */
+  readonly limits = new Map<string, JobLimits>()
+  /**
+   * Work that is no job adds a check here as the tenant closes. These run after the last write, and each returns the
+   * store's time at which the tenant must open again, or `Infinity`.
+   */
+  readonly lastChecks: Array<Effect.Effect<number, StoreError, Store>> = []
+  /** Exactly one of these is open. They say whether workers may take jobs. */
+  readonly takesAllowed = Latch.makeUnsafe(true)
+  readonly takesStopped = Latch.makeUnsafe(false)
+  /** Set by a take of `process`, which may wait for long and so can't count as running. The tenant resets it. */
+  hasTaken = false
+  state: "open" | "draining" | "closing" = "open"
+  private readonly counts = { running: 0, sleeping: 0, awaiting: 0 }
+
+  /** Whether a close would interrupt something. */
+  get isRunning(): boolean {
+    return this.counts.running > 0 || this.hasTaken
+  }
+
+  /** Whether something runs that doesn't only sleep, or the tenant has drained and is about to close. */
+  get isBusy(): boolean {
+    return this.counts.running > this.counts.sleeping || (this.state === "draining" && this.counts.running === 0)
+  }
+
+  enter(state: LocalWork["state"]): void {
+    if (this.state !== "closing") this.state = state
+    this.updateLatches()
+  }
+
+  track<A, E, R>(kind: Kind, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    const add = (count: number) =>
+      Effect.sync(() => {
+        this.counts[kind] += count
+        this.updateLatches()
+      })
+    return Effect.acquireUseRelease(
+      add(1),
+      () => self,
+      () => add(-1)
+    )
+  }
+
+  private updateLatches(): void {
+    const { takesAllowed, takesStopped } = this
+    // A handler or a finalizer that waits for another job would never end if that job could not start.
+    const isAllowed = this.state === "open" || this.counts.awaiting > 0
+    const [opened, closed] = isAllowed ? [takesAllowed, takesStopped] : [takesStopped, takesAllowed]
+    closed.closeUnsafe()
+    opened.openUnsafe()
+  }
+}
+
+/** The work in each tenant, by its engine. */
+export const localWork: WeakMap<object, LocalWork> = sharedByCopies("localWork", () => new WeakMap())
+
+/** How often a take of `process` looks whether its tenant allows takes again, in milliseconds. */
+const stoppedTakeMillis = 1_000
+
+/** Called by a transaction that is about to take jobs without a worker. Lets it wait if its tenant allows no take. */
+export const noteTake = (tx: TxView): void => {
+  const work = localWork.get(engineIn(tx))
+  if (work === undefined) return
+  if (work.takesStopped.isOpen()) {
+    tx.wakeAt(tx.nowMillis() + stoppedTakeMillis)
+    throw retry
+  }
+  work.hasTaken = true
+}
+
+/**
+ * Tracks the commit that ends a run. If that fails, it is retried in the background, and a close would make the job run
+ * again. So the run then counts for as long as its lease may last.
+ */
+export const trackedEnd = <A, E>(store: StoreKey<any>, session: Session, end: Effect.Effect<A, E, any>) =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => {
+    const work = localWork.get(engine)
+    if (work === undefined || session.isLost()) return end
+    const stay = Effect.sync(() => engine.fork(work.track("running", Effect.sleep(session.leaseMillis))))
+    return work.track(
+      "running",
+      Effect.tapError(end, () => stay)
+    )
+  })
+
+/** Runs `self`, and tracks it if the store is a tenant's. */
+export const tracked = <A, E, R, Id>(
+  store: StoreKey<Id>,
+  kind: Kind,
+  self: Effect.Effect<A, E, R>
+): Effect.Effect<A, E, R | Id> =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => localWork.get(engine)?.track(kind, self) ?? self)
