@@ -1,5 +1,12 @@
 /** Lets the caller of a transaction notice that it waits by `Tx.retry`. A server then no longer counts it as load. */
 import * as Context from "effect/Context"
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+
+/** Asks the store when a wait ends: 0 if something that it has read has changed, and else its time or `Infinity`. */
+export type EndOfWait = Effect.Effect<number, StoreError>
 
 /** Called each time before a transaction of the fiber waits for a change. */
-export const OnWait = Context.Reference<(() => void) | undefined>("@weft/OnWait", { defaultValue: () => undefined })
+export const OnWait = Context.Reference<((end?: EndOfWait) => void) | undefined>("@weft/OnWait", {
+  defaultValue: () => undefined
+})

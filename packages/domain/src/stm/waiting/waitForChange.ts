@@ -12,6 +12,7 @@ import { NothingToWaitFor, WaitInReadOnly } from "../kernel/defects.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
 import { AsyncReader } from "../reads/AsyncReader.ts"
 import type { AttemptWaiter, ChangeFeed, ChangeFeeds } from "./ChangeFeed.ts"
+import type { EndOfWait } from "./OnWait.ts"
 import type { Waiters } from "./Waiters.ts"
 
 /** The engine, as a wait uses it. */
@@ -42,6 +43,14 @@ export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<v
   if (attempt.wakeMillis === Number.POSITIVE_INFINITY) return wait
   // Something becomes visible by time (`TxView.wakeAt`), so the wait ends then at the latest.
   return Effect.raceFirst(wait, sleepUntil(engine.backend, attempt.wakeMillis, attempt.clockMillis))
+}
+
+/** The result also works after the wait was interrupted. */
+export const endOfWait = ({ reader }: Engine, attempt: Attempt): EndOfWait => {
+  const isChanged = AsyncReader.is(reader)
+    ? Effect.map(reader.check(attempt), (version) => version === undefined)
+    : Effect.sync(() => reader.isChanged(attempt))
+  return Effect.map(isChanged, (isOver) => (isOver ? 0 : attempt.wakeMillis))
 }
 
 const waitForCommit = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {
