@@ -123,6 +123,10 @@ class SessionWatch {
     this.own.delete(sid)
   }
 
+  owns(sid: string): boolean {
+    return this.own.has(sid)
+  }
+
   /** Watches for as long as the store has any session. */
   whileAnyExists(clock: Clock.Clock = this.engine.clock): void {
     this.isNeeded = true
@@ -185,6 +189,14 @@ class SessionWatch {
       yield* Effect.forEach(holding, ({ sid }) => runCleanup(this.store, sid))
       yield* this.look()
       return true
+    })
+  }
+
+  findSilent(): Effect.Effect<boolean, StoreError> {
+    return Effect.map(this.look(), ({ sessions }) => {
+      const isAny = [...sessions.values()].some(({ leaseMillis, silentMillis }) => silentMillis > leaseMillis / 2)
+      if (isAny) this.whileAnyExists()
+      return isAny
     })
   }
 
@@ -374,6 +386,14 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
  */
 export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
   watchOf(engineIn(tx), store).whileAnyExists()
+
+/** Whether a session exists, and is not one of this process. */
+export const isOfOtherProcess = (tx: TxView, store: StoreKey<any>, sid: string): boolean =>
+  !watchOf(engineIn(tx), store).owns(sid) && tx.get(Cells.existsKey(sid)) !== undefined
+
+/** Returns whether a session has missed two heartbeats. If so, starts the watch, which ends it unless it is alive. */
+export const hasSilentSession = <Id>(store: StoreKey<Id>): Effect.Effect<boolean, StoreError, Id> =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => watchOf(engine, store).findSilent())
 
 /** Keeps this process on call in a store, until the effect is interrupted. */
 export const onCall = <Id>(store: StoreKey<Id>): Effect.Effect<never, never, Id> =>

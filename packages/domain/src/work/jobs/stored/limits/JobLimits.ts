@@ -6,6 +6,7 @@
  * The next job may start when the oldest of these times is a whole period ago. A process whose clock is behind the
  * newest of these times counts on from that time instead. So the limit holds if clocks differ or jump.
  */
+import { maxSkewMillis } from "../../../../backend/time/clockWarnings.ts"
 import { type Key, prefixEnd } from "../../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../../core/keys/KeyCodec.ts"
 import { fromCounter, toCounter } from "../../../../core/values/Value.ts"
@@ -105,6 +106,17 @@ export class JobLimits {
       return i
     }
     return keys.length
+  }
+
+  /**
+   * Returns the store's time until which a worker may be closed, because the rate limit lets no job start. After the
+   * clock was set back, only an open store counts the time (`FutureTimes.ts`), so this is then always a moment away.
+   */
+  nextStartMillis(tx: TxView): number {
+    const { rate } = this.current(tx)
+    const oldest = rate && tx.get(this.startTimeKey(tx.counter(this.startCount) - rate.max))
+    if (oldest === undefined) return 0
+    return this.now(tx) > tx.nowMillis() + maxSkewMillis ? tx.nowMillis() + 1 : toCounter(oldest)! + rate!.perMillis
   }
 
   /** Records that jobs start now. `count` is called only if the queue has a rate limit. */

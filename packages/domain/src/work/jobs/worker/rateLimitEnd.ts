@@ -1,0 +1,35 @@
+/**
+ * Tells a tenant that closes when the rate limit of a queue lets its first waiting job start. Only a process with the
+ * queue's worker knows the limit, so it stores that time for the others. The time holds until another job is first, or
+ * `setLimits` is called.
+ */
+import type { Key } from "../../../core/keys/Key.ts"
+import { encode } from "../../../core/keys/KeyCodec.ts"
+import { murmur3 } from "../../../core/keys/murmur3.ts"
+import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
+import { engineIn } from "../../../stm/engine/Engine.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { controlsKey } from "../stored/limits/controls.ts"
+import { localWork } from "./LocalWork.ts"
+
+/** An end that is nearer than this many milliseconds is not worth a commit. */
+const minStoredMillis = 5_000
+
+interface StoredEnd {
+  /** A hash of the first job and of the controls. */
+  readonly state: number
+  readonly atMillis: number
+}
+
+/** Returns the store's time from which the waiting job with the key `first` may start, or 0 if no limit is known. */
+export const rateLimitEnd = (tx: TxView, queue: string, first: Key): number => {
+  const [key, state] = [encode([queue, null, "limited"]), murmur3(first + tx.versionOf(controlsKey(queue)))]
+  const cell = tx.get(key)
+  // The cast is right, because only this function writes the cell.
+  const stored = cell && (jsonOf(cell) as StoredEnd)
+  const storedMillis = stored?.state === state ? stored.atMillis : 0
+  const atMillis = localWork.get(engineIn(tx))?.limits.get(queue)?.nextStartMillis(tx) ?? storedMillis
+  if (atMillis !== storedMillis && atMillis > tx.nowMillis() + minStoredMillis)
+    tx.set(key, jsonValue({ state, atMillis } satisfies StoredEnd))
+  return atMillis
+}
