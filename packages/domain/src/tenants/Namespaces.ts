@@ -38,7 +38,7 @@ export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
   readonly backend: (name: K) => Layer.Layer<Backend, E, R>
   /**
    * What runs on each store, such as a server, workers and workflows: a Layer, or a function that returns one for a
-   * name. It is built fresh each time a namespace opens, and closed before its store. Its own work does not keep the
+   * name. It is built fresh each time a namespace opens, and closed before its store. Only its running jobs keep the
    * namespace open. Provide what namespaces share, such as a pool, to the class's `layer` instead. What it logs
    * has the name in the annotation `namespace`. It may require the namespace's `Store` and `Backend`.
    */
@@ -57,11 +57,17 @@ export interface DirectoryOptions<D, E, R, S = never, E2 = never, R2 = never> ex
    */
   readonly directory: StoreKey<D>
   /**
-   * A closed tenant wakes when it has a job or a workflow due. This is the most tenants that this process has open only
-   * for that. Such a tenant closes when its work is done, without `idleTimeToLive`. Give 0 to a process whose `layer` lacks
-   * some workers, so that other processes run its jobs. Default: 20, or 0 without `layer`.
+   * A closed tenant wakes when it has a job or a workflow due, and closes when that is done, without `idleTimeToLive`.
+   * This is the most tenants that this process wakes at a time. Each counts for at most 5 seconds after it has opened. Give 0 to a
+   * process whose `layer` lacks some workers, so that other processes run its jobs. Default: 20, or 0 without `layer`.
    */
   readonly maxWoken?: number | undefined
+  /**
+   * This process wakes no further tenant while so many are open only for their running jobs. The oldest then takes no
+   * new job, and closes. Too low a value delays jobs, and too high a value overloads the process with heartbeats.
+   * Default: 10 times `maxWoken`, but at least 200.
+   */
+  readonly maxBusy?: number | undefined
 }
 
 /**
@@ -146,7 +152,10 @@ const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, 
     yield* assignPrefixByName(Context.get(built, Store), id, name)
     return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })
-  return classOf(id, openTenants(id, open, options.idleTimeToLive))
+  return classOf(
+    id,
+    Effect.map(openTenants(id, open, options.idleTimeToLive), ({ map }) => map)
+  )
 }
 
 const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOptions<D, E, R, S, E2, R2>) => {

@@ -1,30 +1,34 @@
 /**
- * Finds out when each job queue of a store next needs a worker. It reads only the store, so it also covers the queues
+ * Finds out when each job queue of a store next needs a worker. It reads the store, so it also covers the queues
  * of workflows, and those that this process has no worker for.
  *
- * Due jobs are *stuck* if the workers don't run them: their queue has no worker, no process can read them, or they wait
- * for a rate limit. The store doesn't say which. So a cell of the queue notes when to try these jobs again, and until
- * then they are not due. The note holds only while the same jobs are first.
+ * Due jobs are *stuck* if the workers don't run them: their queue has no worker, or no process can read them. So a cell
+ * of the queue notes when to try these jobs again, and until then they are not due. The note holds only while the same
+ * jobs are first, and the queue's controls stay the same.
  */
 import * as Effect from "effect/Effect"
 import { kinds } from "../admin/inspect/collections.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { maxSkewMillis } from "../backend/time/clockWarnings.ts"
 import * as InboxCells from "../core/InboxCells.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encode } from "../core/keys/KeyCodec.ts"
 import { murmur3 } from "../core/keys/murmur3.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
-import { recoverAbandoned } from "../data/sessions/SessionWatch.ts"
+import { isOfOtherProcess, recoverAbandoned } from "../data/sessions/SessionWatch.ts"
 import type { TxView } from "../stm/kernel/TxView.ts"
 import * as Operation from "../stm/operations/Operation.ts"
 import { Store } from "../stm/store/Store.ts"
+import type { JobMetadata } from "../work/jobs/stored/JobValue.ts"
 import { JobStates } from "../work/jobs/stored/states/JobStates.ts"
 import { controlsKey, controlsOf } from "../work/jobs/stored/limits/controls.ts"
+import { hasWrongTime } from "../work/jobs/worker/ClockRepair.ts"
+import { rateLimitEnd } from "../work/jobs/worker/rateLimitEnd.ts"
 
 /** Stuck jobs are tried again after the time for which they have been stuck, but at least this many milliseconds. */
 const minStuckMillis = 60_000
 
-/** Jobs that were stuck for 40 days at a try get no further one. That outlasts a rate limit by the month. */
+/** Jobs that were stuck for 40 days at a try get no further one. */
 const maxStuckMillis = 40 * 86_400_000
 
 /** A workflow that waits for a signal is a job that is delayed for ever. Any time beyond 100 years counts as that. */
@@ -42,8 +46,7 @@ export interface Work {
   readonly inMillis: number
   /** A hash of the first jobs that are due. It changes when the queue makes progress. */
   readonly state: number
-  /** For how long the first active job has run, if there is one. */
-  readonly runningMillis?: number
+  readonly hasActiveJob: boolean
 }
 
 interface Stuck {
@@ -58,61 +61,66 @@ const stuckIn = (tx: TxView, queue: string, state: number): Stuck | undefined =>
   const stored = tx.get(stuckKey(queue))
   // The cast is right, because only `putOff` writes this cell.
   const stuck = stored && (jsonOf(stored) as Stuck)
-  return stuck?.state === state ? stuck : undefined
+  return stuck?.state === state && stuck.sinceMillis <= tx.nowMillis() + maxSkewMillis ? stuck : undefined
 }
 
 const firstIn = (start: Key, limit = 1) => ({ start, end: prefixEnd(start), limit })
 
-/** The lists whose first entry is due at once. */
-const readyLists = ({ lists, name }: JobStates) => [lists.waiting, InboxCells.rangeOf(name, "waiting").start]
+const inboxOf = ({ name }: JobStates) => InboxCells.rangeOf(name, "waiting").start
 
-/** Returns the first entry of each list that needs a worker, with its time. */
-const firstEntries = (tx: TxView, cells: JobStates): ReadonlyArray<readonly [identity: string, millis: number]> => {
+type Entry = readonly [identity: string, millis: number]
+
+/** Returns the first job of each list that needs a worker, with its time. */
+const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
   const skipped = Math.min(tx.counter(cells.setAsideCounter), maxSkippedJobs)
   const delayed = cells.listJobs(tx, "delayed", { limit: skipped + 1 })
   const readable = delayed.filter(({ metadata }) => metadata.setAside === undefined)
   // Each try gives an unreadable job another time, which is no progress. So only its id counts.
   const unreadable = delayed.flatMap(({ id, metadata }) => (metadata.setAside === undefined ? [] : [id]))
+  const timeOf = (metadata: JobMetadata) => (hasWrongTime(metadata, tx.nowMillis()) ? 0 : Math.floor(metadata.ready))
   return [
-    ...readyLists(cells).flatMap((list) => tx.range(firstIn(list)).map(({ key }) => [key, 0] as const)),
-    ...readable.slice(0, 1).map(({ id, metadata }) => [id + metadata.ready, Math.floor(metadata.ready)] as const),
-    ...unreadable.toSorted().map((id) => [id, 0] as const),
-    ...cells.onDeadQueue.first(tx, 1).map(({ dueMillis, tag }) => [tag + dueMillis, dueMillis] as const)
+    ...tx.range(firstIn(cells.lists.waiting)).map(({ key }): Entry => [key, rateLimitEnd(tx, cells.name, key)]),
+    ...tx.range(firstIn(inboxOf(cells))).map(({ key }): Entry => [key, 0]),
+    ...readable.slice(0, 1).map(({ id, metadata }): Entry => [id + metadata.ready, timeOf(metadata)]),
+    ...unreadable.toSorted().map((id): Entry => [id, 0])
   ]
+}
+
+/**
+ * The process that runs a job sets a wake-up when it closes the tenant, or dies. But its worker may run without `get`,
+ * so the tenant also looks after the job, less and less often.
+ */
+const nextLookAt = (tx: TxView, { session, started }: JobMetadata): number => {
+  recoverAbandoned(tx, Store)
+  const now = tx.nowMillis()
+  return isOfOtherProcess(tx, Store, session!) ? now + Math.max(minStuckMillis, now - started!) : now
 }
 
 const workOf = (tx: TxView, cells: JobStates): Work => {
   const [queue, now] = [cells.name, tx.nowMillis()]
-  const [active] = cells.listJobs(tx, "active", { limit: 1 })
-  if (active !== undefined) {
-    // The job's process may be dead, and this one may have no worker that would notice.
-    recoverAbandoned(tx, Store)
-    return {
-      queue,
-      atMillis: now,
-      inMillis: 0,
-      state: murmur3(active.id),
-      runningMillis: now - active.metadata.started!
-    }
-  }
   const { heldUntilMillis = 0, isPaused } = controlsOf(tx, controlsKey(queue))
-  const entries = isPaused ? [] : firstEntries(tx, cells)
-  const state = murmur3(entries.flatMap(([identity, millis]) => (millis <= now ? [identity] : [])).join())
+  const active = cells.listJobs(tx, "active", { limit: 1 })
+  const entries = [
+    ...(isPaused ? [] : firstJobs(tx, cells)).map(([id, millis]): Entry => [id, Math.max(millis, heldUntilMillis)]),
+    ...active.map(({ id, metadata }): Entry => [id, nextLookAt(tx, metadata)]),
+    ...cells.onDeadQueue.first(tx, 1).map(({ dueMillis, tag }): Entry => [tag + dueMillis, dueMillis])
+  ]
+  const due = entries.flatMap(([identity, millis]) => (millis <= now ? [identity] : []))
+  const state = murmur3([tx.versionOf(controlsKey(queue)), active[0]?.id, ...due].join())
   const retryMillis = stuckIn(tx, queue, state)?.untilMillis ?? now
-  const times = entries.map(([, millis]) => (millis <= now ? retryMillis : millis))
-  const atMillis = Math.max(Math.min(...times), heldUntilMillis)
-  return { queue, atMillis, inMillis: atMillis - now, state }
+  const atMillis = Math.min(...entries.map(([, millis]) => (millis <= now ? retryMillis : millis)))
+  return { queue, atMillis, inMillis: atMillis - now, state, hasActiveJob: active.length > 0 }
 }
 
 /**
  * The work of the queues that have any, the earliest first. Run it in a transaction. It takes one round trip for the
- * names of the queues, and one for their first jobs.
+ * names of the queues, and one for their first jobs. Waiting and active jobs take a few more.
  */
 export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = Effect.flatMap(kinds, (all) => {
   const queues = [...all].flatMap(([name, kind]) => (kind === "DJobs" ? [new JobStates(name)] : []))
   const keys = queues.flatMap(({ name, setAsideCounter }) => [controlsKey(name), setAsideCounter, stuckKey(name)])
-  const listsOf = (cells: JobStates) => [cells.lists.active, cells.lists.delayed, cells.onDeadQueue.list]
-  const ranges = queues.flatMap((cells) => [...listsOf(cells), ...readyLists(cells)].map((list) => firstIn(list)))
+  const listsOf = ({ lists, onDeadQueue }: JobStates) => [lists.active, lists.waiting, lists.delayed, onDeadQueue.list]
+  const ranges = queues.flatMap((cells) => [...listsOf(cells), inboxOf(cells)].map((list) => firstIn(list)))
   return Operation.make(Store, "tenant.nextWork", (tx) => {
     tx.prefetch(keys, ranges)
     const found = queues.map((cells) => workOf(tx, cells)).filter(({ inMillis }) => inMillis < neverMillis)

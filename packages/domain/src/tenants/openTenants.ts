@@ -1,16 +1,25 @@
-/** Opens a tenant at its first `get`, shares it while it is in use, and closes it after its idle time. */
+/**
+ * Opens a tenant at its first `get` or wake-up, and shares it. It closes after the idle time of its callers, once its
+ * work is done (`OpenTenant.ts`).
+ */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as LayerMap from "effect/LayerMap"
 import * as Metric from "effect/Metric"
+import * as MutableHashMap from "effect/MutableHashMap"
+import * as Option from "effect/Option"
+import * as RcMap from "effect/RcMap"
 import * as Scope from "effect/Scope"
 import { Backend } from "../backend/Backend.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store } from "../stm/store/Store.ts"
+import { LocalWork, localWork } from "../work/jobs/worker/LocalWork.ts"
 import { metricLabels } from "./metricLabels.ts"
+import { OpenTenant } from "./OpenTenant.ts"
 
 /** Builds the option `layer` on a tenant's store. Returns its services and the store. */
 export const buildLayer = <K, S, E, R>(
@@ -18,39 +27,76 @@ export const buildLayer = <K, S, E, R>(
   name: K,
   store: StoreShape,
   scope: Scope.Scope
-): Effect.Effect<Context.Context<Store | S>, E, Exclude<Exclude<R, Store>, Backend>> =>
-  layer === undefined
+): Effect.Effect<Context.Context<Store | S>, E, Exclude<Exclude<R, Store>, Backend>> => {
+  localWork.set(store.engine, new LocalWork())
+  return layer === undefined
     ? // Without the option, `S` is `never`.
       Effect.succeed(Context.make(Store, store) as Context.Context<Store | S>)
     : Effect.provideService(buildOnStore(layer, name, store, scope), Backend, store.engine.backend)
+}
 
-/** Makes the map of the open tenants of the class `id`. `open` opens one, until its scope closes. */
+export interface OpenTenants<K, A, E> {
+  /** The map for callers. Each of its entries is one reference to an open tenant. */
+  readonly map: LayerMap.LayerMap<K, Store | A, E>
+  /** In the order in which they have opened. */
+  readonly byName: MutableHashMap.MutableHashMap<K, OpenTenant<Store | A>>
+  /** Keeps a tenant open until the scope closes, without an idle time. */
+  readonly acquire: (name: K) => Effect.Effect<OpenTenant<Store | A>, E, Scope.Scope>
+}
+
+/** Keeps the open tenants of the class `id`. `open` opens one by `buildLayer`, until its scope closes. */
 export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   id: string,
-  open: (name: K, scope: Scope.Closeable, memoMap: Layer.MemoMap) => Effect.Effect<Context.Context<A>, E, R>,
+  open: (name: K, scope: Scope.Closeable, memoMap: Layer.MemoMap) => Effect.Effect<Context.Context<Store | A>, E, R>,
   idleTimeToLive: Duration.Input | undefined
-) {
+): Effect.fn.Return<OpenTenants<K, A, E>, never, R | Scope.Scope> {
   const context = yield* Effect.context<R>()
-  const openEntry = Effect.fnUntraced(function* (name: K, memoMap: Layer.MemoMap, entry: Scope.Scope) {
+  const memoMap = Layer.CurrentMemoMap.forkOrCreate(context)
+  const byName = MutableHashMap.empty<K, OpenTenant<Store | A>>()
+  const current = (name: K) => Option.getOrUndefined(MutableHashMap.get(byName, name))
+  const openEntry = Effect.fnUntraced(function* (name: K, entry: Scope.Scope) {
     const scope = yield* Scope.fork(all)
     yield* Scope.addFinalizerExit(entry, (exit) => Scope.close(scope, exit))
     const labels = yield* Scope.provide(metricLabels(id, name), scope)
-    return yield* Effect.provideService(open(name, scope, memoMap), Metric.CurrentMetricAttributes, labels)
+    const built = yield* Effect.provideService(open(name, scope, memoMap), Metric.CurrentMetricAttributes, labels)
+    const tenant = new OpenTenant(built, localWork.get(Context.get(built, Store).engine)!)
+    // The workers of a Layer may stop one after the other. None must start a job meanwhile.
+    const beginClosing = Effect.sync(() => {
+      tenant.work.enter("closing")
+      if (current(name) === tenant) MutableHashMap.remove(byName, name)
+    })
+    MutableHashMap.set(byName, name, tenant)
+    return yield* Effect.as(Scope.addFinalizer(scope, beginClosing), tenant)
   })
-  const lookup = (name: K): Layer.Layer<A, E> =>
-    Layer.fromBuild((memoMap, entry) =>
-      openEntry(name, memoMap, entry).pipe(
-        // A `LayerMap` keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this
-        // fiber, so another one does it.
-        Effect.tapCause(() => Effect.forkDetach(map.invalidate(name), { startImmediately: true })),
-        // All namespaces have the same queues and functions, so only this tells their logs apart.
-        Effect.annotateLogs("namespace", name),
-        // A `LayerMap` adds the services of the first caller, such as its request, its locks or its transaction.
-        Effect.setContext(context)
-      )
+  // All namespaces have the same queues and functions, so only the annotation tells their logs apart. And a map would
+  // add the services of a caller, such as its request, its locks or its transaction.
+  const forTenant = <B, E2>(name: K, self: Effect.Effect<B, E2, R>) =>
+    Effect.setContext(Effect.annotateLogs(self, "namespace", name), context)
+  const lookup = (name: K) =>
+    Effect.flatMap(Effect.scope, (entry) => forTenant(name, openEntry(name, entry))).pipe(
+      // A map keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this fiber, so
+      // another one does it.
+      Effect.tapCause(() => Effect.forkDetach(invalidate(name), { startImmediately: true }))
     )
-  const map: LayerMap.LayerMap<K, A, E> = yield* LayerMap.make(lookup, { idleTimeToLive })
-  // A `LayerMap` closes one entry after the other, and each may wait for its running jobs. This scope closes earlier.
+  const tenants: RcMap.RcMap<K, OpenTenant<Store | A>, E> = yield* RcMap.make({ lookup })
+  const acquire = Effect.fnUntraced(function* (name: K) {
+    const reference = yield* Scope.make()
+    let release = Scope.close(reference, Exit.void)
+    yield* Effect.addFinalizer(() => forTenant(name, release))
+    const tenant = yield* Scope.provide(RcMap.get(tenants, name), reference)
+    release = tenant.release(reference, all)
+    return tenant
+  })
+  const use = (name: K) => Layer.effectContext(Effect.flatMap(acquire(name), (tenant) => tenant.use))
+  const used = yield* LayerMap.make(use, { idleTimeToLive })
+  const invalidate = Effect.fnUntraced(function* (name: K): Effect.fn.Return<void> {
+    const tenant = current(name)
+    yield* Effect.andThen(RcMap.invalidate(tenants, name), used.invalidate(name))
+    // This doesn't wait for the running jobs, because one of them may be the caller.
+    tenant?.invalidate()
+  }, Effect.uninterruptible)
+  const contextEffectOption = (name: K) => Effect.when(used.contextEffect(name), RcMap.has(tenants, name))
+  // A map closes one entry after the other, and each may wait for its running jobs. This scope closes earlier.
   const all: Scope.Scope = yield* Scope.fork(yield* Effect.scope, "parallel")
-  return map
+  return { map: { ...used, invalidate, contextEffectOption }, byName, acquire }
 })

@@ -16,6 +16,7 @@ import type { TenantStores } from "./TenantStores.ts"
 import { keepWakeUp, takeWakeUps } from "./waking.ts"
 
 const defaultMaxWoken = 20
+const defaultMaxBusy = (maxWoken: number) => 10 * Math.max(maxWoken, defaultMaxWoken)
 
 const removedNote = "The tenant was removed, so its work in this process has stopped"
 
@@ -26,12 +27,14 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
     readonly layer?: LayerOption<string, S, E2, R2> | undefined
     readonly idleTimeToLive?: Duration.Input | undefined
     readonly maxWoken?: number | undefined
+    readonly maxBusy?: number | undefined
   }
 ) {
   type Tenants = LayerMap.LayerMap<string, Store | S, E | E2 | StoreError>
   const { wakeUps } = stores.directory
   const { maxWoken = options.layer === undefined ? 0 : defaultMaxWoken } = options
   const hasWorkers = wholeOption("maxWoken of Namespaces", maxWoken) > 0
+  const maxBusy = wholeOption("maxBusy of Namespaces", options.maxBusy ?? defaultMaxBusy(maxWoken), 1)
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
@@ -51,8 +54,9 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
     })
     return yield* failures.attempt(name, opening)
   })
-  const map: Tenants = yield* openTenants(id, open, options.idleTimeToLive)
-  if (hasWorkers) yield* takeWakeUps(wakeUps, map, maxWoken)
+  const tenants = yield* openTenants(id, open, options.idleTimeToLive)
+  const map: Tenants = tenants.map
+  if (hasWorkers) yield* takeWakeUps(wakeUps, tenants, { maxWoken, maxBusy })
   yield* Effect.forkScoped(despiteErrors(wakeUps.store, "Removals of tenants", stores.finishRemovals))
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants

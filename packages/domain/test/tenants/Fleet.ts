@@ -16,6 +16,7 @@ export const directory = "the directory"
 export interface ProcessOptions {
   readonly layer?: (name: string) => Layer.Layer<never, unknown, Store>
   readonly maxWoken?: number
+  readonly maxBusy?: number
   readonly idleTimeToLive?: Duration.Input
 }
 

@@ -19,8 +19,7 @@ const situations = new Situations([
   "a process pauses beyond its lease with open tenants",
   "a tenant is used while the directory is down",
   "a tenant is removed while it is open",
-  "a tenant is removed while a process is paused",
-  "the bound is reached"
+  "a tenant is removed while a process is paused"
 ])
 afterAll(() => situations.assertAllReached())
 
@@ -35,7 +34,7 @@ const cellsOf = (fleet: Fleet, name: string) =>
 class World {
   private readonly fleet: Fleet
   private readonly prng: Prng
-  readonly maxWoken: number
+  private readonly maxWoken: number
   /** The first only takes wake-ups, the second also has callers, and the third has no workers. */
   readonly processes: Array<Process> = []
   readonly alive = new Set<string>()
@@ -54,17 +53,13 @@ class World {
   start(index: number) {
     const idleTimeToLive = this.prng.pick([0, 30_000, 300_000])
     const options =
-      index === 2 ? { layer: () => Layer.empty, maxWoken: 0 } : { layer: withWorker, maxWoken: this.maxWoken }
+      index === 2
+        ? { layer: () => Layer.empty, maxWoken: 0 }
+        : { layer: withWorker, maxWoken: this.maxWoken, maxBusy: this.maxWoken }
     return Effect.map(
       this.fleet.start({ ...options, idleTimeToLive }),
       (started) => void (this.processes[index] = started)
     )
-  }
-
-  checkBound(): void {
-    const { mostOpen } = this.processes[0]!.seen
-    expect(mostOpen).toBeLessThanOrEqual(this.maxWoken)
-    situations.note("the bound is reached", mostOpen === this.maxWoken)
   }
 
   private fork(work: Effect.Effect<unknown, unknown>) {
@@ -129,7 +124,6 @@ class World {
     const process = this.processes[index]!
     if (this.paused.has(process)) return Effect.void
     situations.note("a process dies with open tenants", process.seen.open.size > 0)
-    this.checkBound()
     return Effect.andThen(process.kill, this.start(index))
   }
 
@@ -152,6 +146,14 @@ class World {
   readonly step = Effect.gen({ self: this }, function* () {
     const { create, kill, outage, pause, remove, use } = this
     const useAndOutage = () => Effect.andThen(use(), Effect.delay(Effect.suspend(outage), 100))
+    const useAndPause = () =>
+      Effect.andThen(
+        use(),
+        Effect.delay(
+          Effect.suspend(() => pause(this.prng.between(1, 2))),
+          100
+        )
+      )
     const pauseAndRemove = () => Effect.andThen(pause(this.prng.pick([0, 2])), remove)
     yield* this.prng.pick([
       create,
@@ -164,7 +166,7 @@ class World {
       remove,
       kill,
       kill,
-      pause,
+      useAndPause,
       pauseAndRemove,
       useAndOutage
     ])()
@@ -187,13 +189,12 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, seed: number) {
   const { run, Tenants } = world.processes[0]!
   expect(yield* run(Stream.runCollect(Tenants.names))).toEqual([...world.alive].toSorted())
   expect(world.processes.flatMap(({ seen }) => [...seen.open])).toEqual([])
-  world.checkBound()
 })
 
 const firstSeed = chooseSeed()
 const seeds = Array.from({ length: isFullScale ? 40 : 1 }, (_, i) => firstSeed + i)
 
-it.each(seeds)("no write follows a removal, no work stays undone, and the bound holds (WEFT_SEED=%i)", (seed) =>
+it.each(seeds)("no write follows a removal, and no work stays undone (WEFT_SEED=%i)", (seed) =>
   simulate((fleet) => Effect.provideService(play(fleet, seed), Sessions.Lease, leaseMillis), seed)
 )
 

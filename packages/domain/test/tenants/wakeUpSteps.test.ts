@@ -4,7 +4,6 @@ import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import { DJobs, DSet, Tx } from "../../src/index.ts"
 import { nextWork, putOff } from "../../src/tenants/nextWork.ts"
-import { turnMillis } from "../../src/tenants/WakeUps.ts"
 import { keysIn } from "../support/tenantSuite.ts"
 import { directory, type Fleet, seconds, Shared, simulate, wakeUps } from "./Fleet.ts"
 
@@ -24,14 +23,12 @@ const dueIn = (name: string) =>
   Effect.zipWith(wakeUpOf(name), seconds, (job, now) => job && Math.max(0, Math.round(job.readyMillis / 1000 - now)))
 
 describe("a wake-up", () => {
-  test("that is due is not put off, keeps the longer turn, and is not written again", function* (fleet) {
+  test("that is due is not put off, and is not written again", function* (fleet) {
     const { run } = yield* fleet.start()
-    const turnOf = Effect.map(wakeUpOf("a"), (job) => Option.getOrThrow(job!.value).turnMillis / turnMillis)
     const later = yield* inSeconds(100)
-    yield* run(Effect.all([wakeUps.wakeBy("a", later), wakeUps.wakeBy("a", later, 2 * turnMillis)]))
-    expect(yield* run(turnOf)).toBe(2)
+    yield* run(wakeUps.wakeBy("a", later))
     yield* run(Effect.all([wakeUps.wakeBy("a"), Effect.sleep("1 second"), wakeUps.wakeBy("a", later)]))
-    expect(yield* run(Effect.all([dueIn("a"), turnOf]))).toEqual([0, 2])
+    expect(yield* run(dueIn("a"))).toBe(0)
     const version = Effect.map(fleet.server(directory).read({ keys: [], ranges: [] }), (reply) => reply.version)
     const before = yield* version
     yield* run(wakeUps.wakeBy("a"))
@@ -154,6 +151,8 @@ describe("the next work", () => {
       Effect.map(fleet.directly("a")(Effect.andThen(change, next) as typeof next), ([first]) => first![1])
     expect(yield* after(Effect.all([jobs.add(0, { id: "stuck" }), putOffFirst]))).toBe(60)
     expect(yield* after(jobs.add(0, { delay: "10 seconds" }))).toBe(10)
+    expect(yield* after(jobs.setLimits({ maxActive: 2 }))).toBe(0)
+    expect(yield* after(putOffFirst)).toBe(10)
     expect(yield* after(Effect.all([jobs.remove("stuck"), jobs.add(0)]))).toBe(0)
   })
 
@@ -194,15 +193,17 @@ describe("a woken tenant", () => {
     expect((yield* keysIn(Layer.succeed(Backend, fleet.server("a")))).join()).not.toContain("stuck")
   })
 
-  test("keeps its turn while another waits", function* (fleet) {
+  test("counts towards maxWoken for five seconds", function* (fleet) {
     const [{ seen }, web] = [yield* fleet.start({ layer: withWorker, maxWoken: 1 }), yield* fleet.start()]
     yield* Effect.all([web.create("a", "b"), web.use("a", jobs.add(100)), web.use("b", jobs.add(0))])
-    yield* Effect.sleep("20 seconds")
+    yield* Effect.sleep("4 seconds")
     expect(seen.openings).toEqual(["a"])
+    yield* Effect.sleep("2 seconds")
+    expect(seen.openings).toEqual(["a", "b"])
   })
 
-  test("counts towards maxWoken while the directory is down", function* (fleet) {
-    const [{ cutOff, seen }, web] = [yield* fleet.start({ layer: withWorker, maxWoken: 1 }), yield* fleet.start()]
+  test("counts towards maxBusy while the directory is down", function* (fleet) {
+    const [{ cutOff, seen }, web] = [yield* fleet.start({ layer: withWorker, maxBusy: 1 }), yield* fleet.start()]
     yield* Effect.all([web.create("a", "b"), web.use("a", jobs.add(100)), Effect.sleep("1 second")])
     cutOff.add(directory)
     yield* Effect.all([Effect.sleep("20 seconds"), web.run(wakeUps.jobs.remove("a")), web.use("b", jobs.add(100))])

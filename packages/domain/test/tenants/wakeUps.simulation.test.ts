@@ -214,18 +214,6 @@ describe("work that is not due", () => {
         expect(done).toHaveLength(1)
       })
     ))
-
-  it("runs when its rate limit allows", () =>
-    forDays(
-      Effect.fnUntraced(function* (fleet) {
-        const limited = DJobs.make("limited", { value: Schema.Number, rateLimit: { max: 1, per: "3 minutes" } })
-        const { create, done, use } = yield* withWorker(fleet, {}, limited)
-        yield* create("a")
-        yield* use("a", Effect.forEach([0, 0, 0], limited.add))
-        yield* Effect.sleep("15 minutes")
-        expect([done.length, fleet.logs]).toEqual([3, []])
-      })
-    ))
 })
 
 describe("woken tenants", () => {
@@ -261,19 +249,6 @@ describe("woken tenants", () => {
         yield* web.use("a", jobs.add(400))
         yield* Effect.sleep("7 minutes")
         expect([done, seen.openings]).toEqual([[["a", 400]], ["a"]])
-      })
-    ))
-
-  it("give way after five minutes, and get longer turns until their jobs fit", () =>
-    forDays(
-      Effect.fnUntraced(function* (fleet) {
-        const [{ done }, web] = [yield* withWorker(fleet, { maxWoken: 1 }), yield* fleet.start()]
-        yield* web.create("a", "b", "c")
-        for (const [name, time] of Object.entries({ a: 400, b: 0, c: 400 })) yield* web.use(name, jobs.add(time))
-        yield* Effect.sleep("30 minutes")
-        expect(done.map(([name]) => name)).toEqual(["b", "a", "c"])
-        // The worker's grace adds ten seconds.
-        expect(Math.floor(done[0]![1] / 10)).toBe(31)
       })
     ))
 

@@ -1,0 +1,66 @@
+/** One opening of a tenant. When its last caller or its wake-up leaves, it stays open for as long as it has work. */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
+import { withoutYield } from "../stm/kernel/withoutYield.ts"
+import type { LocalWork } from "../work/jobs/worker/LocalWork.ts"
+
+/** Time between two looks at a tenant that has work, in milliseconds. */
+export const lookMillis = 1_000
+
+export class OpenTenant<A> {
+  readonly context: Context.Context<A>
+  readonly work: LocalWork
+  /** Above 0 while a caller is inside `get`, or the idle time after that lasts. */
+  uses = 0
+  /** Set by a wake-up. The tenant then also stays open for work that is due. */
+  hasDueWork: Effect.Effect<boolean> | undefined
+  /** Holds a reference to the tenant until its work is done. */
+  keeper: Fiber.Fiber<void> | undefined
+  private isInvalid = false
+
+  constructor(context: Context.Context<A>, work: LocalWork) {
+    this.context = context
+    this.work = work
+  }
+
+  /** Gives the tenant's services to callers until the scope closes. It can't close meanwhile, so it stops draining. */
+  readonly use = Effect.gen({ self: this }, function* () {
+    yield* Effect.addFinalizer(() => Effect.sync(() => this.uses--))
+    this.uses++
+    this.work.enter("open")
+    return this.context
+  })
+
+  /** Closes the scope of a reference to this tenant. If there is work, a fiber in `scope` does so afterwards. */
+  release(reference: Scope.Closeable, scope: Scope.Scope): Effect.Effect<void> {
+    const close = Scope.close(reference, Exit.void)
+    // No job may start between the decision to close, and the first finalizer of the tenant.
+    return Effect.gen({ self: this }, function* () {
+      if (this.keeper || this.isInvalid || !(this.work.isRunning || this.hasDueWork)) return yield* close
+      const keep = Effect.onExit(this.untilDone, () => {
+        this.keeper = this.hasDueWork = undefined
+        return close
+      })
+      this.keeper = yield* Effect.forkIn(keep, scope, { startImmediately: true })
+    }).pipe(withoutYield)
+  }
+
+  private readonly untilDone = Effect.gen({ self: this }, function* () {
+    const { work } = this
+    for (let isDue = true; isDue || work.isRunning;) {
+      work.hasTaken = false
+      yield* Effect.sleep(lookMillis)
+      isDue = !work.isRunning && work.state === "open" && this.hasDueWork !== undefined && (yield* this.hasDueWork)
+      yield* withoutYield(Effect.void)
+    }
+  })
+
+  /** From now on, only callers keep the tenant open. */
+  invalidate(): void {
+    this.isInvalid = true
+    this.keeper?.interruptUnsafe()
+  }
+}

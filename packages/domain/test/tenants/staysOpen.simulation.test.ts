@@ -1,0 +1,349 @@
+/** What keeps a tenant open, what bounds that, and what a tenant must not forget when it closes. */
+import { Clock, type Duration, Effect, Layer, Option, Schedule, Schema, type Scope } from "effect"
+import { ClusterSchema } from "effect/cluster"
+import { Activity, DurableClock, Workflow } from "effect/workflow"
+import { describe, expect, it } from "vitest"
+import { Backend } from "../../src/backend/Backend.ts"
+import { DJobs, DQueue, Namespaces, Sessions, type Store, Tx } from "../../src/index.ts"
+import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
+import { type Fleet, type ProcessOptions, seconds, simulate } from "./Fleet.ts"
+
+type Body = (fleet: Fleet) => Generator<Effect.Effect<any, any, Scope.Scope>, void>
+
+/** Heartbeats would take most of a test's time, so the lease is long unless its end matters. */
+const test = (name: string, body: Body, lease: Duration.Input = "6 hours") =>
+  it(name, () => simulate((fleet) => Effect.provideService(Effect.fnUntraced(body)(fleet), Sessions.Lease, lease)))
+
+/** A job's value is how many seconds it takes. */
+const jobs = DJobs.make("jobs", { value: Schema.Number })
+const other = DJobs.make("other", { value: Schema.Number, keepCompleted: "1 day" })
+const times = (...all: Array<number>) => all.map((value) => ({ value }))
+
+const running = (worker: Effect.Effect<unknown, unknown, Store>) => Layer.effectDiscard(Effect.forkScoped(worker))
+const atClose = (last: Effect.Effect<unknown, unknown, Store>) =>
+  Layer.effectDiscard(Effect.addFinalizer(() => Effect.orDie(last)))
+
+type Handler = (time: number) => Effect.Effect<void>
+type Application = (handler: Handler) => Layer.Layer<never, unknown, Store>
+
+const workers = {
+  worker: (handler) => running(jobs.worker(handler)),
+  process: (handler) => running(Effect.forever(jobs.process(handler)))
+} satisfies Record<string, Application>
+
+/** Starts a process with workers, and one without. `begun` and `done` have the tenant of each run. */
+const start = Effect.fnUntraced(function* (fleet: Fleet, application: Application, options: ProcessOptions = {}) {
+  const [begun, done] = [[] as Array<string>, [] as Array<string>]
+  const layer = (name: string) =>
+    application(
+      Effect.fnUntraced(function* (time) {
+        begun.push(name)
+        yield* Effect.sleep(time * 1000)
+        done.push(name)
+      })
+    )
+  const web = yield* fleet.start()
+  yield* web.create("a")
+  return { ...(yield* fleet.start({ ...options, layer })), begun, done, web }
+})
+
+const begin = (time: number) => Effect.andThen(jobs.add(time), Effect.sleep(100))
+
+describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
+  for (const options of [{}, { idleTimeToLive: 120_000 }, { maxWoken: 0 }])
+    test(`keeps its tenant open, and no request waits: ${JSON.stringify(options)}`, function* (fleet) {
+      const [{ begun, done, run, seen, Tenants, use }, from] = [
+        yield* start(fleet, application, options),
+        yield* seconds
+      ]
+      yield* Effect.andThen(use("a", begin(240)), use("a", jobs.counts))
+      expect(Option.isSome(yield* run(Effect.scoped(Tenants.contextEffectOption("a"))))).toBe(true)
+      expect((yield* seconds) - from).toBeLessThan(1)
+      yield* Effect.sleep("245 seconds")
+      expect([begun, done, seen.openings, seen.open.size]).toEqual([["a"], ["a"], ["a"], 0])
+    })
+
+  test("runs once, whenever its request leaves, and however slowly the Layer closes", function* (fleet) {
+    const slow: Application = (handler) => Layer.provide(atClose(Effect.sleep(500)), application(handler))
+    const { begun, use } = yield* start(fleet, slow)
+    for (let millis = 0; millis < 16; millis += 2)
+      yield* Effect.andThen(use("a", Effect.andThen(jobs.add(12), Effect.sleep(millis))), Effect.sleep("30 seconds"))
+    expect(begun).toHaveLength(8)
+  })
+
+  test(
+    "runs once if its store is down for a moment at its end",
+    function* (fleet) {
+      const { begun, seen, use } = yield* start(fleet, application)
+      yield* use("a", begin(1))
+      fleet.down.add("a")
+      yield* Effect.sleep("20 seconds")
+      fleet.down.clear()
+      yield* Effect.sleep("4 minutes")
+      expect([begun, seen.open.size]).toEqual([["a"], 0])
+    },
+    "2 minutes"
+  )
+
+  test("ends at maxBusy, and then the oldest tenant gives way", function* (fleet) {
+    const { begun, seen, web } = yield* start(fleet, application, { maxBusy: 2 })
+    yield* web.create("b", "c")
+    for (const name of "abc") yield* Effect.andThen(web.use(name, jobs.addMany(times(40, 40))), Effect.sleep(10_000))
+    yield* Effect.sleep("3 minutes")
+    expect([begun.slice(0, 3), begun.length, seen.mostOpen]).toEqual([[..."abc"], 6, 2])
+  })
+
+  test("starts in the oldest tenant again once no other waits", function* (fleet) {
+    const { begun, web } = yield* start(fleet, (it) => Layer.merge(application(it), application(it)), { maxBusy: 2 })
+    yield* web.create("b", "c")
+    yield* web.use("a", jobs.addMany(times(100, 10, 0)))
+    yield* Effect.all([web.use("b", begin(20)), web.use("c", begin(0)), Effect.sleep("15 seconds")])
+    expect(begun).toHaveLength(3)
+    yield* Effect.sleep("10 seconds")
+    expect(begun).toHaveLength(5)
+  })
+})
+
+test("`onDead` keeps its tenant open", function* (fleet) {
+  let runs = 0
+  const onDead = () =>
+    Effect.andThen(
+      Effect.sync(() => runs++),
+      Effect.sleep("3 seconds")
+    )
+  const failing = DJobs.make("failing", { value: Schema.Int, retry: Schedule.recurs(0), onDead })
+  const { use } = yield* start(fleet, () => running(failing.worker(() => Effect.fail("no"))))
+  yield* Effect.andThen(use("a", Effect.andThen(failing.add(0), Effect.sleep(100))), Effect.sleep("10 seconds"))
+  expect(runs).toBe(1)
+})
+
+describe("a running job", () => {
+  for (const how of ["remove", "invalidate", "stop"] as const)
+    test(`is stopped by ${how}`, function* (fleet) {
+      const { done, run, seen, stop, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
+      yield* use("a", begin(20))
+      yield* how === "stop" ? stop : run<void, unknown>(Tenants[how]("a"))
+      yield* Effect.sleep("30 seconds")
+      expect([done, seen.open.size]).toEqual([[], 0])
+    })
+
+  test("is stopped when the last caller leaves after `invalidate`", function* (fleet) {
+    const { seen, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
+    yield* use("a", Effect.andThen(begin(20), Tenants.invalidate("a")))
+    expect(seen.open.size).toBe(0)
+  })
+
+  test("keeps a tenant open that has no directory", function* (fleet) {
+    class Plain extends Namespaces.Service<Plain>()("Plain", {
+      backend: (name: string) => Layer.succeed(Backend, fleet.server(name)),
+      layer: workers.worker((time) => Effect.sleep(time * 1000))
+    }) {}
+    yield* Effect.provide(Effect.andThen(Effect.provide(begin(30), Plain.get("a")), Effect.sleep(40_000)), Plain.layer)
+    expect(yield* fleet.directly("a")(jobs.counts)).toMatchObject({ waiting: 0, active: 0 })
+  })
+
+  test("keeps its tenant open in no other process, which takes over if its worker has left", function* (fleet) {
+    const { done, run, seen, Tenants } = yield* start(fleet, workers.worker)
+    const work = Effect.timeoutOption(
+      jobs.worker(() => Effect.never),
+      "30 seconds"
+    )
+    yield* Effect.forkScoped(fleet.directly("a")(Effect.andThen(jobs.add(0), work)))
+    yield* Effect.all([Effect.sleep(100), run(Tenants.wake("a")), Effect.sleep("5 seconds")])
+    expect([seen.openings, seen.open.size]).toEqual([["a"], 0])
+    yield* Effect.sleep("1 minute")
+    expect(done).toEqual(["a"])
+  })
+})
+
+describe("at maxBusy", () => {
+  test("the next tenant drains if the oldest has a long job", function* (fleet) {
+    const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 3 })
+    yield* web.create("b", "c", "d")
+    for (const [name, time] of Object.entries({ a: 900, b: 40, c: 40, d: 0 }))
+      yield* Effect.andThen(web.use(name, jobs.addMany(times(time, time, time))), Effect.sleep(2_000))
+    yield* Effect.sleep("90 seconds")
+    expect(begun.join("")).toMatch(/^abcbcc?d/)
+  })
+
+  test("half of the tenants keep taking jobs, however many wait", function* (fleet) {
+    const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 2 })
+    yield* web.create("b", "c", "d")
+    for (const [name, time] of Object.entries({ a: 900, b: 10, c: 0, d: 0 }))
+      yield* Effect.andThen(web.use(name, jobs.addMany(times(time, time))), Effect.sleep(1_500))
+    yield* Effect.sleep("10 seconds")
+    expect(begun).toEqual([..."abb"])
+  })
+
+  test("a tenant takes jobs for a caller", function* (fleet) {
+    const both: Application = (handler) => running(jobs.worker(handler, { concurrency: 2 }))
+    const { done, use, web } = yield* start(fleet, both, { maxBusy: 1 })
+    yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0)), Effect.sleep(10_000)])
+    yield* use("a", Effect.andThen(jobs.add(0), Effect.sleep(3_000)))
+    expect(done.toSorted()).toEqual(["a", "b"])
+  })
+
+  const Child = Workflow.make("Child", { payload: {}, idempotencyKey: () => "one" })
+  const children = Layer.merge(
+    Child.toLayer(() => Effect.void),
+    running(other.worker(() => Effect.void))
+  )
+  const calls = { job: Effect.andThen(other.add(0, { id: "1" }), other.awaitResult("1")), workflow: Child.execute({}) }
+  for (const [what, call] of Object.entries<Effect.Effect<unknown, unknown, any>>(calls))
+    test(`a handler gets the result of a ${what}`, function* (fleet) {
+      const application: Application = (handler) =>
+        running(jobs.worker((time) => Effect.andThen(handler(time), call))).pipe(
+          Layer.provide(Layer.provideMerge(children, WeftWorkflow.layer()))
+        )
+      const { done, web } = yield* start(fleet, application, { maxBusy: 1 })
+      yield* Effect.all([web.create("b"), web.use("a", begin(10)), web.use("b", begin(0)), Effect.sleep(20_000)])
+      expect(done).toEqual(["a", "b"])
+    })
+
+  const Track = Workflow.make("Track", { payload: {}, idempotencyKey: () => "one" })
+  /** With a long journal, a run stays in its worker during a short sleep. */
+  const polling = Effect.gen(function* () {
+    for (let i = 0; i < 70; i++) yield* Activity.make({ name: `step ${i}`, execute: Effect.void })
+    for (let i = 0; i < 9; i++) yield* DurableClock.sleep({ name: `sleep ${i}`, duration: "30 seconds" })
+  })
+  const tracking =
+    (body: typeof polling): Application =>
+    (handler) =>
+      Layer.provideMerge(
+        Layer.merge(
+          Track.toLayer(() => body),
+          workers.worker(handler)
+        ),
+        WeftWorkflow.layer()
+      )
+
+  for (const [where, body] of Object.entries({ "between steps": polling }))
+    test(`a tenant does not count while its run sleeps ${where}`, function* (fleet) {
+      const { done, seen, use, web } = yield* start(fleet, tracking(body), { maxWoken: 1, maxBusy: 1 })
+      yield* Effect.all([web.create("b"), use("a", Track.execute({}, { discard: true })), Effect.sleep(10_000)])
+      yield* web.use("b", begin(0))
+      expect([done, seen.open.has("a")]).toEqual([["b"], true])
+    })
+
+  test("a run that sleeps does not hold up a tenant that drains", function* (fleet) {
+    const { done, seen, use, web } = yield* start(fleet, tracking(polling), { maxBusy: 1 })
+    yield* use("a", Effect.andThen(Track.execute({}, { discard: true }), begin(10)))
+    yield* Effect.all([web.create("b"), web.use("b", begin(0)), Effect.sleep("15 seconds")])
+    expect([done, seen.open.size]).toEqual([["a", "b"], 0])
+  })
+})
+
+describe("a step that waits for data", () => {
+  const payments = DQueue.make("payments", { value: Schema.Int })
+  const Order = Workflow.make("Order", { payload: {}, idempotencyKey: () => "one" })
+  const order = Effect.andThen(Order.execute({}, { discard: true }), Effect.sleep("2 seconds"))
+  const engine = WeftWorkflow.layer()
+  /** `closing` closes after the workflow, and before its engine. */
+  const ordering =
+    (closing: Effect.Effect<unknown, unknown, Store> = Effect.sleep(100)): Application =>
+    (ship) => {
+      const execute = Effect.asVoid(Effect.orDie(Tx.transact(payments.take)))
+      const payment = Activity.make({ name: "payment", execute }).annotate(ClusterSchema.WithTransaction, true)
+      const layer = Order.toLayer(() => Effect.andThen(payment, Activity.make({ name: "ship", execute: ship(0) })))
+      return layer.pipe(Layer.provide(atClose(closing)), Layer.provideMerge(engine))
+    }
+
+  test("lets its tenant stay closed, until a request writes that data", function* (fleet) {
+    const { done, seen, use } = yield* start(fleet, ordering())
+    yield* Effect.andThen(use("a", order), Effect.sleep("1 minute"))
+    expect([seen.openings, seen.open.size]).toEqual([["a"], 0])
+    yield* Effect.andThen(use("a", payments.offer(1)), Effect.sleep("5 seconds"))
+    expect(done).toEqual(["a"])
+  })
+
+  for (const delay of [0, 60_000])
+    test(`sees what a finalizer writes, with a delay of ${delay} ms`, function* (fleet) {
+      const { done, use } = yield* start(fleet, ordering(payments.offer(1, { delay })))
+      yield* Effect.andThen(use("a", order), Effect.sleep(delay + 5_000))
+      expect(done).toEqual(["a"])
+    })
+
+  test("is taken over although the tenant closes as soon as it has opened", function* (fleet) {
+    const { done, use } = yield* start(fleet, ordering())
+    yield* Effect.all([use("a", order), fleet.directly("a")(payments.offer(1)), use("a", Effect.void)])
+    yield* Effect.sleep("5 seconds")
+    expect(done).toEqual(["a"])
+  })
+
+  test(
+    "is taken over from a process that has died",
+    function* (fleet) {
+      const dying = yield* start(fleet, ordering(), { idleTimeToLive: "1 day" })
+      yield* Effect.all([dying.use("a", order), dying.kill, fleet.directly("a")(payments.offer(1))])
+      const { done, seen } = yield* start(fleet, ordering())
+      yield* Effect.sleep("40 seconds")
+      expect([done, seen.open.size]).toEqual([["a"], 0])
+    },
+    "10 seconds"
+  )
+})
+
+const limited = DJobs.make("limited", { value: Schema.Number, rateLimit: { max: 1, per: "1 minute" } })
+const withLimit: Application = (handler) => running(limited.worker(handler))
+
+describe("a closed tenant", () => {
+  test("wakes when its rate limit ends, and not for a further job", function* (fleet) {
+    const { done, seen, web } = yield* start(fleet, withLimit)
+    yield* Effect.all([web.use("a", limited.addMany(times(0, 0))), Effect.sleep("10 seconds")])
+    seen.openings.length = 0
+    yield* Effect.all([web.use("a", limited.add(0)), Effect.sleep("115 seconds")])
+    expect([done.length, seen.openings.length, seen.open.size, fleet.logs]).toEqual([3, 2, 0, []])
+  })
+
+  for (const rateLimit of [null, { max: 2, per: 60_000 }, { max: 1, per: 19_000 }])
+    test(`wakes for the new limit ${JSON.stringify(rateLimit)}`, function* (fleet) {
+      const { done, web } = yield* start(fleet, withLimit)
+      yield* Effect.all([web.use("a", limited.addMany(times(0, 0))), Effect.sleep("10 seconds")])
+      yield* Effect.all([web.use("a", limited.setLimits({ rateLimit })), Effect.sleep("10 seconds")])
+      expect(done).toHaveLength(2)
+    })
+
+  test("retries `onDead` while its queue is paused", function* (fleet) {
+    let tries = 0
+    const onDead = () => Effect.suspend(() => (++tries < 6 ? Effect.fail("down") : Effect.void))
+    const failing = DJobs.make("failing", { value: Schema.Int, retry: Schedule.recurs(0), onDead })
+    const { use } = yield* start(fleet, () => running(failing.worker(() => Effect.fail("no"))))
+    yield* Effect.andThen(
+      use("a", Effect.all([failing.add(0), Effect.sleep(100), failing.pause])),
+      Effect.sleep(60_000)
+    )
+    expect(tries).toBe(6)
+  })
+})
+
+describe("after a clock was a year ahead", () => {
+  const ahead = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+    Clock.clockWith((clock) => {
+      const currentTimeMillisUnsafe = () => clock.currentTimeMillisUnsafe() + 365 * 86_400_000
+      const wrong = { ...clock, currentTimeMillisUnsafe, currentTimeMillis: Effect.sync(currentTimeMillisUnsafe) }
+      return Effect.provideService(self, Clock.Clock, wrong)
+    })
+
+  const work = {
+    "a delay": limited.add(0, { delay: "1 minute" }),
+    "a schedule": limited.repeat("tick", "1 minute", 0),
+    "a hold": Effect.andThen(limited.hold("1 minute"), limited.add(0)),
+    "a rate limit": limited.addMany(times(0, 0))
+  }
+  for (const [what, add] of Object.entries<Effect.Effect<unknown, unknown, Store>>(work))
+    test(`a closed tenant repairs ${what}`, function* (fleet) {
+      const before = Effect.flatMap(start(fleet, withLimit), ({ use }) =>
+        use("a", Effect.andThen(add, Effect.sleep(2_000)))
+      )
+      yield* ahead(Effect.scoped(before))
+      const { done } = yield* start(fleet, withLimit)
+      yield* Effect.sleep("130 seconds")
+      expect(done).toContain("a")
+    })
+
+  test("a process without workers wakes the tenant for a repair", function* (fleet) {
+    const { done, web } = yield* start(fleet, withLimit)
+    yield* Effect.all([ahead(fleet.directly("a")(work["a delay"])), web.use("a", Effect.void), Effect.sleep(65_000)])
+    expect(done).toEqual(["a"])
+  })
+})
