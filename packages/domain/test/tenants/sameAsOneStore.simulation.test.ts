@@ -51,6 +51,7 @@ const applicationOf = (prng: Prng, note: Note) => {
     queues.failing.worker(() => Effect.andThen(note("failing"), Effect.fail("no")))
   ]
   const duration = prng.pick([3_000, 40_000, 400_000])
+  const stepMillis = prng.pick([12_000, 100_000])
   const body = Effect.fnUntraced(function* ({ id, waits }: { id: number; waits: ReadonlyArray<typeof Wait.Type> }) {
     const execute = Effect.orDie(Tx.transact(Effect.flatMap(paid.has(id), Tx.check)))
     for (const [i, wait] of waits.entries()) {
@@ -58,7 +59,8 @@ const applicationOf = (prng: Prng, note: Note) => {
       if (wait === "sleep") yield* DurableClock.sleep({ name, duration })
       else if (wait === "signal") yield* DurableDeferred.await(approval)
       else yield* Activity.make({ name, execute }).annotate(ClusterSchema.WithTransaction, true)
-      yield* Activity.make({ name: `after ${name}`, execute: Effect.delay(note(wait, `${i} of ${id}`), 12_000) })
+      const rest = DurableClock.sleep({ name: `in ${name}`, duration: stepMillis })
+      yield* Activity.make({ name: `after ${name}`, execute: Effect.andThen(note(wait, `${i} of ${id}`), rest) })
     }
   })
   const running = Layer.effectDiscard(Effect.forkScoped(Effect.all(workers, { concurrency: "unbounded" })))
@@ -83,7 +85,7 @@ const requestsOf = (prng: Prng, { queues }: ReturnType<typeof applicationOf>, id
   const backlog = Array.from({ length: 3 }, () => ({ value: id }))
   const execution = () => {
     const workflow = prng.pick(workflows)
-    const payload = { id, waits: Array.from({ length: prng.between(1, 3) }, () => prng.pick(Wait.literals)) }
+    const payload = { id, waits: Array.from({ length: prng.between(2, 3) }, () => prng.pick(Wait.literals)) }
     const approve = Effect.flatMap(DurableDeferred.tokenFromPayload(approval, { workflow, payload }), (token) =>
       DurableDeferred.succeed(approval, { token, value: undefined })
     )
@@ -93,6 +95,7 @@ const requestsOf = (prng: Prng, { queues }: ReturnType<typeof applicationOf>, id
   const limits = prng.pick([{}, { rateLimit: null }, { rateLimit: { max: 1, per: 130_000 } }])
   const ticks = "30 */3 * * * *"
   return prng.pick([
+    execution,
     execution,
     execution,
     () => [first(queue.add(id, { delay: prng.pick([0, 3_000, 200_000]) }))],

@@ -217,7 +217,10 @@ describe("at maxBusy", () => {
         WeftWorkflow.layer()
       )
 
-  for (const [where, body] of Object.entries({ "between steps": polling }))
+  const inStep = (duration: Duration.Input) =>
+    Activity.make({ name: "step", execute: DurableClock.sleep({ name: "sleep", duration }) })
+  const sleepers = { "between steps": polling, "in a step": inStep("5 minutes"), "briefly in a step": inStep(30_000) }
+  for (const [where, body] of Object.entries(sleepers))
     test(`a tenant does not count while its run sleeps ${where}`, function* (fleet) {
       const { done, seen, use, web } = yield* start(fleet, tracking(body), { maxWoken: 1, maxBusy: 1 })
       yield* Effect.all([web.create("b"), use("a", Track.execute({}, { discard: true })), Effect.sleep(10_000)])

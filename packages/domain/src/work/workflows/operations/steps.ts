@@ -24,6 +24,7 @@ import { InWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
+import { localWork } from "../../jobs/worker/LocalWork.ts"
 import type { Coroutine } from "../run/Coroutine.ts"
 import type { Probe } from "../run/DataWaits.ts"
 import { allowsWork } from "../run/decisions/waitStatus.ts"
@@ -257,7 +258,8 @@ export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: 
   // Effect makes an activity of a short sleep. Inside a step it needs no entry, and so no name of its own.
   if (isTimer(activity.name) && Context.get(context, CurrentStep) !== undefined) {
     yield* run.patches.admit(labelOf("step", name))
-    return new Workflow.Complete({ exit: yield* Effect.exit(activity.execute) })
+    const sleep = localWork.get(run.shared.store.engine)?.track("sleeping", activity.execute) ?? activity.execute
+    return new Workflow.Complete({ exit: yield* Effect.exit(sleep) })
   }
   const exit = yield* run.outcome({ kind: "step", name, work: workOf(run, activity, context) }, activity)
   return new Workflow.Complete({ exit })
