@@ -35,7 +35,9 @@ await Effect.gen(function* () {
 
 const writeProgram = Effect.gen(function* () {
   const guide = "docs/guide/tenants.md"
-  let { code } = blocksOf(guide, readFileSync(join(root, guide), "utf8")).findLast(({ isRun }) => !isRun)!
+  let { code } = blocksOf(guide, readFileSync(join(root, guide), "utf8")).find((it) =>
+    it.code.includes("const server =")
+  )!
   for (const [long, short] of Object.entries(shortened)) {
     assert.lengthOf(code.split(long), 2, long)
     code = code.replace(long, short)
