@@ -1,7 +1,7 @@
 /** A command concerns what its caller could have seen, and reaches the present execution of a long loop. */
 import { assert } from "@effect/vitest"
 import { Effect, Logger, Option, Schedule, Schema, Stream } from "effect"
-import { Activity } from "effect/workflow"
+import { Activity, Workflow } from "effect/workflow"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
@@ -61,6 +61,16 @@ law("a resume in a backoff says that it does nothing", function* ({ log, note })
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
   yield* all(aWhile, Effect.provide(it.resume, logger), aWhile)
   assert.match(log.join("\n"), /^charge\n.*backoffs keep their ends$/)
+})
+
+law("each compensation sends its own resume, although a replay skips the finished ones", function* ({ log, note }) {
+  const charge = step("charge", all(note("charge"), Effect.fail("no")))
+  const other = yield* scenario(() => charge, { workflow: "Other", halts: true })
+  const undo = () => Effect.andThen(sleep("nap", 2_000), other.workflow.resume(other.id))
+  const book = (name: string) => Workflow.withCompensation(step(name, Effect.void), undo)
+  const it = yield* scenario(() => all(book("a"), book("b"), fails))
+  yield* all(other.work, other.start, it.work, Effect.flip(it.result), aWhile)
+  assert.lengthOf(log, 3)
 })
 
 law("a workflow resumes another once for each call, however often it is replayed", function* ({ log, note }) {

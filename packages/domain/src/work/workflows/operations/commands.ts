@@ -23,8 +23,10 @@ const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
 ) {
   if (run === undefined || (yield* CurrentStep) !== undefined)
     return yield* Effect.andThen(endDryRun, Tx.transact(yield* prepare))
-  const { history, journal, storage } = run
-  const name = idOf(history.newPath(run.coroutineOf(yield* Effect.fiber).path, what))
+  const { history, journal, state, storage } = run
+  // A replay skips the compensations that are done, so each one numbers its own commands.
+  const label = state._tag === "finalizing" ? `${what} (for ${state.undoes})` : what
+  const name = idOf(history.newPath(run.coroutineOf(yield* Effect.fiber).path, label))
   // The cast is right, because the name says which command has made the entry.
   if (journal.has("sent", name)) return journal.get("sent", name)!.value as A
   yield* endDryRun
