@@ -103,6 +103,14 @@ law("if a worker can't tell whether it has the patch, the command in the error h
   assert.deepStrictEqual(log, ["ship"])
 })
 
+law("a resume that is sent twice waives no patch", function* ({ does, log }) {
+  const [hint, old] = [Effect.ignore(declined("hint")), all(declined("pay 1"), does("pay 2"))]
+  const it = yield* released(all(hint, patched("approve", { before: { step: ["pay 1", "pay 2"] } }), old), halts)
+  yield* all(it.deploy(all(hint, old)), resumeWith(it, "pay 1"), aWhile, Effect.ignore(resumeWith(it, "pay 1")))
+  assert.include(yield* it.failure, 'without the patch "approve"')
+  assert.deepStrictEqual(log, [])
+})
+
 for (const what of ["comes before the failure", "is on the new path, too"])
   law(`no command waives a patch that ${what}`, function* ({ does, log }) {
     const isBefore = what.includes("before")

@@ -10,7 +10,7 @@ import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { bypassedPatches } from "./bypassedPatches.ts"
-import { type Halt, isFailure, type Ref, splitLabel } from "./entries.ts"
+import { choiceOf, type Halt, isFailure, type Ref, splitLabel } from "./entries.ts"
 import { type Executions, hasFailed, together } from "./Executions.ts"
 import { Journal } from "./Journal.ts"
 
@@ -69,7 +69,10 @@ export interface Resumed {
 }
 
 /** Lets any code pass the bypassed patches whose `before` has one of these names. Returns whether there are any. */
-const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref, names: ReadonlyArray<string>) {
+const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref, steps: ReadonlyArray<string>) {
+  // The name of a step that had failed only repeats the earlier resume, and says nothing about the workers' code.
+  const failed = (yield* journal.keys({ prefix: [...ref, "superseded"] })).map(([, , , label]) => choiceOf(label))
+  const names = steps.filter((step) => !failed.includes(step))
   const patches = bypassedPatches(new Journal(yield* journal.entries({ prefix: [...ref, "patch"] })))
   const named = patches.filter(([, { value }]) => value.next.some((each) => names.includes(splitLabel(each)[1])))
   for (const [name, { at, value }] of named)
