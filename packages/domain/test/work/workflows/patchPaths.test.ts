@@ -111,6 +111,14 @@ law("a resume that is sent twice waives no patch", function* ({ does, log }) {
   assert.deepStrictEqual(log, [])
 })
 
+law("a repeated step may bypass a patch in the fallback of its own code", function* ({ does, log }) {
+  let card: Code = Effect.fail("declined")
+  const it = yield* released(step("order", all(orWallet(Effect.suspend(() => card)), does("ship"))), halts)
+  card = Effect.void
+  yield* all(it.resume, aWhile)
+  assert.deepStrictEqual(log, ["ship"])
+})
+
 for (const what of ["comes before the failure", "is on the new path, too"])
   law(`no command waives a patch that ${what}`, function* ({ does, log }) {
     const isBefore = what.includes("before")

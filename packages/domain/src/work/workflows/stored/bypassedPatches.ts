@@ -9,6 +9,7 @@
  */
 import { type Entry, labelOf, prefixes, splitLabel, type TakenPatch } from "./entries.ts"
 import { Journal } from "./Journal.ts"
+import { waitNameOf } from "./WaitNames.ts"
 
 type Taken = readonly [name: string, Entry<"patch"> & { readonly value: TakenPatch }]
 
@@ -23,9 +24,11 @@ export const bypassedPatches = (journal: Journal): ReadonlyArray<Taken> =>
  * it may bypass any patch.
  */
 export const markBypassed = (journal: Journal, failures: ReadonlyArray<string>): void => {
-  const patches = takenPatches(journal).filter(
-    ([, { value }]) => value.bypass !== "waived" && (value.followsFailure || journal.has("reopened"))
-  )
+  // The code of a step may handle failures of which the journal knows nothing.
+  const repeatedSteps = failures.filter((label) => splitLabel(label)[0] === "step").map(waitNameOf)
+  const mayBeBypassed = ({ followsFailure, within }: TakenPatch) =>
+    followsFailure || repeatedSteps.some((step) => step === within) || journal.has("reopened")
+  const patches = takenPatches(journal).filter(([, { value }]) => value.bypass !== "waived" && mayBeBypassed(value))
   if (patches.length === 0) return
   for (const [name, { at, value }] of patches)
     journal.put("patch", name, { at, value: { ...value, bypass: "possible" } }, "now")
