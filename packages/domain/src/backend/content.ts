@@ -58,6 +58,10 @@ const partsOf = (value: object, mode: Mode): Parts => {
   return [Stamp.is(value) ? "Stamp" : "Opaque", fieldsOf(value, mode)]
 }
 
+/** Whether the fields of a value are its whole content. */
+export const isStructOrArray = (value: unknown): boolean =>
+  isObjectKeyword(value) && ["Struct", "Array"].includes(partsOf(value, "exact")[0])
+
 /** Makes a comparison. Two opaque objects need the same visible fields, and must pass `areOpaqueAlike`. */
 const comparison =
   (areOpaqueAlike: (a: object, b: object) => boolean) =>

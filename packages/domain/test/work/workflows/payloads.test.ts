@@ -179,11 +179,22 @@ class Money {
   }
 }
 
+const asMoney = SchemaTransformation.transform({ decode: (it: number) => new Money(it), encode: (it) => it.cents })
+const MoneyFromInt = Schema.Int.pipe(Schema.decodeTo(Schema.instanceOf(Money), asMoney))
+
+law("one field of a payload may contain both encrypted data and a class", function* () {
+  const schema = Schema.Struct({ lines: Schema.Array(Schema.Struct({ iban: Encrypted, money: MoneyFromInt })) })
+  const { differenceFrom } = yield* withVault(Payload.make(schema, { lines: [{ iban: 7, money: new Money(1) }] }))
+  const line = { iban: "7 old", money: 1 }
+  assert.isUndefined(yield* differenceFrom({ lines: [line] }))
+  for (const lines of [[], [line, line], [{ ...line, money: 2 }], [{ ...line, iban: "8 old" }]])
+    assert.strictEqual(yield* differenceFrom({ lines }), '"lines" differs')
+})
+
 test.effect("payloads are compared field by field, under today's Schema", () =>
   Effect.gen(function* () {
-    const asMoney = SchemaTransformation.transform({ decode: (it: number) => new Money(it), encode: (it) => it.cents })
     const schema = Schema.Struct({
-      money: Schema.Int.pipe(Schema.decodeTo(Schema.instanceOf(Money), asMoney)),
+      money: MoneyFromInt,
       currency: Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("EUR"))),
       memo: Schema.optionalKey(Schema.String)
     }).pipe(Schema.encodeKeys({ memo: "text" }))

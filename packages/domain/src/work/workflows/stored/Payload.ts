@@ -1,7 +1,7 @@
 /** The payload with which a parent starts a child, and its comparison with the payload in that child's journal. */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
-import { isSameValue } from "../../../backend/content.ts"
+import { isSameValue, isStructOrArray } from "../../../backend/content.ts"
 import * as Secrets from "../../../core/values/Secrets.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { jsonCodec } from "./outcomes.ts"
@@ -15,23 +15,48 @@ export interface Payload {
 /** Returns the fields of a payload under today's Schema, both decoded and encoded. */
 const read = Effect.fnUntraced(function* (schema: Schema.Constraint, json: Schema.Json) {
   const { decode, encode } = jsonCodec(schema)
-  const decoded: Record<string, unknown> = yield* decode(json)
-  const encoded: Record<string, unknown> = Object(Secrets.unlabelled(yield* encode(decoded)))
-  return { decoded, encoded }
+  const decoded: unknown = yield* decode(json)
+  return { decoded, encoded: Secrets.unlabelled(yield* encode(decoded)) }
 })
+
+/** A part of a payload. `encoded` is `undefined` if its JSON has no part of that name. */
+interface Forms {
+  readonly decoded: unknown
+  readonly encoded: unknown
+}
+
+const fieldOf = ({ decoded, encoded }: Forms, name: string): Forms => ({
+  decoded: Object(decoded)[name],
+  encoded: Object(encoded)[name]
+})
+
+const namesOf = (value: unknown) => Object.keys(Object(value)).sort()
+
+/** Whether both forms consist of the same fields, so that these can be compared one by one. */
+const hasFields = ({ decoded, encoded }: Forms): boolean =>
+  isStructOrArray(decoded) && isStructOrArray(encoded) && isSameValue(namesOf(decoded), namesOf(encoded), "exact")
 
 /**
  * A field is the same if either of its forms is. An encrypted field has other JSON each time, and only the JSON shows the
- * private fields of a class.
+ * private fields of a class. A struct or an array may contain both.
  */
+const isSame = (old: Forms, next: Forms): boolean =>
+  isSameValue(old.decoded, next.decoded, "asStored") ||
+  (old.encoded !== undefined && isSameValue(old.encoded, next.encoded, "asStored")) ||
+  (hasFields(old) &&
+    hasFields(next) &&
+    Array.isArray(old.decoded) === Array.isArray(next.decoded) &&
+    changedField(old, next) === undefined)
+
+const changedField = (old: Forms, next: Forms): string | undefined =>
+  [...new Set([...namesOf(old.decoded), ...namesOf(next.decoded)])].find(
+    (name) => !isSame(fieldOf(old, name), fieldOf(next, name))
+  )
+
 const difference = Effect.fnUntraced(
   function* (schema: Schema.Constraint, stored: Schema.Json, json: Schema.Json) {
     if (isSameValue(stored, json, "asStored")) return undefined
-    const [old, next] = [yield* read(schema, stored), yield* read(schema, json)]
-    const isSame = (name: string) =>
-      isSameValue(old.decoded[name], next.decoded[name], "asStored") ||
-      (name in old.encoded && isSameValue(old.encoded[name], next.encoded[name], "asStored"))
-    const field = Object.keys({ ...old.decoded, ...next.decoded }).find((name) => !isSame(name))
+    const field = changedField(yield* read(schema, stored), yield* read(schema, json))
     return field === undefined ? undefined : `${JSON.stringify(field)} differs`
   },
   Effect.orElseSucceed(() => "this code can't read the old one")
