@@ -1,6 +1,6 @@
 /** A step keeps its transaction, its Schemas and its name, wherever it is called. */
 import { assert } from "@effect/vitest"
-import { Effect, Schema } from "effect"
+import { Cause, Effect, Schema } from "effect"
 import { ClusterSchema } from "effect/cluster"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { storeError } from "../../../src/backend/errors.ts"
@@ -63,6 +63,16 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     const it = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))))
     yield* Effect.all([it.work, it.result])
     assert.deepStrictEqual(yield* balances, [-30, 0])
+  })
+
+  law(`in ${where}, a step waits for data although a library wraps its Tx.retry in an error`, function* () {
+    const funded = Effect.flatMap(wallet.get, (left) => Tx.check(left > 0))
+    const inOwnFiber = beside(funded, invoiced.get)
+    const execute = Effect.catchDefect(inOwnFiber, (cause) => Effect.fail(new Cause.UnknownError(cause)))
+    const it = yield* scenario(() => outer("pay", atomic("outer", step("check", execute))))
+    yield* all(it.work, it.start, aWhile)
+    assert.strictEqual(yield* it.state, "suspended")
+    yield* all(wallet.add(1), it.result)
   })
 
   law(`in ${where}, steps wait for data, and change one key concurrently`, function* () {

@@ -10,6 +10,7 @@ import * as Exit from "effect/Exit"
 import type * as Activity from "effect/workflow/Activity"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
+import { isBailout } from "../../../stm/kernel/bailouts.ts"
 import { compensationInside } from "../run/Wait.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { isTimer } from "../stored/entries.ts"
@@ -75,16 +76,15 @@ export const runInsideTransaction = Effect.fnUntraced(function* (
     return yield* encodeExit(activity, Exit.succeed(value))
   })
   const outcome = yield* Effect.catchCause(transactor ? transactor(body) : body, (cause) => {
+    // The transaction recognizes a `Tx.retry` by its identity, also inside an error.
+    if (isBailout(cause)) return Effect.failCause(cause)
     if (run.stalls(cause)) return abort(cause)
     const error = Cause.squash(cause)
     if (!hasBegun && isInvalidInput(error)) {
       const text = `The step "${activity.name}" can't have its own transaction inside ${describe(outer.label)}. Nothing was written. Give both the same WeftWorkflow.Transact, or move it out. Deploy, and resume. ${error.message}`
       return refuse(run, text)
     }
-    // Other causes stay as they are, because `Tx.retry` is one of them.
-    return cause.reasons.every(Cause.isFailReason)
-      ? encodeExit(activity, Exit.failCause(cause))
-      : Effect.failCause(cause)
+    return Cause.hasFails(cause) ? encodeExit(activity, Exit.failCause(cause)) : Effect.failCause(cause)
   })
   return yield* Effect.flatten(Effect.orDie(decodeExit(activity, outcome)))
 })
