@@ -75,6 +75,15 @@ for (const [where, outer] of Object.entries({ "a plain step": step, "a transacti
     yield* all(wallet.add(1), it.result)
   })
 
+  law(`in ${where}, a defect leads to no fallback without CaptureDefects`, function* () {
+    let debit: Code = Effect.die("bug")
+    const it = yield* scenario(() => outer("pay", orInvoice(atomic("debit", debit))), { escapes: true })
+    yield* all(it.work, it.start, aWhile)
+    debit = wallet.add(-30)
+    yield* it.result
+    assert.deepStrictEqual(yield* balances, [-30, 0])
+  })
+
   law(`in ${where}, steps wait for data, and change one key concurrently`, function* () {
     const debit = Effect.flatMap(wallet.addAndGet(-30), (left) => Tx.check(left >= 0))
     const it = yield* scenario(() => outer("pay", beside(atomic("a", debit), atomic("b", debit))))

@@ -8,6 +8,8 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Activity from "effect/workflow/Activity"
+import { CaptureDefects } from "effect/workflow/Workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import { isBailout } from "../../../stm/kernel/bailouts.ts"
@@ -69,6 +71,7 @@ export const runInsideTransaction = Effect.fnUntraced(function* (
     )
   if (!isTimer(activity.name)) yield* refuseCompensation(run)
 
+  const capturesDefects = Context.get((yield* WorkflowInstance).workflow.annotations, CaptureDefects)
   let hasBegun = false
   const body = Effect.gen(function* () {
     hasBegun = true
@@ -78,7 +81,7 @@ export const runInsideTransaction = Effect.fnUntraced(function* (
   const outcome = yield* Effect.catchCause(transactor ? transactor(body) : body, (cause) => {
     // The transaction recognizes a `Tx.retry` by its identity, also inside an error.
     if (isBailout(cause)) return Effect.failCause(cause)
-    if (run.stalls(cause)) return abort(cause)
+    if (run.stalls(cause) || (!capturesDefects && Cause.hasDies(cause))) return abort(cause)
     const error = Cause.squash(cause)
     if (!hasBegun && isInvalidInput(error)) {
       const text = `The step "${activity.name}" can't have its own transaction inside ${describe(outer.label)}. Nothing was written. Give both the same WeftWorkflow.Transact, or move it out. Deploy, and resume. ${error.message}`
