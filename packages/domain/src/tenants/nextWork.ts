@@ -19,6 +19,7 @@ import { isOfOtherProcess, recoverAbandoned } from "../data/sessions/SessionWatc
 import type { TxView } from "../stm/kernel/TxView.ts"
 import * as Operation from "../stm/operations/Operation.ts"
 import { Store } from "../stm/store/Store.ts"
+import { storedSchedules } from "../work/jobs/operations/repeat.ts"
 import type { JobMetadata } from "../work/jobs/stored/JobValue.ts"
 import { JobStates } from "../work/jobs/stored/states/JobStates.ts"
 import { controlsKey, controlsOf } from "../work/jobs/stored/limits/controls.ts"
@@ -36,6 +37,9 @@ const neverMillis = 100 * 365 * 86_400_000
 
 /** Most unreadable jobs that are skipped to find the next delayed one. A job behind more waits for their next try. */
 const maxSkippedJobs = 1_000
+
+/** Most schedules of a paused or held queue that wake its tenant. The others miss times, as during an outage. */
+const maxPausedSchedules = 100
 
 /** The next work of a queue. */
 export interface Work {
@@ -86,6 +90,12 @@ const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
   ]
 }
 
+/** Schedules add jobs during a pause, too. Returns the next times, except those that would be skipped. */
+const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
+  storedSchedules(tx, cells, maxPausedSchedules)
+    .filter((schedule) => !cells.isBusy(tx, schedule))
+    .map(({ id, metadata: { ready } }) => [id + ready, Math.floor(ready)])
+
 /**
  * The process that runs a job sets a wake-up when it closes the tenant, or dies. But its worker may run without `get`,
  * so the tenant also looks after the job, less and less often.
@@ -102,6 +112,7 @@ const workOf = (tx: TxView, cells: JobStates): Work => {
   const active = cells.listJobs(tx, "active", { limit: 1 })
   const entries = [
     ...(isPaused ? [] : firstJobs(tx, cells)).map(([id, millis]): Entry => [id, Math.max(millis, heldUntilMillis)]),
+    ...(isPaused || heldUntilMillis > now ? scheduledTimes(tx, cells) : []),
     ...active.map(({ id, metadata }): Entry => [id, nextLookAt(tx, metadata)]),
     ...cells.onDeadQueue.first(tx, 1).map(({ dueMillis, tag }): Entry => [tag + dueMillis, dueMillis])
   ]

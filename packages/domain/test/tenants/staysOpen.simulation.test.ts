@@ -306,6 +306,15 @@ describe("a closed tenant", () => {
       expect(done).toHaveLength(2)
     })
 
+  for (const [state, stop] of Object.entries({ paused: jobs.pause, held: jobs.hold("1 day") }))
+    for (const [overlap, count] of [["allow", 3] as const, ["skip", 1] as const])
+      test(`wakes for each job that a schedule adds to a ${state} queue: ${overlap}`, function* (fleet) {
+        const { seen, web } = yield* start(fleet, workers.worker)
+        yield* web.use("a", Effect.andThen(stop, jobs.repeat("tick", "5 minutes", 0, { overlap })))
+        yield* Effect.sleep("901 seconds")
+        expect([(yield* web.use("a", jobs.counts)).waiting, seen.openings.length]).toEqual([count, count])
+      })
+
   test("retries `onDead` while its queue is paused", function* (fleet) {
     let tries = 0
     const onDead = () => Effect.suspend(() => (++tries < 6 ? Effect.fail("down") : Effect.void))

@@ -100,14 +100,8 @@ export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedS
   cells.put(tx, before, { id, value, metadata: { ...metadata, state: "delayed", ready, schedule: stored } })
 }
 
-export const listSchedules = <A>(
-  queue: JobQueue<A>,
-  tx: TxView,
-  after: string | undefined,
-  limit: number
-): ReadonlyArray<JobSchedule<A>> => {
-  const { base, cells, ids } = queue
-  if (after !== undefined) ids.encode(cells.jobs, after)
+/** Returns schedules in the order of their ids. */
+export const storedSchedules = (tx: TxView, cells: JobCells, limit: number, after?: string) => {
   const { end, start } = keysAfter(cells.schedules)
   const found = tx
     .range({ start: after === undefined ? start : successor(start + encodePart(after)), end, limit })
@@ -117,7 +111,18 @@ export const listSchedules = <A>(
     tx,
     found.map((id) => [cells, id])
   )
-  const jobs = found.map((id) => cells.getJob(tx, id)!)
+  return found.map((id) => cells.getJob(tx, id)!)
+}
+
+export const listSchedules = <A>(
+  queue: JobQueue<A>,
+  tx: TxView,
+  after: string | undefined,
+  limit: number
+): ReadonlyArray<JobSchedule<A>> => {
+  const { base, cells, ids } = queue
+  if (after !== undefined) ids.encode(cells.jobs, after)
+  const jobs = storedSchedules(tx, cells, limit, after)
   tx.prefetch(cells.valueKeys(jobs), [])
   return base.values.convertAll(jobs, (job) => {
     const { id, metadata } = job
