@@ -1,18 +1,20 @@
 /** One opening of a tenant. When its last caller or its wake-up leaves, it stays open for as long as it has work. */
 import type * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { withoutYield } from "../stm/kernel/withoutYield.ts"
-import type { LocalWork } from "../work/jobs/worker/LocalWork.ts"
+import { LocalWork } from "../work/jobs/worker/LocalWork.ts"
 
 /** Time between two looks at a tenant that has work, in milliseconds. */
 export const lookMillis = 1_000
 
-export class OpenTenant<A> {
-  readonly context: Context.Context<A>
-  readonly work: LocalWork
+export class OpenTenant<A, E> {
+  /** The outcome of the opening. Workers may run jobs before that, while the rest of the Layer is built. */
+  readonly context = Deferred.makeUnsafe<Context.Context<A>, E>()
+  readonly work = new LocalWork()
   /** Above 0 while a caller is inside `get`, or the idle time after that lasts. */
   uses = 0
   /** Set by a wake-up. The tenant then also stays open for work that is due. */
@@ -21,17 +23,12 @@ export class OpenTenant<A> {
   keeper: Fiber.Fiber<void> | undefined
   private isInvalid = false
 
-  constructor(context: Context.Context<A>, work: LocalWork) {
-    this.context = context
-    this.work = work
-  }
-
   /** Gives the tenant's services to callers until the scope closes. It can't close meanwhile, so it stops draining. */
   readonly use = Effect.gen({ self: this }, function* () {
     yield* Effect.addFinalizer(() => Effect.sync(() => this.uses--))
     this.uses++
     this.work.enter("open")
-    return this.context
+    return yield* Deferred.await(this.context)
   })
 
   /** Closes the scope of a reference to this tenant. If there is work, a fiber in `scope` does so afterwards. */

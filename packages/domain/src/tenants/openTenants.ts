@@ -3,6 +3,7 @@
  * work is done (`OpenTenant.ts`).
  */
 import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -17,9 +18,12 @@ import { Backend } from "../backend/Backend.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store } from "../stm/store/Store.ts"
-import { LocalWork, localWork } from "../work/jobs/worker/LocalWork.ts"
+import { type LocalWork, localWork } from "../work/jobs/worker/LocalWork.ts"
 import { metricLabels } from "./metricLabels.ts"
 import { OpenTenant } from "./OpenTenant.ts"
+
+/** Set in the fibers of a tenant's Layer, to the work of that tenant. */
+const OwnWork = Context.Reference<LocalWork | undefined>("@weft/domain/OwnWork", { defaultValue: () => undefined })
 
 /** Builds the option `layer` on a tenant's store. Returns its services and the store. */
 export const buildLayer = <K, S, E, R>(
@@ -27,21 +31,22 @@ export const buildLayer = <K, S, E, R>(
   name: K,
   store: StoreShape,
   scope: Scope.Scope
-): Effect.Effect<Context.Context<Store | S>, E, Exclude<Exclude<R, Store>, Backend>> => {
-  localWork.set(store.engine, new LocalWork())
-  return layer === undefined
-    ? // Without the option, `S` is `never`.
-      Effect.succeed(Context.make(Store, store) as Context.Context<Store | S>)
-    : Effect.provideService(buildOnStore(layer, name, store, scope), Backend, store.engine.backend)
-}
+): Effect.Effect<Context.Context<Store | S>, E, Exclude<Exclude<R, Store>, Backend>> =>
+  Effect.flatMap(OwnWork, (work) => {
+    localWork.set(store.engine, work!)
+    return layer === undefined
+      ? // Without the option, `S` is `never`.
+        Effect.succeed(Context.make(Store, store) as Context.Context<Store | S>)
+      : Effect.provideService(buildOnStore(layer, name, store, scope), Backend, store.engine.backend)
+  })
 
 export interface OpenTenants<K, A, E> {
   /** The map for callers. Each of its entries is one reference to an open tenant. */
   readonly map: LayerMap.LayerMap<K, Store | A, E>
-  /** In the order in which they have opened. */
-  readonly byName: MutableHashMap.MutableHashMap<K, OpenTenant<Store | A>>
+  /** In the order in which they have begun to open. */
+  readonly byName: MutableHashMap.MutableHashMap<K, OpenTenant<Store | A, E>>
   /** Keeps a tenant open until the scope closes, without an idle time. */
-  readonly acquire: (name: K) => Effect.Effect<OpenTenant<Store | A>, E, Scope.Scope>
+  readonly acquire: (name: K) => Effect.Effect<OpenTenant<Store | A, E>, never, Scope.Scope>
 }
 
 /** Keeps the open tenants of the class `id`. `open` opens one by `buildLayer`, until its scope closes. */
@@ -52,33 +57,38 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
 ): Effect.fn.Return<OpenTenants<K, A, E>, never, R | Scope.Scope> {
   const context = yield* Effect.context<R>()
   const memoMap = Layer.CurrentMemoMap.forkOrCreate(context)
-  const byName = MutableHashMap.empty<K, OpenTenant<Store | A>>()
+  const byName = MutableHashMap.empty<K, OpenTenant<Store | A, E>>()
   const current = (name: K) => Option.getOrUndefined(MutableHashMap.get(byName, name))
   const openEntry = Effect.fnUntraced(function* (name: K, entry: Scope.Scope) {
     const scope = yield* Scope.fork(all)
     yield* Scope.addFinalizerExit(entry, (exit) => Scope.close(scope, exit))
     const labels = yield* Scope.provide(metricLabels(id, name), scope)
-    const built = yield* Effect.provideService(open(name, scope, memoMap), Metric.CurrentMetricAttributes, labels)
-    const tenant = new OpenTenant(built, localWork.get(Context.get(built, Store).engine)!)
+    const tenant = new OpenTenant<Store | A, E>()
     // The workers of a Layer may stop one after the other. None must start a job meanwhile.
     const beginClosing = Effect.sync(() => {
       tenant.work.enter("closing")
       if (current(name) === tenant) MutableHashMap.remove(byName, name)
     })
+    // A map keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this fiber, so
+    // another one does it.
+    const forget = Effect.forkDetach(invalidate(name), { startImmediately: true })
     MutableHashMap.set(byName, name, tenant)
-    return yield* Effect.as(Scope.addFinalizer(scope, beginClosing), tenant)
-  })
+    yield* open(name, scope, memoMap).pipe(
+      Effect.provideService(Metric.CurrentMetricAttributes, labels),
+      Effect.provideService(OwnWork, tenant.work),
+      Effect.tap(() => Scope.addFinalizer(scope, beginClosing)),
+      Effect.onError(() => (current(name) === tenant ? forget : Effect.void)),
+      Deferred.into(tenant.context),
+      Effect.forkIn(entry, { startImmediately: true })
+    )
+    return yield* Effect.as(Scope.addFinalizer(entry, beginClosing), tenant)
+  }, Effect.uninterruptible)
   // All namespaces have the same queues and functions, so only the annotation tells their logs apart. And a map would
   // add the services of a caller, such as its request, its locks or its transaction.
   const forTenant = <B, E2>(name: K, self: Effect.Effect<B, E2, R>) =>
     Effect.setContext(Effect.annotateLogs(self, "namespace", name), context)
-  const lookup = (name: K) =>
-    Effect.flatMap(Effect.scope, (entry) => forTenant(name, openEntry(name, entry))).pipe(
-      // A map keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this fiber, so
-      // another one does it.
-      Effect.tapCause(() => Effect.forkDetach(invalidate(name), { startImmediately: true }))
-    )
-  const tenants: RcMap.RcMap<K, OpenTenant<Store | A>, E> = yield* RcMap.make({ lookup })
+  const lookup = (name: K) => Effect.flatMap(Effect.scope, (entry) => forTenant(name, openEntry(name, entry)))
+  const tenants: RcMap.RcMap<K, OpenTenant<Store | A, E>> = yield* RcMap.make({ lookup })
   const acquire = Effect.fnUntraced(function* (name: K) {
     const reference = yield* Scope.make()
     let release = Scope.close(reference, Exit.void)

@@ -133,6 +133,22 @@ describe("a running job", () => {
     expect(seen.open.size).toBe(0)
   })
 
+  const opensSlowly: Application = (it) => Layer.merge(workers.worker(it), Layer.effectDiscard(Effect.sleep(2_000)))
+
+  test("outlasts a caller that leaves while the Layer is built", function* (fleet) {
+    const { done, seen, use, web } = yield* start(fleet, opensSlowly, { maxWoken: 0 })
+    yield* web.use("a", jobs.add(20))
+    yield* Effect.andThen(Effect.timeoutOption(use("a", Effect.void), 1_000), Effect.sleep("25 seconds"))
+    expect([done, seen.open.size]).toEqual([["a"], 0])
+  })
+
+  test("is stopped by an `invalidate` that came while the Layer was built", function* (fleet) {
+    const { begun, done, run, Tenants, use } = yield* start(fleet, opensSlowly, { maxWoken: 0 })
+    yield* Effect.forkScoped(use("a", begin(20)))
+    yield* Effect.all([Effect.sleep(1_000), run(Tenants.invalidate("a")), Effect.sleep("25 seconds")])
+    expect([begun, done]).toEqual([["a"], []])
+  })
+
   test("keeps a tenant open that has no directory", function* (fleet) {
     class Plain extends Namespaces.Service<Plain>()("Plain", {
       backend: (name: string) => Layer.succeed(Backend, fleet.server(name)),
