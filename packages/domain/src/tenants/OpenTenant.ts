@@ -36,6 +36,9 @@ export class OpenTenant<A, E> {
     const close = Scope.close(reference, Exit.void)
     // No job may start between the decision to close, and the first finalizer of the tenant.
     return Effect.gen({ self: this }, function* () {
+      // The close waits for the running jobs, and one of them may be the caller.
+      if (this.isInvalid && this.work.isRunning)
+        return yield* Effect.asVoid(Effect.forkIn(close, scope, { startImmediately: true, uninterruptible: true }))
       if (this.keeper || this.isInvalid || !(this.work.isRunning || this.hasDueWork)) return yield* close
       const keep = Effect.onExit(this.untilDone, () => {
         this.keeper = this.hasDueWork = undefined

@@ -130,6 +130,7 @@ describe("a running job", () => {
   test("is stopped when the last caller leaves after `invalidate`", function* (fleet) {
     const { seen, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
     yield* use("a", Effect.andThen(begin(20), Tenants.invalidate("a")))
+    yield* Effect.sleep("11 seconds")
     expect(seen.open.size).toBe(0)
   })
 
@@ -147,6 +148,14 @@ describe("a running job", () => {
     yield* Effect.forkScoped(use("a", begin(20)))
     yield* Effect.all([Effect.sleep(1_000), run(Tenants.invalidate("a")), Effect.sleep("25 seconds")])
     expect([begun, done]).toEqual([["a"], []])
+  })
+
+  test("ends if it is the last caller after `invalidate`", function* (fleet) {
+    const underGet: Application = (it) => workers.worker((time) => Effect.orDie(process.use("a", it(time))))
+    const process = yield* start(fleet, underGet)
+    yield* process.use("a", Effect.andThen(begin(5), process.Tenants.invalidate("a")))
+    yield* Effect.sleep("6 seconds")
+    expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
   })
 
   test("keeps a tenant open that has no directory", function* (fleet) {
