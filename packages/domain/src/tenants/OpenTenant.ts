@@ -3,7 +3,7 @@ import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { withoutYield } from "../stm/kernel/withoutYield.ts"
 import { LocalWork } from "../work/jobs/worker/LocalWork.ts"
@@ -58,9 +58,11 @@ export class OpenTenant<A, E> {
     }
   })
 
-  /** From now on, only callers keep the tenant open. */
-  invalidate(): void {
+  /** From now on, only callers keep the tenant open. Without any, the result waits until it has closed. */
+  invalidate(): Effect.Effect<unknown> {
+    const { keeper } = this
     this.isInvalid = true
-    this.keeper?.interruptUnsafe()
+    keeper?.interruptUnsafe()
+    return keeper === undefined ? Effect.void : Fiber.await(keeper)
   }
 }

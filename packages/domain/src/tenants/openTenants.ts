@@ -102,8 +102,9 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   const invalidate = Effect.fnUntraced(function* (name: K): Effect.fn.Return<void> {
     const tenant = current(name)
     yield* Effect.andThen(RcMap.invalidate(tenants, name), used.invalidate(name))
-    // This doesn't wait for the running jobs, because one of them may be the caller.
-    tenant?.invalidate()
+    const closed = tenant?.invalidate() ?? Effect.void
+    // The close waits for the fibers of the Layer, so these must not wait for it.
+    if ((yield* OwnWork) === undefined) yield* Effect.interruptible(closed)
   }, Effect.uninterruptible)
   const contextEffectOption = (name: K) => Effect.when(used.contextEffect(name), RcMap.has(tenants, name))
   // A map closes one entry after the other, and each may wait for its running jobs. This scope closes earlier.

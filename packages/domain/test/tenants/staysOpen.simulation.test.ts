@@ -158,6 +158,20 @@ describe("a running job", () => {
     expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
   })
 
+  test("has stopped when `invalidate` returns", function* (fleet) {
+    const { run, seen, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0, idleTimeToLive: 60_000 })
+    yield* Effect.andThen(use("a", begin(20)), run(Tenants.invalidate("a")))
+    expect(seen.open.size).toBe(0)
+  })
+
+  test("can invalidate its own tenant", function* (fleet) {
+    const invalidating: Application = (it) =>
+      workers.worker((time) => Effect.andThen(it(time), process.run(process.Tenants.invalidate("a"))))
+    const process = yield* start(fleet, invalidating)
+    yield* Effect.andThen(process.use("a", begin(1)), Effect.sleep("2 seconds"))
+    expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
+  })
+
   test("keeps a tenant open that has no directory", function* (fleet) {
     class Plain extends Namespaces.Service<Plain>()("Plain", {
       backend: (name: string) => Layer.succeed(Backend, fleet.server(name)),
