@@ -69,6 +69,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
       tenant.work.enter("closing")
       if (current(name) === tenant) MutableHashMap.remove(byName, name)
     })
+    const onClose = ({ engine }: StoreShape) => Effect.map(beginClosing, () => engine.fork(tenant.work.unblockClose))
     // A map keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this fiber, so
     // another one does it.
     const forget = Effect.forkDetach(invalidate(name), { startImmediately: true })
@@ -76,7 +77,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     yield* open(name, scope, memoMap).pipe(
       Effect.provideService(Metric.CurrentMetricAttributes, labels),
       Effect.provideService(OwnWork, tenant.work),
-      Effect.tap(() => Scope.addFinalizer(scope, beginClosing)),
+      Effect.tap((built) => Scope.addFinalizer(scope, onClose(Context.get(built, Store)))),
       Effect.onError(() => (current(name) === tenant ? forget : Effect.void)),
       Deferred.into(tenant.context),
       Effect.forkIn(entry, { startImmediately: true })

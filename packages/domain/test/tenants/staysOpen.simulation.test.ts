@@ -85,6 +85,14 @@ describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
     "2 minutes"
   )
 
+  test("runs for a finalizer that waits until the queue is empty", function* (fleet) {
+    const untilEmpty = Tx.transact(Effect.flatMap(jobs.counts, ({ waiting }) => Tx.check(waiting === 0)))
+    const flush = atClose(Effect.andThen(jobs.add(0), Effect.timeout(untilEmpty, "20 seconds")))
+    const { done, use } = yield* start(fleet, (it) => Layer.provide(flush, application(it)), { maxWoken: 0 })
+    yield* Effect.andThen(use("a", Effect.void), Effect.sleep("20 seconds"))
+    expect(done).toEqual(["a"])
+  })
+
   test("ends at maxBusy, and then the oldest tenant gives way", function* (fleet) {
     const { begun, seen, web } = yield* start(fleet, application, { maxBusy: 2 })
     yield* web.create("b", "c")

@@ -22,6 +22,9 @@ import type { JobLimits } from "../stored/limits/JobLimits.ts"
  */
 type Kind = "running" | "sleeping" | "awaiting"
 
+/** A close stops takes for at most this many milliseconds, because a finalizer may wait until a queue is empty. */
+const maxClosingMillis = 15_000
+
 export class LocalWork {
   /** The limits of each queue that has had a worker here. Those from the queue's options are not stored. */
   readonly limits = new Map<string, JobLimits>()
@@ -51,6 +54,11 @@ export class LocalWork {
   enter(state: LocalWork["state"]): void {
     if (this.state !== "closing") this.state = state
     this.updateLatches()
+  }
+
+  /** Run this while the tenant closes. */
+  get unblockClose(): Effect.Effect<never> {
+    return Effect.delay(this.track("awaiting", Effect.never), maxClosingMillis)
   }
 
   track<A, E, R>(kind: Kind, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
