@@ -6,7 +6,7 @@ import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import { DJobs, DQueue, Namespaces, Sessions, type Store, Tx } from "../../src/index.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
-import { type Fleet, type ProcessOptions, seconds, simulate } from "./Fleet.ts"
+import { type Fleet, type ProcessOptions, seconds, simulate, wakeUps } from "./Fleet.ts"
 
 type Body = (fleet: Fleet) => Generator<Effect.Effect<any, any, Scope.Scope>, void>
 
@@ -220,6 +220,26 @@ describe("at maxBusy", () => {
       yield* Effect.andThen(web.use(name, jobs.addMany(times(time, time))), Effect.sleep(1_500))
     yield* Effect.sleep("10 seconds")
     expect(begun).toEqual([..."abb"])
+  })
+
+  test("a process leaves its wake-ups to one that has room", function* (fleet) {
+    const { web } = yield* start(fleet, workers.worker, { maxBusy: 1 })
+    yield* Effect.all([web.create("b"), web.use("a", begin(100)), web.use("b", begin(0))])
+    const { done } = yield* start(fleet, workers.worker)
+    yield* Effect.sleep("15 seconds")
+    expect(done).toEqual(["b"])
+  })
+
+  test("two full processes make room, and don't pass a wake-up back and forth", function* (fleet) {
+    const both = yield* Effect.replicateEffect(start(fleet, workers.worker, { maxBusy: 1 }), 2)
+    const { web } = both[0]!
+    yield* web.create("0", "1")
+    for (const [i, { use }] of both.entries()) yield* use(`${i}`, Effect.andThen(begin(40), jobs.add(40)))
+    yield* Effect.andThen(web.use("a", begin(0)), Effect.sleep("20 seconds"))
+    const wakeUp = Effect.delay(web.run(wakeUps.jobs.counts), "2 seconds")
+    for (let i = 0; i < 5; i++) expect(yield* wakeUp).toMatchObject({ waiting: 1, active: 0 })
+    yield* Effect.sleep("15 seconds")
+    expect(both.flatMap(({ done }) => done)).toContain("a")
   })
 
   test("a tenant takes jobs for a caller", function* (fleet) {
