@@ -1,5 +1,5 @@
 /** The keys that jobs and steps give to other systems: where they differ, and what keeps them. */
-import { Effect, Layer, Schema, Stream } from "effect"
+import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -45,8 +45,8 @@ const backUp = Effect.map(Stream.runCollect(Backup.stream()), (chunks) =>
   Backup.restore(Stream.fromIterable(chunks), { replace: true })
 )
 
-const withoutDirectory = (stores: TappedStores, name: string, store = name, id = "Plain") => {
-  class Plain extends Namespaces.Service<Plain>()(id, { backend: (_: string) => stores.backend(store) }) {}
+const withoutDirectory = (stores: TappedStores, name: unknown, store = String(name), id = "Plain") => {
+  class Plain extends Namespaces.Service<Plain>()(id, { backend: (_: unknown) => stores.backend(store) }) {}
   return Effect.provide(Layer.provide(Plain.get(name), Plain.layer))
 }
 
@@ -177,6 +177,14 @@ describe("a tenant without a directory", () => {
     Effect.gen(function* () {
       stores.before("commit", "a", denied("Only for administrators"))
       expect(yield* withoutDirectory(stores, "a")(jobKey)).toMatchInlineSnapshot(`"1vjlckr0mvkio00r6gkob:fees:1"`)
+    }))
+
+  test("has the same keys under equal names, and others under another secret", (stores) =>
+    Effect.gen(function* () {
+      const [a, b] = [Redacted.make("a"), Redacted.make("b")]
+      const names = [a, b, { url: a, port: 1 }, { url: b, port: 1 }, { port: 1, url: a }]
+      const keys = yield* Effect.forEach(names, (name, i) => withoutDirectory(stores, name, `${i}`)(jobKey))
+      expect(keys.map((key) => keys.indexOf(key))).toEqual([0, 1, 2, 3, 2])
     }))
 
   test("still counts as empty, and keeps its keys when it gets the backup of another", (stores) =>

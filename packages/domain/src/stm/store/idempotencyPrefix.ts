@@ -7,6 +7,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Formatter from "effect/Formatter"
+import * as Predicate from "effect/Predicate"
+import * as Redacted from "effect/Redacted"
 import { descriptionsOf } from "../../backend/copies.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { idempotencyPrefix, restoreMarker } from "../../core/SystemKeys.ts"
@@ -36,10 +38,23 @@ const claims = /* @__PURE__ */ descriptionsOf<Claim>("idempotency prefix")
 // Only this module writes the cell.
 const decode = (value: Value | undefined) => value && (jsonOf(value) as Claim)
 
-/** The prefix is a hash of 96 bits, because a name may be long or private. */
-const claimOf = (owner: Owner, seed: string): Claim => {
-  const parts = [0, 1, 2].map((part) => murmur3(JSON.stringify([part, seed, owner.name])))
-  return { ...owner, prefix: parts.map((part) => part.toString(36).padStart(7, "0")).join("") }
+/** A hash of 96 bits. */
+const hashOf = (...values: ReadonlyArray<unknown>): string => {
+  const parts = [0, 1, 2].map((part) => murmur3(JSON.stringify([part, ...values])))
+  return parts.map((part) => part.toString(36).padStart(7, "0")).join("")
+}
+
+/** The prefix is a hash, because a name may be long or private. */
+const claimOf = (owner: Owner, seed: string): Claim => ({ ...owner, prefix: hashOf(seed, owner.name) })
+
+/** Formatting alone would make all `Redacted` names equal, and depend on the order of a record's fields. */
+const textOf = (name: unknown): string => {
+  if (typeof name === "string") return name
+  const format = (value: unknown) =>
+    Redacted.isRedacted(value) ? hashOf(Formatter.format(Redacted.value(value))) : Formatter.format(value)
+  if (!Predicate.isObject(name) || Object.getPrototypeOf(name) !== Object.prototype) return format(name)
+  const fields = Object.entries(name).map(([key, value]) => `${key}:${format(value)}`)
+  return fields.toSorted().join()
 }
 
 /** Decides which prefix holds. A tenant keeps its own when it joins a directory, or is adopted into that one again. */
@@ -65,7 +80,7 @@ export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): 
  */
 export const assignPrefixByName = (store: StoreShape, id: string, name: unknown): Effect.Effect<void> =>
   Effect.suspend(() => {
-    const claim = claimOf({ name: typeof name === "string" ? name : Formatter.format(name) }, id)
+    const claim = claimOf({ name: textOf(name) }, id)
     claims.set(store.engine, claim)
     const assign = Operation.make(Store, "tenant", (tx) => {
       tx.prefetch([restoreMarker, idempotencyPrefix], [])
