@@ -24,6 +24,7 @@ import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
 import { identityOf, originKey, originOf } from "@weft/domain/core/StoreIdentity"
 import { otherStore } from "@weft/domain/internal/client"
+import { DefaultLimits } from "@weft/domain/internal/DefaultLimits"
 
 export interface Options extends Settings {
   readonly limits?: Partial<Limits> | undefined
@@ -46,7 +47,8 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Lay
  */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
-  const store = yield* open(options, yield* MayCreate)
+  const limits = { ...(yield* DefaultLimits), ...options.limits }
+  const store = yield* open({ ...options, limits }, yield* MayCreate)
   yield* Effect.tryPromise({ try: () => keepToOwnStore(store, options), catch: asStoreError })
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   return Backend.of({

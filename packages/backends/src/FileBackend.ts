@@ -24,6 +24,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { feed, withProgress } from "@weft/domain/core/machine/MachineReads"
 import { ReadCacheBytes } from "@weft/domain/internal/client"
 import type * as StoreError from "@weft/domain/StoreError"
+import { DefaultLimits } from "@weft/domain/internal/DefaultLimits"
 import type { FileStore } from "./internal/file/FileStore.ts"
 import { open, retryWhileBusy } from "./internal/file/openStore.ts"
 import type { Journal } from "./internal/file/Presence.ts"
@@ -98,7 +99,7 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreEr
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   if (!(yield* MayCreate) && !existsSync(options.path)) return yield* noStore(`the file ${options.path}`)
-  const limits = MachineLimits.make(options.limits)
+  const limits = MachineLimits.make({ ...(yield* DefaultLimits), ...options.limits })
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))
   const cacheBytes = options.cacheBytes ?? (yield* ReadCacheBytes)

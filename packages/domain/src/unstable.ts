@@ -9,6 +9,8 @@
 
 // Stores: the types of commits, the rules that decide a commit, and the parts that most stores need.
 export * as Apply from "./core/commits/Apply.ts"
+export { DefaultLimits } from "./backend/DefaultLimits.ts"
+export * as LogAge from "./core/commits/LogAge.ts"
 export type {
   AskedId,
   Cell,

@@ -19,7 +19,9 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import { afterAll, describe, it } from "vitest"
 import { Backend } from "../src/backend/Backend.ts"
+import { DefaultLimits } from "../src/backend/DefaultLimits.ts"
 import type { StoreError } from "../src/backend/StoreError.ts"
+import { ageLaws } from "./backend/ageLaws.ts"
 import { cellLaws } from "./backend/cellLaws.ts"
 import { dependentLaws } from "./backend/dependentLaws.ts"
 import { changeLaws } from "./backend/changeLaws.ts"
@@ -87,6 +89,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
   epochs: epochLaws,
   limits: limitLaws,
   changes: changeLaws,
+  "old commits": ageLaws,
   durability: durabilityLaws,
   "read cache": readCacheLaws,
   channels: channelLaws,
@@ -179,7 +182,7 @@ const runLaw = <E>(
       Effect.sync(() => process.stderr.write(`replay: WEFT_SEED=${seed} npx vitest run ${file} -t "${law.name}"\n`))
     )
     return undefined
-  })
+  }).pipe(Effect.provideService(DefaultLimits, law.limits ?? {}))
 
 const withReopening = <E>(layerOrPlace: Layer.Layer<Backend, E> | Place<E>): Place<E> =>
   Layer.isLayer(layerOrPlace) ? { layer: layerOrPlace as Layer.Layer<Backend, E> } : (layerOrPlace as Place<E>)

@@ -30,5 +30,9 @@ describeUnless(without, "on Ceph", () => {
   }
 
   BackendSuite.suite("ceph, small limits", { methods: ["effect"], layer: () => place(BackendSuite.smallLimits) })
-  if (isFullScale) BackendSuite.suite("ceph", { methods: ["effect"], layer: () => place() })
+  BackendSuite.suite("ceph", {
+    methods: ["effect"],
+    themes: isFullScale ? undefined : ["old commits"],
+    layer: () => place()
+  })
 })

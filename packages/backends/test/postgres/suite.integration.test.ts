@@ -12,7 +12,10 @@ let namespaces = 0
 const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBackend.Options["limits"]): void =>
   BackendSuite.suite(name, {
     methods: ["effect"],
-    themes: runsAllSuites || limits !== undefined ? undefined : ["takes", "changes", "channels", "epochs", "turns"],
+    themes:
+      runsAllSuites || limits !== undefined
+        ? undefined
+        : ["takes", "changes", "old commits", "channels", "epochs", "turns"],
     layer: () => {
       const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollMillis: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))

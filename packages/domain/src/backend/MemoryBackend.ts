@@ -15,6 +15,7 @@ import { feed, type Log, read } from "../core/machine/MachineReads.ts"
 import { type Wanted, WaitingStreams } from "../core/machine/WaitingStreams.ts"
 import type { ChangesRequest, Change } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
+import { DefaultLimits } from "./DefaultLimits.ts"
 import { epochAfter } from "./epochAfter.ts"
 import { closedError } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
@@ -46,6 +47,9 @@ export const of = (machine: Machine): Backend["Service"] => ({
   sync: machine
 })
 
+const machineWith = (defaults: Partial<Limits>, options: Options): Machine =>
+  new Machine({ ...options, limits: { ...defaults, ...options.limits } })
+
 /**
  * Makes a Layer with its own store in memory.
  *
@@ -55,7 +59,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend> =>
   Layer.effect(
     Backend,
     Effect.gen(function* () {
-      const machine = new Machine(options)
+      const machine = machineWith(yield* DefaultLimits, options)
       yield* Effect.addFinalizer(() => Effect.sync(() => streamsOf(machine).close()))
       return Backend.of(of(machine))
     })
@@ -70,10 +74,13 @@ export const layer = (options: Options = {}): Layer.Layer<Backend> =>
 export const byName = (options: Options = {}): ((name: string) => Layer.Layer<Backend>) => {
   const stores = new Map<string, Backend["Service"]>()
   return (name) =>
-    Layer.sync(Backend, () => {
-      if (!stores.has(name)) stores.set(name, Backend.of(of(new Machine(options))))
-      return stores.get(name)!
-    })
+    Layer.effect(
+      Backend,
+      Effect.map(DefaultLimits, (defaults) => {
+        if (!stores.has(name)) stores.set(name, Backend.of(of(machineWith(defaults, options))))
+        return stores.get(name)!
+      })
+    )
 }
 
 const capabilities = (machine: Machine): Capabilities => ({

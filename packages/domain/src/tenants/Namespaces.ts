@@ -31,6 +31,7 @@ import { withMetricLabels } from "./metricLabels.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
 import { TenantStores } from "./TenantStores.ts"
 import { withDirectory } from "./withDirectory.ts"
+import { withTenantLimits } from "./tenantLimits.ts"
 
 /** Options of `Service`. */
 export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
@@ -148,7 +149,8 @@ const classOf = <K, S, E, R>(id: string, make: Effect.Effect<LayerMap.LayerMap<K
 
 const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, R, S, E2, R2>) => {
   const open = Effect.fnUntraced(function* (name: K, scope: Scope.Scope, memoMap: Layer.MemoMap) {
-    const built = yield* Layer.buildWithMemoMap(Store.layer(options.backend(name), options.store), memoMap, scope)
+    const layer = Store.layer(options.backend(name), options.store)
+    const built = yield* withTenantLimits(Layer.buildWithMemoMap(layer, memoMap, scope))
     yield* assignPrefixByName(Context.get(built, Store), id, name)
     return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })

@@ -16,6 +16,7 @@ import { onlyOutside } from "../stm/context/onlyOutside.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
 import { type Directory, type Identity, isRemoved, noSuchTenant } from "./Directory.ts"
 import * as marker from "./marker.ts"
+import { withTenantLimits } from "./tenantLimits.ts"
 
 interface Options<E, R> {
   readonly backend: (name: string) => Layer.Layer<Backend, E, R>
@@ -141,7 +142,7 @@ export class TenantStores<E, R, D> {
           return Scope.close(ofStore, Exit.void)
         })
       return { store, closeWith } satisfies Opened
-    })
+    }).pipe(withTenantLimits)
   }
 }
 

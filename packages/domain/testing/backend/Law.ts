@@ -22,6 +22,8 @@ export interface Law {
   readonly name: string
   /** Returns why the law does not apply to this store, or `undefined`. */
   readonly skip?: ((capabilities: Capabilities, context: LawContext) => string | undefined) | undefined
+  /** The store is opened with these as its `DefaultLimits`. */
+  readonly limits?: Partial<Limits> | undefined
   readonly run: (context: LawContext) => Effect.Effect<void, StoreError>
 }
 

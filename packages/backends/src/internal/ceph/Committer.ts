@@ -298,7 +298,10 @@ export class Committer {
   private async write({ delta, head, loadCount }: Awaited<ReturnType<Committer["validate"]>>, body: Uint8Array) {
     const { logReader, localState } = this.dependencies
     const { flushedTo, shards } = this.validLayout ?? head
-    const keep = localState.index.firstToKeep(localState.limits.recentCommits, this.options.maxLogBytes)
+    const { index, limits } = localState
+    const keep =
+      index.firstToKeep(limits.recentCommits, this.options.maxLogBytes) ??
+      index.firstByAge(delta.commits.at(-1)?.atMillis, limits.recentMillis)
     // Only flushed rows may be deleted, so the oldest row that stays is never later than `flushedTo`.
     const first = keep === undefined ? head.first : Math.max(head.first, Math.min(keep, flushedTo))
     const next: Head = {

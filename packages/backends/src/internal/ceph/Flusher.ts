@@ -71,7 +71,7 @@ export class Flusher {
     if (this.running !== undefined || this.isClosed) return
     const { flushedTo, seq } = localState.head
     const isPeriodic = seq % this.options.flushRows === 0
-    if (!isPeriodic && !backlog.isDue) return
+    if (!isPeriodic && !backlog.isDue && !this.hasOldRows) return
     // If the holder of the lease dies, another process normally takes over only after it has watched the lease for
     // `leaseMillis`. If no process lives that long, nobody would ever flush. So an overdue flush takes the lease at
     // once.
@@ -81,6 +81,13 @@ export class Flusher {
       // A failed flush loses nothing. The cells stay in the log, and the next flush copies them.
       .catch(() => {})
       .finally(() => (this.running = undefined))
+  }
+
+  /** Whether rows beyond the limit `recentMillis` stay in the log only because they are not flushed. */
+  private get hasOldRows(): boolean {
+    const { committer, localState } = this.dependencies
+    const { head, index, limits } = localState
+    return (index.firstByAge(index.last.atMillis, limits.recentMillis) ?? 0) > (committer.validLayout ?? head).flushedTo
   }
 
   /**
@@ -99,7 +106,7 @@ export class Flusher {
     const { backlog, committer, logReader } = this.dependencies
     // The last holder of the lease may have flushed just now.
     await logReader.catchUp()
-    if (!isPeriodic && !backlog.isDue) return
+    if (!isPeriodic && !backlog.isDue && !this.hasOldRows) return
     if (!(await this.flush())) return
     // Records the flush at once, instead of with the next commit of this process. That commit may be far off, and other
     // processes would meanwhile wait for the flush, or repeat it.

@@ -253,7 +253,7 @@ export class LocalState implements Apply.View {
   applyOwnCommit(delta: Apply.Delta, head: Head, bytes: number): void {
     for (const record of delta.commits) this.applyCommit(record, head.seq)
     this.recordOutcomes(delta.outcomes)
-    this.endRow(head.seq, head.version, bytes)
+    this.endRow(head.seq, head.version, bytes, delta.commits.at(-1)?.atMillis)
     this.setHead(head)
     this.markSafe(head.seq)
   }
@@ -285,7 +285,7 @@ export class LocalState implements Apply.View {
       this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
     }
     this.recordOutcomes(outcomes)
-    this.endRow(seq, version, body.length)
+    this.endRow(seq, version, body.length, commits.at(-1)?.atMillis)
   }
 
   private applyCommit(
@@ -303,10 +303,10 @@ export class LocalState implements Apply.View {
     }
   }
 
-  private endRow(seq: number, version: Version.Version, bytes: number): void {
+  private endRow(seq: number, version: Version.Version, bytes: number, atMillis: number | undefined): void {
     this.recent.trim()
     this.known.trim()
-    this.index.push({ seq, version, bytes })
+    this.index.push({ seq, version, bytes, atMillis })
     if (seq > this.head.flushedTo) this.unflushed.addRow(seq, bytes)
   }
 
@@ -331,6 +331,7 @@ export class LocalState implements Apply.View {
   }
 
   private recentAfter(version: Version.Version): RecentCommits {
-    return new RecentCommits(version, this.limits.recentCommits, this.limits.batchRequests, this.options.recentBytes)
+    const { batchRequests, recentCommits, recentMillis } = this.limits
+    return new RecentCommits(version, recentCommits, batchRequests, this.options.recentBytes, recentMillis)
   }
 }

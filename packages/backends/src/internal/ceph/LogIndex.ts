@@ -4,11 +4,16 @@
  */
 import * as Version from "@weft/domain/core/commits/Version"
 import { withEpoch } from "@weft/domain/core/StoreIdentity"
+import * as LogAge from "@weft/domain/core/commits/LogAge"
 
 interface LogEntry {
   readonly seq: number
   readonly version: Version.Version
   readonly bytes: number
+  /** The time of the row's last commit, if it has any. */
+  readonly atMillis: number | undefined
+  /** Counts the commits up to the end of this row. */
+  readonly commits: number
 }
 
 /**
@@ -35,12 +40,21 @@ export class LogIndex {
     return this.entries[0]!
   }
 
-  push(entry: LogEntry): void {
+  get last(): LogEntry {
+    return this.entries.at(-1)!
+  }
+
+  rowReaching(commits: number): LogEntry {
+    return this.entries.find((entry) => entry.commits >= commits)!
+  }
+
+  push(entry: Omit<LogEntry, "commits">): void {
     const last = this.entries.at(-1)?.version
     if (last === undefined) this.epochBounds = [entry.seq === 1 ? entry.version : Version.none]
     else if (Version.epochOf(entry.version) !== Version.epochOf(last))
       this.epochBounds = withEpoch(this.epochBounds, last, entry.version)
-    this.entries.push(entry)
+    const commits = last === undefined ? 0 : this.last.commits + commitsBetween(last, entry.version)
+    this.entries.push({ ...entry, commits })
     this.bytes += entry.bytes
   }
 
@@ -68,6 +82,13 @@ export class LogIndex {
       kept += commitsBetween(entries[from - 1]!.version, entries[from]!.version)
     }
     return from === 0 ? undefined : entries[from]!.seq
+  }
+
+  /** Like `firstToKeep`, for the limit `recentMillis`. */
+  firstByAge(nowMillis: number | undefined, recentMillis: number): number | undefined {
+    if (recentMillis === LogAge.unlimited || nowMillis === undefined) return undefined
+    const step = LogAge.nextStep<LogEntry>(this)
+    return step && LogAge.isOld(step.marginEnd.atMillis!, nowMillis, recentMillis) ? step.end.seq : undefined
   }
 
   /** Removes the rows before `seq`. */

@@ -263,7 +263,10 @@ export class FileStore implements Apply.View {
     const { unflushed } = this
     const body = this.writer.encode(deltas)
     const { bytesBefore, commits, seq, version } = this.log.next(this.version)
-    const toKeep = this.log.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
+    const newest = deltas.findLast((delta) => delta.commits.length > 0)?.commits.at(-1)
+    const toKeep =
+      this.log.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes) ??
+      (newest && this.log.firstByAge(newest.atMillis, this.limits.recentMillis))
     const isDue =
       unflushed.isStepDue(body.length) ||
       (toKeep !== undefined && toKeep > this.flushedTo) ||
@@ -454,7 +457,8 @@ export class FileStore implements Apply.View {
   }
 
   private recentAfter(version: Version.Version): RecentCommits {
-    return new RecentCommits(version, this.limits.recentCommits, this.limits.batchRequests, maxRecentKeyBytes)
+    const { batchRequests, recentCommits, recentMillis } = this.limits
+    return new RecentCommits(version, recentCommits, batchRequests, maxRecentKeyBytes, recentMillis)
   }
 
   /** Forgets cached cells and recent commits, which are invalid in a new epoch. Outcomes stay valid. */

@@ -6,8 +6,10 @@
  */
 import * as Version from "@weft/domain/core/commits/Version"
 import { maxPastEpochs, withEpoch } from "@weft/domain/core/StoreIdentity"
+import * as LogAge from "@weft/domain/core/commits/LogAge"
 import type { Database } from "./Database.ts"
 import type { LogPosition, LogRow } from "./LogRow.ts"
+import { decodeBatch } from "../shared/logCodec.ts"
 
 /**
  * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because each process
@@ -26,6 +28,8 @@ export class LogEnds {
   /** The `bytesBefore` of the next row. */
   private end = 0
   private callsSinceTrim = trimPeriodBatches
+  /** The time of the commit that `firstByAge` has last looked at. Until that is old, it needs no further search. */
+  private marginMillis = -Infinity
   /**
    * The versions at which epochs have begun and ended, in the format of `Place.epochBounds`. It has only the bounds
    * that the rows of the log still show.
@@ -99,6 +103,20 @@ export class LogEnds {
       isTooLarge ? this.firstWithin(0.9 * maxBytes) : 0
     )
     return seq > this.first.seq ? seq : undefined
+  }
+
+  /** Like `firstToKeep`, for the limit `recentMillis`. */
+  firstByAge(nowMillis: number, recentMillis: number): number | undefined {
+    if (recentMillis === LogAge.unlimited || !LogAge.isOld(this.marginMillis, nowMillis, recentMillis)) return undefined
+    const step = LogAge.nextStep<LogPosition>(this)
+    if (step === undefined) return undefined
+    this.marginMillis =
+      decodeBatch(this.database.logRow(step.marginEnd.seq).body, "ids").commits.at(-1)?.atMillis ?? nowMillis
+    return LogAge.isOld(this.marginMillis, nowMillis, recentMillis) ? step.end.seq : undefined
+  }
+
+  rowReaching(commits: number): LogPosition {
+    return this.database.logPositionFrom(this.newest((row) => row.commits < commits)!.seq + 1)
   }
 
   /** The oldest row from which on the log has at most `bytes`, or else the last row. */

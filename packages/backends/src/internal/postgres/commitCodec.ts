@@ -88,7 +88,9 @@ export const settingFields = [
   "recentCommits",
   "recentBytes",
   "deleteRangeKeys",
-  "keyBytes"
+  "keyBytes",
+  "recentMillis",
+  "certainCommits"
 ] as const
 
 /**

@@ -21,7 +21,8 @@ export class StreamLog {
   /** Begins with what the machine remembers. */
   constructor(machine: Machine) {
     const { lowWatermark } = machine.recent
-    this.recent = new RecentCommits(lowWatermark, machine.limits.recentCommits, 1)
+    const { recentCommits, recentMillis } = machine.limits
+    this.recent = new RecentCommits(lowWatermark, recentCommits, 1, defaultRecentBytes, recentMillis)
     for (let version = lowWatermark + 1; version <= machine.version; version++) this.add(machine.record(version))
   }
 
@@ -37,6 +38,7 @@ export class StreamLog {
       this.withoutValues = [...this.withoutValues.filter((each) => each > recent.lowWatermark), version]
     }
     recent.trim()
+    recent.trimByAge()
   }
 
   lacksValues(version: Version): boolean {

@@ -80,6 +80,8 @@ export interface Listener {
 export type Subscribe = (interest: Interest) => Effect.Effect<void, never, Scope.Scope>
 
 export interface ChangeSource {
+  /** How many commits the log keeps at any age. A quiet stream reports its progress in each quarter of them. */
+  readonly certainCommits?: number
   readonly readLog: (from: Version, interests: ReadonlyArray<Interest>) => Effect.Effect<LogPage, StoreError>
   /**
    * Reports new commits to `listener` while the store has streams. Whatever the interests, it must report each new
@@ -212,7 +214,7 @@ class Follower implements Listener {
    * Call it with a page that was read after they were made.
    */
   private begin(own: ReadonlyArray<Subscription>, page: LogPage): void {
-    const log = (this.log ??= new SparseLog(page.version))
+    const log = (this.log ??= new SparseLog(page.version, this.source.certainCommits))
     this.storeVersion = Math.max(this.storeVersion, page.version)
     for (const each of own) if (each.since === Infinity) each.since = Math.max(page.version, log.version)
     this.hasLog.openUnsafe()

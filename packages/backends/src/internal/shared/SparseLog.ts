@@ -27,11 +27,14 @@ export class SparseLog {
   version: Version
   /** As in `Progress`: of the store's log, and not of this one. */
   expiring: Version | undefined = undefined
+  /** Also of the store's log. */
+  readonly certainCommits: number
   private start: Version
   private readonly records = new Map<Version, CommitRecord>()
   private bytes = 0
 
-  constructor(version: Version) {
+  constructor(version: Version, certainCommits = Infinity) {
+    this.certainCommits = certainCommits
     this.version = version
     this.start = version
   }

@@ -57,7 +57,7 @@ import * as Writes from "./Writes.ts"
  * The number of the contract that these rules belong to. docs/internals/CONTRACT.md says what raises it. A store
  * refuses kinds of writes that are newer than its own number.
  */
-export const rules = 1
+export const rules = 2
 
 export type { Known, ClientView }
 

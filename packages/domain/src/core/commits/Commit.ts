@@ -221,7 +221,7 @@ export interface CommitRequest {
    */
   readonly base: Version
   /**
-   * The writer's `storeMillis`, in milliseconds since 1970. Only for readers of `changes`. No decision depends on it.
+   * The writer's `storeMillis`, in milliseconds since 1970. For readers of `changes`, and for the limit `recentMillis`.
    */
   readonly atMillis: number
   readonly reads: ReadonlyArray<ReadCheck>

@@ -6,6 +6,7 @@
  * request is not recorded.
  */
 import type { CommitId, CommitRequest, Refused, Take, Write } from "./Commit.ts"
+import * as LogAge from "./LogAge.ts"
 import { sizeOf as sizeOfWrite } from "./Writes.ts"
 import type { Key } from "../keys/Key.ts"
 import { stampLength } from "../keys/KeyCodec.ts"
@@ -27,6 +28,11 @@ export interface Limits {
   readonly clients: number
   /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. */
   readonly recentCommits: number
+  /**
+   * Later commits remove those that are older than this, in milliseconds. The last 256 always stay. Default: a day for
+   * the store of a tenant, and otherwise `Number.MAX_SAFE_INTEGER`, which means no limit.
+   */
+  readonly recentMillis: number
 }
 
 /** The default limits of a store. */
@@ -39,7 +45,8 @@ export const defaults: Limits = {
   deleteRangeKeys: 20_000,
   outcomesPerClient: 4096,
   clients: 10_000,
-  recentCommits: 16_384
+  recentCommits: 16_384,
+  recentMillis: LogAge.unlimited
 }
 
 /**

@@ -55,6 +55,8 @@ export class Machine implements Apply.View {
   private readonly epochListeners = new Set<() => void>()
   /** Version of the last commit that was reported to the listeners. */
   private lastReported: Version.Version = Version.none
+  /** The version after the last batch. */
+  private lastTrimmed: Version.Version = Version.none
   private isReporting = false
   private readonly recentBytes: number
 
@@ -172,6 +174,7 @@ export class Machine implements Apply.View {
     this.recent = this.makeRecent()
     for (const { atMillis, changes, id } of commits) this.recent.push(id, atMillis, changes)
     this.version = version
+    this.lastTrimmed = version
     this.outcomes.versionWatermark = versionWatermark
     for (const client of clients) this.outcomes.restore(client)
   }
@@ -253,8 +256,8 @@ export class Machine implements Apply.View {
   }
 
   private makeRecent(): RecentCommits {
-    const { batchRequests, recentCommits } = this.limits
-    return new RecentCommits(this.version, recentCommits, batchRequests, this.recentBytes)
+    const { batchRequests, recentCommits, recentMillis } = this.limits
+    return new RecentCommits(this.version, recentCommits, batchRequests, this.recentBytes, recentMillis)
   }
 
   /** Reports the batch's commits to the listeners, and forgets what exceeds the limits. */
@@ -266,6 +269,8 @@ export class Machine implements Apply.View {
     if (this.isReporting) return
     this.reportCommits()
     this.recent.trim()
+    if (this.version > this.lastTrimmed) this.recent.trimByAge()
+    this.lastTrimmed = this.version
   }
 }
 

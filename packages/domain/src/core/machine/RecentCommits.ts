@@ -9,6 +9,7 @@
  * The number of commits is limited, and so are the bytes of their keys and values, before and after each change.
  */
 import type { CommitId, CommitRecord, KeyChange, RecentKeys } from "../commits/Commit.ts"
+import * as LogAge from "../commits/LogAge.ts"
 import { listRecentKeys } from "./KeyLog.ts"
 import { cellOf } from "./Cells.ts"
 import type { Key } from "../keys/Key.ts"
@@ -37,7 +38,10 @@ const maxChangedKeys = 10_000
 
 export class RecentCommits {
   /** Commits kept after a trim. */
-  readonly maxCommits: number
+  private readonly maxCommits: number
+  private readonly recentMillis: number
+  /** Commits that the store keeps at any age. */
+  readonly certainCommits: number
   private readonly maxBytes: number
   /** Bytes of the kept commits. */
   bytes = 0
@@ -74,10 +78,18 @@ export class RecentCommits {
   private maxDeletions: number
 
   /** `kept` is the number of commits to keep after a trim. `slack` is how many more may arrive between two trims. */
-  constructor(version: Version, kept: number, slack: number, maxBytes: number = defaultRecentBytes) {
+  constructor(
+    version: Version,
+    kept: number,
+    slack: number,
+    maxBytes: number = defaultRecentBytes,
+    recentMillis: number = LogAge.unlimited
+  ) {
     this.version = version
     this.lowWatermark = version
     this.maxCommits = kept
+    this.recentMillis = recentMillis
+    this.certainCommits = LogAge.certainCommits({ recentCommits: kept, recentMillis })
     this.maxBytes = maxBytes
     this.maxDeletions = 2 * kept
     let maxSize = minSize
@@ -181,6 +193,15 @@ export class RecentCommits {
     )
       this.forgetOldest()
     if (this.deletedAt.length > this.maxDeletions) this.trimDeletions()
+  }
+
+  /** Forgets some commits if they are old (`LogAge.ts`). Call it once after each batch that has added commits. */
+  trimByAge(): void {
+    const end = this.lowWatermark + LogAge.stepCommits
+    if (this.recentMillis === LogAge.unlimited || this.version - end < LogAge.minCommits) return
+    const atMillis = this.atMillis[this.indexOf(end + LogAge.marginCommits)]!
+    if (!LogAge.isOld(atMillis, this.atMillis[this.indexOf(this.version)]!, this.recentMillis)) return
+    while (this.lowWatermark < end) this.forgetOldest()
   }
 
   /** Forgets the oldest commit. */

@@ -12,7 +12,7 @@ import type { RecentCommits } from "./RecentCommits.ts"
  * After this many commits, a waiting stream wakes even if it wants none of them, and reports the version that it has
  * reached. Otherwise the stream of a seldom written key would fall behind the commits that the store remembers, and a
  * client that lost its connection could not resume it. If the store keeps few commits, a stream wakes sooner: after a
- * quarter of the number that it keeps.
+ * quarter of the number that it keeps at any age.
  */
 export const maxSkippedCommits = 1024
 
@@ -20,7 +20,7 @@ export const maxSkippedCommits = 1024
 export type Wanted = Pick<ChangesRequest, "progress" | "ranges">
 
 /** What a store remembers of its last commits. */
-type Recent = Pick<RecentCommits, "keysOf" | "remembers" | "version"> & { readonly maxCommits?: number }
+type Recent = Pick<RecentCommits, "keysOf" | "remembers" | "version"> & { readonly certainCommits?: number }
 
 interface WaitingStream {
   readonly from: Version
@@ -78,7 +78,7 @@ export class WaitingStreams {
     // wake, and each finds its gap by itself.
     if (!recent.remembers(since)) return this.wakeAll(since)
     this.skippedCommits += version - since
-    const isProgressDue = this.skippedCommits >= Math.min(maxSkippedCommits, (recent.maxCommits ?? Infinity) / 4)
+    const isProgressDue = this.skippedCommits >= Math.min(maxSkippedCommits, (recent.certainCommits ?? Infinity) / 4)
     const after = Math.max(since, emptyTo)
     if (!isProgressDue && this.unfiltered.size === 0 && !this.isAnyWanted(recent, after)) return
     // A stream that wakes may read the store at once, which changes `recent`. So all streams that are due are collected

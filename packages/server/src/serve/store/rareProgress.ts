@@ -11,6 +11,7 @@ import * as Stream from "effect/Stream"
 import type { Backend, Capabilities } from "@weft/domain/Backend"
 import type { Change, ChangesRequest } from "@weft/domain/core/commits/Commit"
 import type { StoreError } from "@weft/domain/StoreError"
+import * as LogAge from "@weft/domain/core/commits/LogAge"
 
 /** A log that is full of large values has few commits. So a `Progress` is also due after this time, in milliseconds. */
 const progressMillis = 1000
@@ -45,7 +46,7 @@ export const progressPace = ({ limits }: Capabilities, clock: Clock.Clock, from:
   let sent = { version: from, millis: Number.NEGATIVE_INFINITY }
   return (version: number, isNeeded = false): boolean => {
     const millis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
-    const isOld = version >= sent.version + limits.recentCommits / 4 || millis >= sent.millis + progressMillis
+    const isOld = version >= sent.version + LogAge.certainCommits(limits) / 4 || millis >= sent.millis + progressMillis
     if (!isNeeded && !(isOld && version > sent.version)) return false
     sent = { version, millis }
     return true

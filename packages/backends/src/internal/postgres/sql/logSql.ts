@@ -5,6 +5,7 @@
  * A batch either keeps the lock of the store during its sync (`keeps_lock`), or frees it early and then writes a
  * *receipt*, a row that proves it durable (`syncSql.ts`).
  */
+import * as LogAge from "@weft/domain/core/commits/LogAge"
 import { field, settingFields } from "../commitCodec.ts"
 import { deleteLargeValues, saveLargeValues } from "../largeValues.ts"
 import { tagSql } from "../tags.ts"
@@ -19,8 +20,8 @@ const changeBytes = 36
  * Divides the limits of the log, in commits and in bytes, into so many parts. The condition holds if the batch crosses
  * from one part into the next.
  */
-const crosses = (parts: number): string => {
-  const [commits, bytes] = [setting.recentCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
+const crosses = (parts: number, maxCommits: string): string => {
+  const [commits, bytes] = [maxCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
   return `current_version / ${commits} > head.version / ${commits}
       or (head.total_bytes + log_bytes) / ${bytes} > head.total_bytes / ${bytes}`
 }
@@ -35,18 +36,33 @@ const isAlone = `head.durable = head.version
 /** The column `durable` of the new row: the version on which a reader who sees that row can rely. */
 const durableOnceVisible = "case when keeps_lock then current_version else head.durable end"
 
+const nowMillis = "commit_times[cardinality(commit_times)]"
+
+/** Sets `old_up_to` to the version up to which this batch forgets old commits, if it does (`LogAge.ts`). */
+const findOldRows = (schema: string): string => `
+    if ${setting.recentMillis} < ${LogAge.unlimited} and current_version - head.log_start >= ${LogAge.minCommits + LogAge.stepCommits} then
+      select step.version into old_up_to from (
+        select l.version from ${schema}.log l
+        where l.store = head.id and l.version >= head.log_start + ${LogAge.stepCommits} order by l.version limit 1
+      ) step
+      where current_version - step.version >= ${LogAge.minCommits} and (
+        select l.times[cardinality(l.times)] from ${schema}.log l
+        where l.store = head.id and l.version >= step.version + ${LogAge.marginCommits} order by l.version limit 1
+      ) not between ${nowMillis} - ${setting.recentMillis} and ${nowMillis} + ${setting.recentMillis};
+    end if;`
+
 /**
- * Deletes the oldest rows of the log. It runs once in a sixteenth of each limit, so that few batches pay for it. The
- * last row stays. So do the rows that are not durable yet, because readers need their old values. A large batch pushes
- * out only commits that were already reported as about to be forgotten (`Progress.expiring`).
+ * Deletes the oldest rows of the log. It runs if some are old, and once in a sixteenth of each other limit, so that few
+ * batches pay for it. The last row stays. So do the rows that are not durable yet, because readers need their old values.
+ * A large batch pushes out only commits that were already reported as about to be forgotten (`Progress.expiring`).
  */
-const trimLog = (schema: string): string => `
-    if ${crosses(16)} then${trimReceipts(schema)}
+const trimLog = (schema: string): string => `${findOldRows(schema)}
+    if old_up_to is not null or ${crosses(16, setting.recentCommits)} then${trimReceipts(schema)}
       with trimmed as (
         delete from ${schema}.log
         where store = head.id and version > head.log_start and version <= ${durableOnceVisible} and version < (
           select l.version from ${schema}.log l
-          where l.store = head.id and l.version > greatest(head.log_start, current_version - ${setting.recentCommits})
+          where l.store = head.id and l.version > greatest(head.log_start, old_up_to, current_version - ${setting.recentCommits})
             and l.total_bytes > head.total_bytes + least(log_bytes, ${setting.recentBytes} / 4) - ${setting.recentBytes}
           order by l.version limit 1
         )
@@ -63,14 +79,15 @@ const trimLog = (schema: string): string => `
  * each quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
  */
 export const tellListeners = (schema: string): string => `
-    if ${crosses(4)} then
+    if ${crosses(4, setting.certainCommits)} then
       perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
     end if;`
 
 export const logVariables = `
   freed_references bytea[];
   freed_bytes bigint;
-  log_bytes bigint;`
+  log_bytes bigint;
+  old_up_to bigint;`
 
 /**
  * Needs `logVariables`, and a variable for each further column. `remaining` has the values of the changed cells after the

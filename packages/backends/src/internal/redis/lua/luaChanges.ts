@@ -134,7 +134,7 @@ ${channelsLua}
   end
   -- A subscriber whose channels are quiet gets no messages, so the log could be trimmed beyond the last version that it
   -- knows. To prevent that, some batches also tell their version to all subscribers, on CHANNEL itself.
-  local step = math.ceil(RECENT_COMMITS / 4)
+  local step = math.ceil(CERTAIN_COMMITS / 4)
   local isLong = #followed > ${maxListedChannels}
   local tellsAll = isLong or isNewHistory or endsSegment or floor(version / step) > floor(versionBefore / step)
   if tellsAll then ends[#ends + 1] = '' end

@@ -37,6 +37,7 @@ import { maxNumber } from "@weft/domain/core/commits/Version"
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { fromCounter } from "@weft/domain/core/values/Value"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
+import * as LogAge from "@weft/domain/core/commits/LogAge"
 import { type Script, scriptOf } from "../connections/Connection.ts"
 import { channelEnd } from "../keys.ts"
 import { findOutcomeCodeLua, outcomeCodes, recordOutcomeLua } from "./luaClients.ts"
@@ -363,6 +364,7 @@ export const commitScript = ({ database, isCluster, limits, recentBytes }: Commi
   // A cluster gets `SPUBLISH`, because `PUBLISH` would send each message to all its nodes.
   const head = `local WINDOW, MAX_CLIENTS, MAX_DELETED = ${limits.outcomesPerClient}, ${limits.clients}, ${limits.deleteRangeKeys}
 local KEY_BYTES, RECENT_COMMITS, RECENT_BYTES = ${limits.keyBytes}, ${limits.recentCommits}, ${Math.min(recentBytes, Number.MAX_SAFE_INTEGER)}
+local RECENT_MILLIS, CERTAIN_COMMITS = ${limits.recentMillis}, ${LogAge.certainCommits(limits)}
 local CHANNEL = KEYS[2]${database === 0 ? "" : ` .. '${channelEnd(database)}'`}
 local PUBLISH, NUMSUB = ${isCluster ? "'SPUBLISH', 'SHARDNUMSUB'" : "'PUBLISH', 'NUMSUB'"}`
   const script = scripts.get(head) ?? scriptOf(head + bodyLua)

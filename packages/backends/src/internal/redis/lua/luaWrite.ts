@@ -5,6 +5,7 @@
  * It writes the cells, appends the batch to the log, publishes it, saves the outcomes of the clients, and returns the
  * response. `luaCommit.ts` sets the locals that it uses, and `keys.ts` describes the Redis keys.
  */
+import * as LogAge from "@weft/domain/core/commits/LogAge"
 import { maxEntryBytes } from "../redisError.ts"
 import { endBytes } from "./commitCodec.ts"
 import { publishLua } from "./luaChanges.ts"
@@ -12,7 +13,7 @@ import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
 import { openedLua } from "./luaEpoch.ts"
 import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
 import { endTurnLua } from "./luaTurns.ts"
-import { callInParts, digitsOf, meta, room, status } from "./scriptLayout.ts"
+import { callInParts, digitsOf, meta, recordHeader, room, status } from "./scriptLayout.ts"
 
 /** The streams are trimmed once in so many versions. */
 const versionsPerTrim = 64
@@ -73,6 +74,32 @@ const logSegments = 8
 /** The name of a field of META. No client has so long a name. */
 const segmentsField = String.raw`string.rep('\254', 256)`
 
+/** Another such field. It has the time of the commit that `ageLua` has last looked at. */
+const marginField = String.raw`string.rep('\253', 256)`
+
+const isOldLua = "not (math.abs(nowMillis - marginMillis) <= RECENT_MILLIS)"
+
+/**
+ * Forgets some commits if they are old (`LogAge.ts`). An entry may be large, so none is decoded until the time in
+ * `marginField` is old. The time of a commit is the last element of its record's header.
+ */
+const ageLua = String.raw`
+if RECENT_MILLIS < ${LogAge.unlimited} and version - kept >= ${LogAge.minCommits + LogAge.stepCommits} then
+  local nowMillis, marginMillis = records[#records][${recordHeader}], tonumber(call('HGET', META, ${marginField}))
+  if not marginMillis or ${isOldLua} then
+    local found = call('XRANGE', CHANGES, ${digitsOf(`kept + ${LogAge.stepCommits + LogAge.marginCommits}`)}, '+', 'COUNT', 1)
+    local batch = munpack(found[1][2][2])[2]
+    marginMillis = batch[#batch][${recordHeader}]
+    call('HSET', META, ${marginField}, marginMillis)
+    if ${isOldLua} then
+      kept = kept + ${LogAge.stepCommits}
+      call('XTRIM', CHANGES, 'MINID', ${digitsOf("kept + 1")})
+      call('XTRIM', TOUCHED, 'MINID', ${digitsOf("kept + 1")})
+    end
+  end
+end
+`
+
 /**
  * Appends the batch to the log, which consists of two Redis streams: CHANGES has the cells, and TOUCHED only the keys.
  * The store keeps the commits after the version `kept`.
@@ -120,7 +147,7 @@ if isNewHistory then
   call('XADD', TOUCHED, format('%.0f-1', versionBefore), '', mpack({}))
 end
 local endsSegment = false
-if version > versionBefore then ${cellsLua}${logLua} end
+if version > versionBefore then ${cellsLua}${logLua}${ageLua} end
 ${publishLua}
 if isNewHistory or ${meta.uses} > usesBefore then
   ${meta.version}, ${meta.kept}, ${meta.usedReserve} = version, kept, full and full.reserved or 0

@@ -1,0 +1,55 @@
+/**
+ * The rule by which a store forgets old commits (the limit `recentMillis`). `logSql.ts` and `luaWrite.ts` repeat it.
+ *
+ * Each batch that changes cells may forget the oldest `stepCommits` commits. It does so if `minCommits` stay, and if the
+ * first `marginCommits` of those are old, too. So the rule looks at the time of one commit, and needs no timer.
+ *
+ * All times are the `atMillis` of commits. So a store needs no clock, and its replicas agree.
+ */
+
+/** The value of `recentMillis` for a store that keeps commits of any age. */
+export const unlimited = Number.MAX_SAFE_INTEGER
+
+/** So many of the last commits stay, however old they are. */
+export const minCommits = 256
+
+/** One batch forgets so many commits. A store that logs whole batches rounds this up to the end of a batch. */
+export const stepCommits = 32
+
+/**
+ * So many old commits stay before the young ones. A stream hears of other keys' commits only now and then, so its position
+ * lags by up to a quarter of `minCommits`, and through a server by twice that. A burst after a quiet day must not give it a gap.
+ */
+export const marginCommits = minCommits / 2
+
+interface LogLimits {
+  readonly recentCommits: number
+  readonly recentMillis: number
+}
+
+/** How many commits a log keeps at any age, unless they are large. Streams report their progress in each quarter of that. */
+export const certainCommits = ({ recentCommits, recentMillis }: LogLimits): number =>
+  recentMillis < unlimited ? Math.min(recentCommits, minCommits) : recentCommits
+
+/** A time in the far future counts as old, and so does `NaN`. A commit by a wrong clock would otherwise keep all later ones. */
+export const isOld = (atMillis: number, nowMillis: number, recentMillis: number): boolean =>
+  !(Math.abs(nowMillis - atMillis) <= recentMillis)
+
+/** A log with a row for each batch. The `commits` of a row count those up to its end. */
+interface Rows<Row> {
+  /** The log has the commits after this row. */
+  readonly first: Row
+  readonly last: Row
+  /** Returns the oldest row that has at least this count. */
+  readonly rowReaching: (commits: number) => Row
+}
+
+/** Returns the row up to which a log forgets next, once the row `marginEnd` is old. `undefined` if the log is too short. */
+export const nextStep = <Row extends { readonly commits: number }>(
+  log: Rows<Row>
+): { readonly end: Row; readonly marginEnd: Row } | undefined => {
+  if (log.last.commits - log.first.commits < minCommits + stepCommits) return undefined
+  const end = log.rowReaching(log.first.commits + stepCommits)
+  if (log.last.commits - end.commits < minCommits) return undefined
+  return { end, marginEnd: log.rowReaching(end.commits + marginCommits) }
+}

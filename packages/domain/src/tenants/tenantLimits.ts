@@ -1,0 +1,6 @@
+/** The default limits of a tenant's store. A full log takes about 3 MB, which is far more than the data of most tenants. */
+import * as Effect from "effect/Effect"
+import { DefaultLimits } from "../backend/DefaultLimits.ts"
+
+/** Wrap the opening of the `Store`, too, because that opens the new place after a move. */
+export const withTenantLimits = Effect.provideService(DefaultLimits, { recentMillis: 86_400_000 })
