@@ -117,3 +117,21 @@ it("the workers of partitions have no timer", () => {
   })
   return stage.run(Effect.provide(program, Shards.layer), "1000 days")
 })
+
+it("a client's declared schedules make no call, and it still answers a challenge", () => {
+  const mails = DJobs.make("mails", { value: Schema.Int })
+  const stage = new Stage()
+  const setOf = (id: string) => [[{ id, times: "1 day", value: 1 }], { name: "shop" }] as const
+  const program = Effect.gen(function* () {
+    const [old, client] = [yield* stage.healthy, yield* stage.client({ mails })]
+    const declareOld = mails.declareSchedules(...setOf("old"))
+    yield* old.run(Effect.scoped(declareOld))
+    const declareNew = Collections.remote({ mails }).mails.declareSchedules(...setOf("new"))
+    yield* client.fork(Effect.scoped(Effect.andThen(declareNew, Effect.never)))
+    yield* Effect.sleep("1 minute")
+    expect(yield* callsDuring(stage, Effect.sleep("1 minute"))).toBe(0)
+    yield* old.run(Effect.scoped(Effect.andThen(declareOld, Effect.sleep("6 minutes"))))
+    expect(yield* old.run(mails.schedules())).toMatchObject([{ id: "new" }])
+  })
+  return stage.run(program)
+})

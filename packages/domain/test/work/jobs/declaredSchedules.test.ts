@@ -1,14 +1,18 @@
 /** Versions of an application declare their schedules side by side, each process 1 ms from the store, in simulated time. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
+import { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { unavailable } from "../../../src/backend/errors.ts"
-import { DJobs } from "../../../src/index.ts"
+import { DJobs, Migrations, Store } from "../../../src/index.ts"
 import { keepDeclared, type Look, maxUnansweredLooks } from "../../../src/work/jobs/operations/keepDeclared.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import { remote } from "../../support/FarStore.ts"
 import { makeProcesses } from "./model/processes.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })
@@ -100,7 +104,27 @@ test("after an outage, the other processes have five minutes again to answer a c
         overdue.push(last?.isOverdue === true)
         return fails ? Effect.fail(unavailable("The store is down")) : Effect.succeed({ digest: "v1", challenge: 1 })
       })
-    yield* keepDeclared("jobs", look, (loop) => loop)
+    yield* keepDeclared(
+      "jobs",
+      look,
+      () => Effect.never,
+      (loop) => loop
+    )
     yield* Effect.sleep("15 minutes")
     expect(overdue.indexOf(true)).toBeGreaterThanOrEqual(failingLook + maxUnansweredLooks)
   }))
+
+it("a set in force needs no timer, and is declared again when its cell is gone", () => {
+  const sim = new Sim({ seed: 1 })
+  const program = Effect.gen(function* () {
+    yield* jobs.declareSchedules([{ id: "kept", times: "1 day", value: 1 }], { name: "shop" })
+    yield* Effect.sleep("3 minutes")
+    const { timersSet } = sim
+    yield* Effect.sleep("10 minutes")
+    expect(sim.timersSet - timersSet).toBe(1)
+    yield* Effect.andThen(Migrations.reset(), Effect.sleep("20 seconds"))
+    expect(yield* jobs.schedules()).toHaveLength(1)
+  })
+  const store = Store.layer(Layer.succeed(Backend, remote(MemoryBackend.make())))
+  return sim.run(Effect.provide(Effect.scoped(program), store))
+})

@@ -12,19 +12,19 @@
  *   example, a release that deletes the schedule that was added last has an earlier set again. Its processes may not
  *   live long enough to win a challenge.
  *
- * While all processes agree, they only read the cell.
+ * While all processes agree, they only wait for the cell to change.
  *
  * These rules need processes that stay, but a tenant closes, and misses releases. So a tenant of a directory takes only
  * the empty set, which needs no challenge there.
  */
 import { invalidInput } from "../../../backend/errors.ts"
-import { fromBytes } from "../../../core/keys/Key.ts"
+import { fromBytes, type Key } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { tenantMarker } from "../../../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import { withSchemaNumber } from "../../../core/values/ValueCodec.ts"
-import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { JobCells } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import type { StoredSet } from "../stored/times/StoredSchedule.ts"
@@ -106,6 +106,23 @@ const apply = <A>(
   return [...ids]
 }
 
+const keyOfSet = <A>({ cells, ids }: JobQueue<A>, set: string): Key => {
+  ids.encode(cells.jobs, set)
+  return cells.scheduleSets + encodePart(set)
+}
+
+const storedSet = (tx: TxView, key: Key): StoredSet | undefined => {
+  const cell = tx.get(key)
+  // The cast is right, because only `declareSchedules` and imports write the cell.
+  return cell && (jsonOf(cell) as StoredSet)
+}
+
+/** Waits while the set with this digest is in force, and has no challenge to answer. */
+export const untilContested = <A>(queue: JobQueue<A>, tx: TxView, set: string, digest: string): void => {
+  const stored = storedSet(tx, keyOfSet(queue, set))
+  if (stored?.digests.at(-1) === digest && !stored.isChallenged) throw retry
+}
+
 /**
  * Applies the rules above once. A process calls this when it starts, with `last` as `undefined`, and then again and
  * again with what it has last learned.
@@ -117,15 +134,12 @@ export const declareSchedules = <A>(
   schedules: ReadonlyArray<DeclaredSchedule<A>>,
   last: Look | undefined
 ): Standing => {
-  const { base, cells, ids } = queue
-  ids.encode(cells.jobs, set)
-  const key = cells.scheduleSets + encodePart(set)
+  const { base, cells } = queue
+  const key = keyOfSet(queue, set)
   tx.prefetch([key, tenantMarker], [])
   const isTenant = tx.get(tenantMarker) !== undefined
   if (isTenant && schedules.length > 0) throw refusedInTenant(cells.name)
-  const cell = tx.get(key)
-  // The cast is right, because only this function and imports write the cell.
-  const stored = cell && (jsonOf(cell) as StoredSet)
+  const stored = storedSet(tx, key)
   const write = (next: StoredSet) => {
     // Without a stored schema, a queue that has no jobs would be missing from the catalog and from exports.
     base.values.registerCollection(tx)

@@ -1,7 +1,9 @@
 /**
- * The caller's side of `declareSchedules`. It declares a set of schedules, and then asks every 15 seconds whether that
- * set is in force. One such question is a *look*. If another set is in force, the process opens a *challenge*, which it
- * wins unless a process with that other set answers. `declaredSchedules.ts` has the rules.
+ * The caller's side of `declareSchedules`. It declares a set of schedules, and waits until another process contests
+ * it. While they disagree, it asks every 15 seconds whether its set is in force. One such question is a *look*.
+ *
+ * If another set is in force, the process opens a *challenge*, which it wins unless a process with that other set
+ * answers. `declaredSchedules.ts` has the rules.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */
@@ -11,7 +13,7 @@ import type * as Scope from "effect/Scope"
 import { isNoSuchTenant } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 
-/** The time between two looks of a process, in milliseconds. */
+/** The least time between two looks of a process, in milliseconds. */
 export const lookIntervalMillis = 15_000
 
 /**
@@ -31,6 +33,7 @@ export type Look = typeof Look.Type
 export const keepDeclared = Effect.fnUntraced(function* <R>(
   queue: string,
   look: (last: Look | undefined) => Effect.Effect<Standing, StoreError, R>,
+  untilContested: (digest: string) => Effect.Effect<void, StoreError, R>,
   detach: (self: Effect.Effect<never, never, R>) => Effect.Effect<never, never, R>
 ): Effect.fn.Return<void, StoreError, R | Scope.Scope> {
   const label = `Job queue ${JSON.stringify(queue)}`
@@ -44,6 +47,8 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
   let unanswered = 0
   if (last.challenge !== undefined) yield* log(last)
   const again = Effect.gen(function* () {
+    // If the wait fails, the look reports why.
+    if (last.challenge === undefined) yield* Effect.ignore(untilContested(last.digest))
     yield* Effect.sleep(lookIntervalMillis)
     const before = last
     last = yield* look({ ...before, isOverdue: unanswered + 1 >= maxUnansweredLooks })

@@ -408,7 +408,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Errors: those of `repeat`. `InvalidInput` without a `name`, and in a tenant of a directory unless the list is
    *   empty. It can't run inside a transaction.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
-   * - Cost: one commit with all schedules. Then 2 reads every 15 seconds, and 1 write while the processes disagree.
+   * - Cost: one commit with all schedules. Then nothing while the processes agree, and otherwise 2 reads and 1 write every
+   *   15 seconds.
    */
   readonly declareSchedules: (
     schedules: Iterable<DeclaredSchedule<A>>,
