@@ -21,7 +21,7 @@ import type { Keyed } from "./MapTypes.ts"
  * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
  * not cover the functions that they call.
  */
-const codeOf = (functions: ReadonlyArray<unknown>): number =>
+export const codeOf = (functions: ReadonlyArray<unknown>): number =>
   murmur3(
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
@@ -51,6 +51,8 @@ const hashesOf = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
       ([name, named]) => [name, codeOf(named.map(({ isConstant, text }) => (isConstant ? text : "varies")))]
     )
   )
+
+export const defaultHashesOf = (codec: Codec<any>): DefaultHashes => hashesOf(defaultsOf(codec))
 
 /** Returns the defaults that count in a store: those of the map's Schema, and those of its migrations' old Schemas. */
 const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) => {
@@ -86,7 +88,7 @@ export const codeOfIndex = (base: Collection<any>, { fields, of, sum }: Keyed<an
     return {
       code: codeOf([...functions, ...needed.map(({ text }) => text), ...conversions]),
       codeWithoutMigrations: codeOf([...functions, ...lasting.map(({ text }) => text)]),
-      defaults: { ...hashesOf(defaultsOf(base.codec!)), ...hashesOf(needed) },
+      defaults: { ...defaultHashesOf(base.codec!), ...hashesOf(needed) },
       neededDefaults: needed.map(({ name }) => name)
     }
   }

@@ -51,6 +51,9 @@ const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
   return all
 })
 
+const hasServedIn = ({ registry }: Indexes, tx: TxView, { id }: Index): boolean =>
+  registry.stateOf(tx, id) === "ready" && registry.definitionOf(tx, id)?.mayHaveFlaws !== true
+
 /** Returns the generation that a declared index has or would get. */
 const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
   const { base, key, registry } = map
@@ -59,7 +62,7 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
     const index = stored ?? openCells(base, key, registry.plan(tx, declared).generation, declared.options)
     const isReady = registry.stateOf(tx, index.id) === "ready"
     const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
-    const hasServed = isReady && registry.definitionOf(tx, index.id)?.mayHaveFlaws !== true
+    const hasServed = hasServedIn(map, tx, index)
     const isDoubted = isReady && registry.needsVerification(tx, index.id, declared)
     return { declared, index, isReady, hasServed, isComplete, isDoubted }
   })
@@ -139,4 +142,21 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
     map.operation((tx) => registry.list(tx).filter((each) => isLeftBehind(map, tx, each, all, limit)))
   )
   return [...problems, ...left.map((generation) => leftBehind(map, generation))]
+})
+
+/** For a map whose indexes are open and complete: returns the problems that stop a start. It makes no pass over the entries. */
+export const recordedProblems = Effect.fnUntraced(function* (map: Indexes) {
+  const doubted = yield* map.operation((tx) =>
+    map.declared
+      .flatMap(({ definition }) => map.usedIn(tx, definition.name) ?? [])
+      .filter((index) => index.mismatch !== undefined || !hasServedIn(map, tx, index))
+  )
+  const problems: Array<IndexProblem> = []
+  for (const index of doubted) {
+    if (index.mismatch !== undefined) problems.push({ kind: "changed", message: index.mismatch.reason.message })
+    else
+      for (const message of [...(yield* storedFlaws(map, index))].slice(0, maxListedFlaws))
+        problems.push({ kind: "flawed", message })
+  }
+  return problems
 })

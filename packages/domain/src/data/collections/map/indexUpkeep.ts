@@ -14,9 +14,10 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyOutside } from "../../../stm/context/onlyOutside.ts"
 import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts"
 import type { IndexCells } from "./IndexCells.ts"
+import { codeOf } from "./indexCode.ts"
 import { checkFlaws, hasBacklog, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
-import { findProblems, type IndexProblem } from "./indexProblems.ts"
+import { findProblems, type IndexProblem, recordedProblems } from "./indexProblems.ts"
 import type { Declared } from "./IndexRegistry.ts"
 import { findDifferences, markVerified, needsNewVersion, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
@@ -140,6 +141,16 @@ export class IndexUpkeep {
   /** Compares the declared indexes with the store. Only reads. */
   problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
     return outsideTransactions(findProblems(this.indexes.toCheck(), verification))
+  }
+
+  /** What `untilReady` has found that must stop a start. */
+  get recordedProblems(): Work<ReadonlyArray<IndexProblem>> {
+    return outsideTransactions(recordedProblems(this.indexes))
+  }
+
+  /** The definition of each declared index, with the fingerprint of its functions. */
+  get declarations(): ReadonlyArray<unknown> {
+    return this.indexes.declared.map(({ definition, options }) => [definition, codeOf([options.of, options.sum])])
   }
 
   /**

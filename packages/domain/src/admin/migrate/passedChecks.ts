@@ -1,0 +1,84 @@
+/**
+ * Remembers in a tenant's store which releases have passed `layerCheck`. A tenant opens for each sparse visit, and the
+ * request would otherwise wait for 2,000 entries of each collection.
+ *
+ * One cell has the latest digests of each collection. A digest covers what the release declares, and the other Schemas that
+ * stored values may have. So the entries are checked again once another release has written under a new Schema. The cell
+ * is in no backup, so that happens after a restore, too.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
+import { passedChecks, restoreMarker } from "../../core/SystemKeys.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Collection } from "../../data/collections/base/Collection.ts"
+import * as Description from "../../data/collections/base/Description.ts"
+import { codeOf, defaultHashesOf } from "../../data/collections/map/indexCode.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
+import { refuseDuringRestore } from "../../stm/store/restoreMarker.ts"
+import { Store } from "../../stm/store/Store.ts"
+import { localWork } from "../../work/jobs/worker/LocalWork.ts"
+import type { Inspected } from "./mismatches.ts"
+
+/** Most digests of one collection. Several services and releases may open a tenant in turns. */
+const maxDigests = 8
+
+type Digests = Map<string, ReadonlyArray<number>>
+
+const digestsIn = (tx: TxView): Digests => {
+  const cell = tx.get(passedChecks)
+  // Only this module writes the cell.
+  return new Map(cell && (jsonOf(cell) as Array<[string, ReadonlyArray<number>]>))
+}
+
+const declarationOf = ({ codec, registration }: Collection<any>) => [
+  registration.text,
+  codec && defaultHashesOf(codec),
+  registration.migrations.map((each) => [each.shape, each.isBack, codeOf([each.up]), defaultHashesOf(each.codec)])
+]
+
+const digestOf = ({ collection, collections, found }: Inspected, extent: unknown): number => {
+  const otherSchemas = found.map(({ comparison: { inUse, own } }) =>
+    inUse.filter(({ number }) => number !== own?.number).map(({ shape }) => shape)
+  )
+  const indexes = Description.of(collection)?.indexUpkeep?.declarations
+  return murmur3(JSON.stringify([collections.map(declarationOf), indexes, otherSchemas, extent]))
+}
+
+const isInTenant = ({ collections }: Inspected): boolean => collections[0]!.store.key === Store.key
+
+const record = (passed: ReadonlyArray<Inspected>, extent: unknown) =>
+  Operation.make(Store, "layerCheck", (tx) => {
+    tx.prefetch([restoreMarker, passedChecks], [])
+    refuseDuringRestore(tx)
+    const digests = digestsIn(tx)
+    for (const each of passed) {
+      const { name } = each.collection
+      digests.set(name, [...new Set(digests.get(name)).add(digestOf(each, extent))].slice(-maxDigests))
+    }
+    tx.set(passedChecks, jsonValue([...digests]))
+  })
+
+interface PassedChecks {
+  readonly has: (inspected: Inspected) => boolean
+  /** If the store refuses the write, the next opening checks again. */
+  readonly add: (passed: ReadonlyArray<Inspected>) => Effect.Effect<void, never, any>
+}
+
+const none: PassedChecks = { has: () => false, add: () => Effect.void }
+
+/** Reads the cell if `Store` is an open tenant. `extent` is JSON that says which entries the check reads. */
+export const readPassedChecks = Effect.fnUntraced(function* (
+  extent: unknown
+): Effect.fn.Return<PassedChecks, StoreError, any> {
+  const store = yield* Effect.serviceOption(Store)
+  if (store._tag === "None") return none
+  const { engine } = store.value
+  if (!localWork.has(engine) || engine.backend.capabilities.user !== undefined) return none
+  const digests = yield* Operation.make(Store, "layerCheck", digestsIn)
+  return {
+    has: (each) => isInTenant(each) && digests.get(each.collection.name)?.includes(digestOf(each, extent)) === true,
+    add: (passed) => (passed.some(isInTenant) ? Effect.ignore(record(passed.filter(isInTenant), extent)) : Effect.void)
+  }
+})
