@@ -2,7 +2,7 @@
 import { Effect, Exit, Layer, Option, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
-import { DJobs, DSet, Tx } from "../../src/index.ts"
+import { DJobs, DMap, Tx } from "../../src/index.ts"
 import { nextWork, putOff } from "../../src/tenants/nextWork.ts"
 import { keysIn } from "../support/tenantSuite.ts"
 import { directory, type Fleet, seconds, Shared, simulate, wakeUps } from "./Fleet.ts"
@@ -89,11 +89,12 @@ describe("a wake-up", () => {
 
 describe("the list of open tenants", () => {
   const listed = Effect.map(
-    DSet.make("weft.tenants.Tenants/open", {
-      value: Schema.Tuple([Schema.String, Schema.String, Schema.Finite]),
+    DMap.make("weft.tenants.Tenants/open", {
+      key: Schema.Tuple([Schema.String, Schema.String, Schema.Finite]),
+      value: Schema.Null,
       store: Shared,
       partitionBy: "local"
-    }).values(),
+    }).keys(),
     (all) => all.map(([, name]) => name)
   )
   const open = (name: string, scope: Scope.Scope) =>
