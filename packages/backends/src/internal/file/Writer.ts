@@ -64,6 +64,7 @@ export class Writer {
   private wokenAt: Version = -1
   private readonly writers: WriterQueue
   private isWatchingForIdle = false
+  private idleIterations = 0
   /** When another process was last noticed, by its commit or its lock, and `FileStore.foreignBatches` at that time. */
   private othersSeenAt = -Infinity
   private foreignNoticed = 0
@@ -72,10 +73,13 @@ export class Writer {
   private lockedSince = 0
   private hasWarned = false
   private readonly warn: (message: string) => void
+  /** A monotonic clock, in milliseconds. */
+  private readonly now: () => number
 
-  constructor(store: FileStore, pollMillis: number, warn: (message: string) => void) {
+  constructor(store: FileStore, pollMillis: number, warn: (message: string) => void, now = () => performance.now()) {
     this.store = store
     this.warn = warn
+    this.now = now
     this.signals = new ProcessSignals(store.database.path, pollMillis, {
       changed: () => this.catchUp(),
       leaseFreed: () => this.leaseFreed()
@@ -89,8 +93,7 @@ export class Writer {
    */
   get isCurrent(): boolean {
     return (
-      this.stopReason === undefined &&
-      (this.writers.hasLockedFile || performance.now() - this.othersSeenAt > othersSeenMillis)
+      this.stopReason === undefined && (this.writers.hasLockedFile || this.now() - this.othersSeenAt > othersSeenMillis)
     )
   }
 
@@ -191,7 +194,7 @@ export class Writer {
       return this.scheduleNext()
     }
     if (this.queue.length === 0) return
-    const before = performance.now()
+    const before = this.now()
     const millis = this.writers.millisToWait(before, before - this.othersSeenAt < othersSeenMillis)
     if (this.signals.hasSyncFailed) return this.stop(syncFailedElsewhere(this.store.database.path))
     if (millis > 0) {
@@ -214,7 +217,7 @@ export class Writer {
     }
     this.signals.signalCommit()
     this.lockedSince = 0
-    const now = performance.now()
+    const now = this.now()
     this.noticeOthers(now)
     this.writers.recordLock(now, this.store.seq - this.store.foreignBatches > ownBefore)
     for (let i = 0; i < batches.length; i++) batches[i]!.respond(Effect.succeed(replies[i]!))
@@ -237,13 +240,14 @@ export class Writer {
 
   /** Gives up the lease if no commit arrives for `maxIdleIterations` of the event loop. */
   private watchForIdle(): void {
+    // A batch may be queued and written between two checks below, so each write restarts the count.
+    this.idleIterations = 0
     if (!this.writers.hasLease || this.isWatchingForIdle) return
     this.isWatchingForIdle = true
-    let iterations = 0
     const next = (): void => {
       if (this.stopReason !== undefined || !this.writers.hasLease) return void (this.isWatchingForIdle = false)
-      iterations = this.queue.length > 0 ? 0 : iterations + 1
-      if (iterations < maxIdleIterations) return void setImmediate(next)
+      this.idleIterations = this.queue.length > 0 ? 0 : this.idleIterations + 1
+      if (this.idleIterations < maxIdleIterations) return void setImmediate(next)
       this.isWatchingForIdle = false
       this.writers.endLease()
     }
@@ -294,7 +298,7 @@ export class Writer {
     }
     if (severity === "busy") {
       this.queue.unshift(...batches)
-      this.othersSeenAt = performance.now()
+      this.othersSeenAt = this.now()
       this.writers.recordLockBusy()
       this.warnOfLongWait(this.othersSeenAt)
       return this.writeAfter(lockRetryMillis)
@@ -372,7 +376,7 @@ export class Writer {
       const what = `it cannot read the commits of other processes (${why})`
       return this.stop(SqliteError.stoppedError(database.path, what, "Run an integrity check."))
     }
-    this.noticeOthers(performance.now())
+    this.noticeOthers(this.now())
     // Compares with `wokenAt`, because a read may have applied the new commits already, without waking the waiters.
     if (this.store.version !== this.wokenAt) this.wakeWaiters()
   }
