@@ -38,7 +38,8 @@ import { countedLock } from "./internal/countedLock.ts"
 import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
 import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
 import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
-import { heldIfGranted } from "./internal/HeldRequest.ts"
+import { heldIfGranted, isNear } from "./internal/HeldRequest.ts"
+import { addLocalWriter, hasLocalWriter } from "./internal/localWaiters.ts"
 import { withLockDescription } from "./internal/LockDescription.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as lockOps from "./internal/lockOps.ts"
@@ -235,16 +236,19 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       // That includes locks held in a scope or by a client of a server, which may be many. A request that is granted at
       // once can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
-      const request = lookingOnce((tx, looks) =>
-        looks
-          ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
-          : lockOps.request(tx, requester.session, waiting, undefined)
+      const queues = localQueuesOf(requester, cleanup)
+      const request = lookingOnce(
+        (tx, looks) =>
+          looks
+            ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
+            : lockOps.request(tx, requester.session, waiting, undefined),
+        !hasLocalWriter(requester.session, queues)
       )
       return Effect.flatMap(
         enqueue(store, `lock.${tree}.request`, requester, request, conflictRanges),
         (queued): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> => {
           if (queued === undefined) return Effect.succeed(undefined)
-          const held = new HeldLock(target, requester.session, queued.stamp, cleanup)
+          const held = heldLockOf(target, requester, queued.stamp, cleanup, queues)
           this.noteContention(requester, !queued.isGranted)
           if (queued.isGranted) {
             held.recordGrant(queued.version)
@@ -275,7 +279,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       }
       return Effect.flatMap(
         enqueue(target.store, `lock.${target.tree}.requestIfFree`, requester, appendIfFree, conflictRanges),
-        (queued) => heldIfGranted(queued, (stamp) => new HeldLock(target, session, stamp, cleanup))
+        (queued) => heldIfGranted(queued, (stamp) => heldLockOf(target, requester, stamp, cleanup))
       )
     })
     return despiteDeadHolders(this.store, options, request, () => holders)
@@ -329,6 +333,27 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       }
     )
   }
+}
+
+/**
+ * Returns the queues of the paths that a request writes, if it waits for the session's other writers in the process
+ * (`localWaiters.ts`). The request of a client can't, because the client may release its locks at any server.
+ */
+const localQueuesOf = ({ client, engine }: Requester, { nodes, tree }: Unlock): ReadonlyArray<Key> =>
+  client === undefined && isNear(engine)
+    ? nodes.filter(({ mode }) => mode === Rules.X).map((node) => Cells.placeOf(tree, node).prefix)
+    : []
+
+/** Makes the lock of a request that has been queued in the store. */
+const heldLockOf = <Id>(
+  target: LockTarget<Id>,
+  requester: Requester,
+  stamp: Key,
+  cleanup: Unlock,
+  queues = localQueuesOf(requester, cleanup)
+): HeldLock<Id> => {
+  if (queues.length > 0) requester.local = addLocalWriter(requester.session, queues, stamp)
+  return new HeldLock(target, requester.session, stamp, cleanup, requester.local)
 }
 
 const withNodes = <A, R>(

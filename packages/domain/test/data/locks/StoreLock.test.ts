@@ -7,6 +7,7 @@ import type { Range } from "../../../src/core/commits/Commit.ts"
 import * as StoreLock from "../../../src/data/locks/StoreLock.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
+import { OnWait } from "../../../src/stm/waiting/OnWait.ts"
 import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import { provideStore } from "../../support/internal/provideStore.ts"
 import { StoreCalls } from "../../support/internal/StoreCalls.ts"
@@ -63,16 +64,19 @@ it.live("a request under another lock reads the queue before it once, however ma
     return found
   }
   const counting = { ...memory, sync: Object.assign(lane(sync!), { range }) }
+  let waits = 0
   return Effect.gen(function* () {
-    const { waiters } = (yield* Store).engine
     const tree = StoreLock.make("queue")
     for (let i = 0; i <= 100; i++) yield* Effect.forkChild(tree.write("/a").withLock(Effect.never))
-    yield* until(() => waiters.size >= 100)
+    yield* until(() => waits >= 100)
     entriesRead = 0
     yield* Effect.forkChild(tree.write("/b").withLock(tree.write("/a").withLock(Effect.void)))
-    yield* until(() => waiters.size >= 101)
+    yield* until(() => waits >= 101)
     assert.isBelow(entriesRead, 2000)
-  }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, counting))))
+  }).pipe(
+    Effect.provideService(OnWait, () => void waits++),
+    Effect.provide(Store.layer(Layer.succeed(Backend, counting)))
+  )
 })
 
 it.live("a lock that the store did not reduce stays whole, also if a later upgrade is interrupted", () => {

@@ -3,19 +3,23 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { AnyLock } from "../../../src/data/locks/LockTree.ts"
-import { Store } from "../../../src/stm/store/Store.ts"
+import type { Store } from "../../../src/stm/store/Store.ts"
+import { OnWait } from "../../../src/stm/waiting/OnWait.ts"
+
+/** Gives the other fibers that a release has woken enough turns to read the queue and wait again. */
+const letOthersRead = Effect.replicateEffect(Effect.yieldNow, 20)
 
 /**
  * Lets `writers` fibers wait for one lock, then releases them one after the other. Returns how many fibers each release
- * woke. `requests` counts the requests.
+ * woke. A fiber that wakes is granted or waits again, whether it has waited in the store or in its process. `requests`
+ * counts the requests.
  */
 export const wakeUpsPerRelease = (
   lock: AnyLock<Store>,
   options: { readonly writers: number; readonly requests: Effect.Effect<number, unknown, Store> }
 ): Effect.Effect<ReadonlyArray<number>, unknown, Store> =>
   Effect.gen(function* () {
-    const { engine } = yield* Store
-    const { waiters } = engine
+    let waits = 0
     const wakeUps: Array<number> = []
     let before = 0
     const gate = yield* Deferred.make<void>()
@@ -25,20 +29,22 @@ export const wakeUpsPerRelease = (
     )
     yield* Deferred.await(hasLock)
     const waitUntilAllWait = Effect.gen(function* () {
-      while ((yield* options.requests) < options.writers + 1 || waiters.size < options.writers) yield* Effect.sleep(1)
+      while (waits < options.writers || (yield* options.requests) < options.writers + 1) yield* Effect.sleep(1)
     })
     const fibers = yield* Effect.forEach(Array.from({ length: options.writers }), () =>
       Effect.forkChild(
-        lock.withLock(
-          Effect.sync(() => {
-            wakeUps.push(waiters.wakeUps - before)
-            before = waiters.wakeUps
-          })
-        )
+        lock
+          .withLock(
+            Effect.map(letOthersRead, () => {
+              wakeUps.push(1 + waits - before)
+              before = waits
+            })
+          )
+          .pipe(Effect.provideService(OnWait, () => void waits++))
       )
     )
     yield* waitUntilAllWait
-    before = waiters.wakeUps
+    before = waits
     yield* Deferred.succeed(gate, undefined)
     yield* Fiber.join(holder)
     for (const fiber of fibers) yield* Fiber.join(fiber)

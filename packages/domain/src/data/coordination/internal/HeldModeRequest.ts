@@ -20,7 +20,7 @@ import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import { versioned } from "../../../stm/operations/withVersion.ts"
-import { amongLocalWaiters } from "./localWaiters.ts"
+import { amongLocalWaiters } from "../../locks/internal/localWaiters.ts"
 import * as modeOps from "./modeOps.ts"
 
 type Failure = LockError | StoreError

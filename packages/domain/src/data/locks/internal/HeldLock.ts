@@ -14,6 +14,7 @@ import type { Key } from "../../../core/keys/Key.ts"
 import * as Cells from "../../../core/locks/LockCells.ts"
 import * as Rules from "../../../core/locks/LockRules.ts"
 import type { NodeMode } from "../../../core/locks/LockRules.ts"
+import { exclusive, TicketsAhead } from "../../../core/locks/TicketsAhead.ts"
 import { cleanupValue, type Unlock } from "../../../core/sessions/SessionCells.ts"
 import { typeId } from "../../../core/typeId.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
@@ -28,6 +29,7 @@ import { versioned } from "../../../stm/operations/withVersion.ts"
 import type * as Lock from "../LockTree.ts"
 import { heldLocksOf } from "./heldLocks.ts"
 import { HeldRequest } from "./HeldRequest.ts"
+import type { LocalWaiter } from "./localWaiters.ts"
 import { cycleThrough } from "./lockCycles.ts"
 import { alreadyHeld, deadlock, namedNodes, notCovered } from "./lockErrors.ts"
 import * as lockOps from "./lockOps.ts"
@@ -41,6 +43,8 @@ export interface LockTarget<Id> {
   readonly engine: Engine
 }
 
+const noneAhead = /* @__PURE__ */ TicketsAhead.of(exclusive, [], 1)
+
 export class HeldLock<Id> extends HeldRequest<Id> {
   static readonly is = typeId(this, "HeldLock")
   readonly target: LockTarget<Id>
@@ -49,8 +53,10 @@ export class HeldLock<Id> extends HeldRequest<Id> {
   private readonly requested: Unlock
   /** The name of the latest upgrade, which is unique in the session. */
   private latestUpgrade = ""
+  /** Its position among the writers of its session, if these wait for each other in the process. */
+  private readonly local: LocalWaiter | undefined
 
-  constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock) {
+  constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock, local?: LocalWaiter) {
     const label = `lock tree "${target.tree}"`
     super(
       { label, store: target.store, engine: target.engine, session, stamp, owner: cleanup.owner },
@@ -59,6 +65,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     this.target = target
     this.requested = cleanup
     this.nodes = cleanup.nodes
+    this.local = local
   }
 
   protected override get heldNodes(): ReadonlyArray<Key> {
@@ -67,7 +74,32 @@ export class HeldLock<Id> extends HeldRequest<Id> {
 
   /** [7 to 9] Waits until no earlier request conflicts with this request. Waiters count towards `maxWaiters`. */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
-    return this.waitInLine(this.target.prefix, maxWaiters, (tx) => this.readAhead(tx))
+    const { prefix } = this.target
+    const untilNear = this.local?.untilNear(this.session)
+    let isProbablyNext = untilNear !== undefined
+    const read = (tx: TxView) => {
+      if (!isProbablyNext) return this.readAhead(tx)
+      if (lockOps.isSurelyGranted(tx, this.actionKey, prefix, this.nodes)) return noneAhead
+      // A wait must not watch the ranges of that check, because later requests would wake it.
+      isProbablyNext = false
+      return tx.startOver()
+    }
+    return this.waitInLine(prefix, maxWaiters, read, untilNear)
+  }
+
+  override get release(): Effect.Effect<void, never, Id> {
+    return this.thenWakeNext(super.release)
+  }
+
+  override markLost(): void {
+    this.local?.leave()
+    super.markLost()
+  }
+
+  /** Wakes the session's next writer after a commit that gives up tickets. A failed one may have taken effect, too. */
+  private thenWakeNext<A, E>(commit: Effect.Effect<A, E, Id>): Effect.Effect<A, E, Id> {
+    const { local } = this
+    return local === undefined ? commit : Effect.onExitPrimitive(commit, () => void local.leave())
   }
 
   /** [7, 8] Looks once whether the request is granted. */
@@ -110,7 +142,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     // a later upgrade must not assume that more is held.
     this.nodes = nodes
     const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.actionKey, nodes))
-    const reduced = Effect.tapError(outsideLocks(run), ({ reason }) =>
+    const reduced = Effect.tapError(this.thenWakeNext(outsideLocks(run)), ({ reason }) =>
       Effect.sync(() => {
         // Nothing was written, so the caller still relies on the whole lock.
         if (reason._tag !== "CommitUnknown") this.nodes = before

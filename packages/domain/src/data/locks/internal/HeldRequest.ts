@@ -41,6 +41,10 @@ type Failure = LockError | StoreError
 /** Reads a request's cleanup action and the tickets ahead of it. Returns `undefined` if the action is gone. */
 type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
+/** Whether the store is in memory or in a file, so that a call of it costs no round trip. */
+export const isNear = (engine: Engine): boolean =>
+  engine.sync !== undefined || engine.backend.capabilities.reach === "host"
+
 /**
  * Waits until a queued release is on the network. That takes two iterations of the event loop. In the first, the engine
  * passes its queued commits to the store's driver. In the second, the driver writes them.
@@ -167,8 +171,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
     const { engine, store } = this
     return Effect.contextWith((context: Context.Context<Id>) => {
       const isForClient = Context.get(context, ClientRequests.Current) !== undefined
-      const isNear = engine.sync !== undefined || engine.backend.capabilities.reach === "host"
-      if (isForClient || isNear) return this.release
+      if (isForClient || isNear(engine)) return this.release
       this.released = true
       const queued = Deferred.makeUnsafe<void>()
       const onQueued = () => void Deferred.doneUnsafe(queued, Effect.void)

@@ -138,6 +138,21 @@ export const ticketsAhead = (
   )
 }
 
+/**
+ * [7] A cheaper check for a request that is probably granted. It reads one range for each run of modes, where
+ * `ticketsAhead` reads one for each mode. These ranges have later tickets too, so `false` proves nothing.
+ */
+export const isSurelyGranted = (tx: TxView, actionKey: Key, tree: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
+  const ranges: Array<Range> = []
+  for (const node of nodes) {
+    const place = Cells.placeOf(tree, node)
+    // X is the last mode, so only later requests follow the request's own ticket of that mode.
+    for (const range of place.conflictRanges)
+      ranges.push(node.mode === Rules.X ? { ...range, end: place.prefix + Cells.stampOf(actionKey) } : range)
+  }
+  return isFree(tx, ranges, actionKey) && tx.get(actionKey) !== undefined
+}
+
 /** [12] Deletes a cleanup action and its tickets. Returns false if they were gone. */
 export const release = (tx: TxView, actionKey: Key): boolean => {
   const value = tx.get(actionKey)

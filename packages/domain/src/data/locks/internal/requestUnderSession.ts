@@ -29,6 +29,7 @@ import { withVersion } from "../../../stm/operations/withVersion.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import { LockError } from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
+import type { LocalWaiter } from "./localWaiters.ts"
 import type { RequestDeadline } from "./RequestDeadline.ts"
 
 /** The process that makes a request. */
@@ -39,6 +40,8 @@ export interface Requester {
   readonly nonce: string
   /** Stamp of the request, once known. Without it, the request must be searched by its nonce. */
   stamp: Key | undefined
+  /** Set if later requests of the session may sleep until this one has left. */
+  local?: LocalWaiter | undefined
   /** Set if this process is a server, and makes the request for a client. */
   readonly client: ClientRequests.ClientRequest | undefined
 }
@@ -192,7 +195,7 @@ export const requestUnderSession = <A, E, Id>(
     const client = Context.get(context, ClientRequests.Current)
     // Several servers make requests under a client's session, so a number of this engine would not be unique there.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.uniqueName()
-    const requester: Requester = { engine, session, nonce, stamp: undefined, client }
+    const requester: Requester = { engine, session, nonce, stamp: undefined, local: undefined, client }
     // With a deadline, `steps` run in a fiber of their own. `undo` must know of a commit whose outcome is unknown, and
     // only the exit of that fiber tells. So that exit is kept here.
     let exitOfSteps: Exit.Exit<unknown, unknown> | undefined
@@ -231,6 +234,7 @@ export const requestUnderSession = <A, E, Id>(
       onSuccess: (found): Effect.Effect<A, E | LockError | StoreError, Id> =>
         found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
       onFailure: (cause): Effect.Effect<A, E | LockError | StoreError, Id> => {
+        requester.local?.leave()
         const failed = Effect.failCause(cause)
         const undone = client === undefined ? Effect.onExit(failed, undo) : failed
         // Only a lost position leads to `queueAgain`. Any other failure is passed on.

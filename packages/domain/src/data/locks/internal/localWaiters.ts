@@ -1,0 +1,147 @@
+/**
+ * Lets a request sleep, without reading the store, while an earlier request of its own process shows that it must wait.
+ * Tickets, their order and each grant stay in the store. So a request that wakes too early just goes on waiting there.
+ *
+ * - A semaphore grants strictly in order. Its request sleeps until an earlier one has stopped waiting. The requests
+ *   after that one take all permits, and are followed by `maxReadingAhead` more. That is early enough to finish the read
+ *   before a permit is free. Otherwise each would read twice as many requests as can hold permits, and later again.
+ * - A writer of a path sleeps until the previous writer of its session has given the path up, and then reads once. In
+ *   memory, that takes a third of the CPU time of watching the tickets ahead. It doesn't read ahead, so over a network
+ *   each grant would take another round trip.
+ */
+import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../../backend/copies.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { type Demand, exclusive } from "../../../core/locks/TicketsAhead.ts"
+import type { Engine } from "../../../stm/engine/Engine.ts"
+import { OnWait } from "../../../stm/waiting/OnWait.ts"
+import type { Session } from "../../sessions/Sessions.ts"
+
+/** Requests of a process that read a semaphore's queue ahead, beyond the permits. */
+const maxReadingAhead = 6
+
+/** The local requests in one queue of the store. */
+interface Line {
+  count: number
+  /** The last that have joined, the oldest first, and their weight together. */
+  readonly latest: Array<LocalWaiter>
+  weight: number
+  /** The request before these. */
+  watched: LocalWaiter | undefined
+}
+
+/** By the key prefix of their queue. A large `Map` gets slow if one key is deleted and added again and again. */
+type Lines = Record<Key, Line | undefined>
+
+const linesByOwner = sharedByCopies("localWaiters", () => new WeakMap<Engine | Session, Lines>())
+
+const linesOf = (owner: Engine | Session): Lines => {
+  let lines = linesByOwner.get(owner)
+  if (lines === undefined) linesByOwner.set(owner, (lines = Object.create(null) as Lines))
+  return lines
+}
+
+/** Adds a request, and returns the earlier one that it may wait for. */
+const add = (line: Line, waiter: LocalWaiter, readingAhead: number): LocalWaiter | undefined => {
+  const { latest } = line
+  latest.push(waiter)
+  line.count++
+  line.weight += waiter.demand.weight
+  const ahead = latest.slice(Math.max(0, latest.length - readingAhead))
+  const enough = ahead.reduce((sum, { demand }) => sum + demand.weight, waiter.demand.permits)
+  while (latest.length > readingAhead && line.weight - latest[0]!.demand.weight >= enough) {
+    line.watched = latest.shift()!
+    line.weight -= line.watched.demand.weight
+  }
+  return line.watched
+}
+
+/** A request among those of its process. Later ones may sleep until it calls `leave`. */
+export class LocalWaiter {
+  readonly demand: Demand
+  private readonly lines: Lines
+  private readonly queues: ReadonlyArray<Key>
+  private readonly stamp: Key
+  /** The latest of the requests that it may wait for in its lines. */
+  private watched: LocalWaiter | undefined = undefined
+  private hasLeft = false
+  private sleepers: Set<() => void> | undefined = undefined
+
+  constructor(lines: Lines, queues: ReadonlyArray<Key>, stamp: Key, demand: Demand, readingAhead: number) {
+    this.lines = lines
+    this.queues = queues
+    this.stamp = stamp
+    this.demand = demand
+    for (const queue of queues) {
+      const line = (lines[queue] ??= { count: 0, latest: [], weight: 0, watched: undefined })
+      const other = add(line, this, readingAhead)
+      // Requests may join in another order than that of their queue.
+      if (other === undefined || other.hasLeft || other.stamp >= stamp) continue
+      if (this.watched === undefined || other.stamp > this.watched.stamp) this.watched = other
+    }
+  }
+
+  /**
+   * Returns an effect that ends when it is time to read the store, or when `session` ends. Returns `undefined` if it is
+   * time already.
+   */
+  untilNear(session?: Session): Effect.Effect<void> | undefined {
+    const { watched } = this
+    if (watched === undefined || watched.hasLeft) return undefined
+    return Effect.withFiber((fiber) => {
+      if (!watched.hasLeft) fiber.getRef(OnWait)?.()
+      return watched.untilLeft(session)
+    })
+  }
+
+  private untilLeft(session: Session | undefined): Effect.Effect<void> {
+    return Effect.callback((resume) => {
+      if (this.hasLeft) return resume(Effect.void)
+      // A resumed request may leave at once, and resume the next. On one stack, a long line would overflow it.
+      const wake = () =>
+        queueMicrotask(() => {
+          stop()
+          resume(Effect.void)
+        })
+      const sleepers = (this.sleepers ??= new Set()).add(wake)
+      const unsubscribe = session?.whenLost(wake)
+      const stop = () => {
+        sleepers.delete(wake)
+        unsubscribe?.()
+      }
+      return Effect.sync(stop)
+    })
+  }
+
+  /** Wakes the requests that wait for this one. Idempotent. */
+  leave(): void {
+    if (this.hasLeft) return
+    this.hasLeft = true
+    // Otherwise a line that never gets empty would keep all its past requests in memory.
+    this.watched = undefined
+    for (const queue of this.queues) if (--this.lines[queue]!.count === 0) delete this.lines[queue]
+    this.sleepers?.forEach((wake) => wake())
+  }
+}
+
+/**
+ * Runs the wait of a request for permits. If the request is far back, `wait` gets an effect that ends when it is time to
+ * read.
+ */
+export const amongLocalWaiters = <A, E, R>(
+  request: { readonly engine: Engine; readonly queue: Key; readonly stamp: Key; readonly demand: Demand },
+  wait: (untilNear: Effect.Effect<void> | undefined) => Effect.Effect<A, E, R>
+): Effect.Effect<A, E, R> =>
+  Effect.uninterruptibleMask((restore) => {
+    const { demand, engine, queue, stamp } = request
+    const waiter = new LocalWaiter(linesOf(engine), [queue], stamp, demand, maxReadingAhead)
+    return Effect.onExitPrimitive(restore(wait(waiter.untilNear())), () => void waiter.leave())
+  })
+
+/** Adds a writer, whose exclusive tickets are in `queues`. It must leave when it gives up or loses any of them. */
+export const addLocalWriter = (session: Session, queues: ReadonlyArray<Key>, stamp: Key): LocalWaiter =>
+  new LocalWaiter(linesOf(session), queues, stamp, exclusive, 0)
+
+/** Whether the session has a writer in any of these queues. */
+export const hasLocalWriter = (session: Session, queues: ReadonlyArray<Key>): boolean =>
+  queues.some((queue) => linesOf(session)[queue] !== undefined)
