@@ -1,10 +1,12 @@
 /** The order of a pipeline when a call fails, and its client sends it again while later calls still run. */
 import { assert, it } from "@effect/vitest"
-import { Cause, Effect, Fiber, identity, Latch } from "effect"
+import { Cause, Effect, Fiber, identity, Latch, Layer, Schema } from "effect"
 import { ServerClient } from "effect/rpc/Rpc"
 import { TestClock } from "effect/testing"
-import { DCounter, Store } from "@weft/domain"
+import { DCounter, DRef, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { hasCode, unavailable } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { inOrder, type PipelinedCall } from "../../src/serve/calls/PipelinedCall.ts"
 import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
@@ -136,3 +138,45 @@ it.effect("work that outlives its call dies, and commits nothing", () =>
     assert.strictEqual(yield* runs.get, 0)
   }).pipe(withServices)
 )
+
+/** Runs 16 calls of one pipeline on a store without synchronous methods. Returns how often `work` has run. */
+const runBurst = (reach: "host" | "network", isFunction: boolean, work: Effect.Effect<unknown, unknown, Store>) => {
+  const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
+  const { capabilities, sync: _, ...rest } = MemoryBackend.make()
+  const backend = Layer.succeed(Backend, { ...rest, capabilities: { ...capabilities, reach } })
+  let attempts = 0
+  const attempt = Effect.andThen(
+    Effect.sync(() => attempts++),
+    work
+  )
+  const calls = Array.from({ length: 16 }, (_, previous) =>
+    pipelines.call(client, { pipeline: "burst", number: previous + 1, previous, followsUnknown: false }, (call) =>
+      inOrder(call, { store: Store, takes: false, isFunction }, attempt, identity)
+    )
+  )
+  return (Effect.all(calls, { concurrency: "unbounded" }) as Effect.Effect<unknown, unknown, Store>).pipe(
+    Effect.provide(Store.layer(backend)),
+    withServices,
+    Effect.map(() => attempts)
+  )
+}
+
+it.live("on a file, calls that change the same key take one attempt each", () =>
+  Effect.gen(function* () {
+    const increment = DRef.make("hot", { value: Schema.Int, initial: 0 }).update((n) => n + 1)
+    assert.strictEqual(yield* runBurst("host", false, increment), 16)
+  })
+)
+
+it.live.each([
+  { name: "functions on a file", reach: "host", isFunction: true },
+  { name: "calls over a network", reach: "network", isFunction: false }
+] as const)("$name all begin before the first has ended", ({ isFunction, reach }) => {
+  const allHaveBegun = Latch.makeUnsafe()
+  let begun = 0
+  return runBurst(
+    reach,
+    isFunction,
+    Effect.suspend(() => (++begun < 16 ? allHaveBegun.await : allHaveBegun.open))
+  )
+})
