@@ -382,8 +382,11 @@ export const fn: {
     ...changes: ReadonlyArray<(call: any, ...args: Array<any>) => any>
   ) => {
     const make = Effect.fnUntraced(body)
-    return (...args: Array<any>) =>
-      changes.reduce((call, change) => change(call, ...args), run(make(...args), store, all))
+    return (...args: Array<any>) => {
+      let call = run(make(...args), store, all)
+      for (const change of changes) call = change(call, ...args)
+      return call
+    }
   }
 }
 

@@ -16,6 +16,7 @@ import type { AppendedKey, FailedAddition } from "./JournalEntry.ts"
 import { isUncounted, JournalEntry, placeholderOf, WriteKind, writeOf } from "./JournalEntry.ts"
 import { JournalOrder } from "./JournalOrder.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
+import { pushed } from "../pushed.ts"
 import { fromCounter, toCounter, type Value } from "../values/Value.ts"
 import type { Version } from "./Version.ts"
 import { combineTakes, keyAndVersion } from "./Writes.ts"
@@ -56,6 +57,8 @@ const undoTake = 5
  */
 const maxScannedEntries = 8
 
+const noEntries: Array<JournalEntry> = []
+
 /** Greater than any append index. */
 const noIndex = 2 ** 30 - 1
 
@@ -71,7 +74,8 @@ const forgetRead = (entry: JournalEntry): void => {
 
 /** Reads and writes of one attempt of a transaction or nested transaction. */
 export class Journal {
-  entries: Array<JournalEntry> = []
+  /** Only `addEntry` changes this list. */
+  entries = noEntries
   private byKey: Map<Key, JournalEntry> | undefined = undefined
   ranges: Array<RangeRead> | undefined = undefined
   deletedRanges: Array<DeletedRange> | undefined = undefined
@@ -117,9 +121,7 @@ export class Journal {
 
   /** Adds the entry of a key that has none. */
   addEntry(entry: JournalEntry): JournalEntry {
-    // Most journals have one entry. An array that grows by itself would allocate room for 17.
-    if (this.entries.length === 0) this.entries = [entry]
-    else this.entries.push(entry)
+    this.entries = pushed(this.entries, entry)
     if (this.byKey !== undefined) this.byKey.set(entry.key, entry)
     else if (this.entries.length > maxScannedEntries) this.byKey = new Map(this.entries.map((each) => [each.key, each]))
     return entry
@@ -147,7 +149,7 @@ export class Journal {
   }
 
   addRange(range: RangeRead): void {
-    ;(this.ranges ??= []).push(range)
+    this.ranges = pushed(this.ranges, range)
     this.channels?.add(channelOf(range))
     this.undo?.push(undoRange, undefined, 0, undefined, 0)
   }
@@ -417,7 +419,10 @@ export class Journal {
    * writes, and a small journal returns all.
    */
   writesWithin(range: Range, max: number = Number.POSITIVE_INFINITY): ReadonlyArray<JournalEntry> {
-    if (this.writeCount === 0) return none
+    return this.writeCount === 0 ? none : this.collectWrites(range, max)
+  }
+
+  private collectWrites(range: Range, max: number): ReadonlyArray<JournalEntry> {
     const own: Array<JournalEntry> = []
     if (this.entries.length > maxScannedEntries) {
       this.forEachWritten(range, (entry) => {
@@ -471,8 +476,10 @@ export class Journal {
     // Allocated at its final length. An array that grows by itself would allocate room for 17.
     const writes: Array<Write> = new Array((deletedRanges?.length ?? 0) + this.writeCount)
     let count = 0
-    for (const { start, end } of deletedRanges ?? none) writes[count++] = { _tag: "DeleteRange", start, end }
-    for (const entry of entries) {
+    if (deletedRanges !== undefined)
+      for (const { start, end } of deletedRanges) writes[count++] = { _tag: "DeleteRange", start, end }
+    for (let i = 0; i < entries.length; i++) {
+      const entry = entries[i]!
       if (entry.kind === WriteKind.none || isUncounted(entry)) continue
       const uncounted = entry.counted?.filter(isUncounted) ?? none
       if (uncounted.length === 0) writes[count++] = writeOf(entry)

@@ -80,8 +80,10 @@ export const writeOf = ({ appendedKey, delta, key, kind, value }: JournalEntry):
       return makeSet(key, value!)
     case WriteKind.add:
       return { _tag: "Add", key, delta }
-    case WriteKind.append:
-      return { _tag: "Append", ...appendedKey!, value: value! }
+    case WriteKind.append: {
+      const { index, prefix, suffix } = appendedKey!
+      return { _tag: "Append", prefix, index, suffix, value: value! }
+    }
     default:
       return { _tag: "Delete", key }
   }

@@ -38,6 +38,7 @@ export const stampLength = 11
 
 const chr = String.fromCharCode
 const numberTag = NUMBER.charCodeAt(0)
+const stampTag = STAMP.charCodeAt(0)
 const numberView = new DataView(new ArrayBuffer(8))
 
 /** Encodes one part. Throws `KeyError` for a value that can't be one. */
@@ -122,16 +123,18 @@ const encodeNumber = (n: number): Key => {
     high = ~high
     low = ~low
   } else high ^= 0x80000000
-  // A single call of `chr` makes the whole string. Joining the results of `bytesOf32` would make several.
+  return tagged64(numberTag, high, low)
+}
+
+/** Returns a type byte and two words of 32 bits, big endian. */
+const tagged64 = (tag: number, high: number, low: number): Key =>
+  // A single call of `chr` makes the whole string. Joining parts would make several.
   // oxfmt-ignore
-  return chr(
-    numberTag,
+  chr(
+    tag,
     high >>> 24, (high >>> 16) & 255, (high >>> 8) & 255, high & 255,
     low >>> 24, (low >>> 16) & 255, (low >>> 8) & 255, low & 255
   )
-}
-
-const bytesOf32 = (n: number): string => chr((n >>> 24) & 255, (n >>> 16) & 255, (n >>> 8) & 255, n & 255)
 
 /** The byte 80 + length (80 - length if negative), then the magnitude (inverted if negative), big endian. */
 const encodeBigint = (n: bigint): Key => {
@@ -188,7 +191,7 @@ export const stampBytes = (version: number, index: number): Key => {
   if (!(Number.isSafeInteger(version) && version >= 0)) {
     throw new KeyError("BadPart", `${version} is not a valid version. A stamp needs a safe integer of at least 0`)
   }
-  return STAMP + bytesOf32(Math.floor(version / 0x100000000)) + bytesOf32(version % 0x100000000) + indexBytes(index)
+  return tagged64(stampTag, Math.floor(version / 0x100000000), version % 0x100000000) + indexBytes(index)
 }
 
 /** Stands for the stamp of an append that is not committed yet. Sorts after all stored stamps, then by index. */

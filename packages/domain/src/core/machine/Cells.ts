@@ -10,6 +10,7 @@
 import type { Cell, Entry, Range } from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import { OrderedKeys } from "../keys/OrderedKeys.ts"
+import { pushed } from "../pushed.ts"
 import type { Value } from "../values/Value.ts"
 import type { Version } from "../commits/Version.ts"
 
@@ -68,19 +69,27 @@ export class Cells {
     return this.byKey.get(key)
   }
 
-  range({ end, limit, reverse, start }: Range): ReadonlyArray<Entry> {
-    const found: Array<Entry> = []
+  range(range: Range): ReadonlyArray<Entry> {
+    const { end, limit, reverse, start } = range
     const max = limit ?? Infinity
-    if (max <= 0) return found
+    if (max <= 0) return noEntries
     if (max === 1 && reverse !== true) {
       // Most callers want only the first entry. An array that grows by itself would allocate room for 17.
       const stored = this.present.first(start, end)
       return stored === undefined ? noEntries : [{ key: stored.key, cell: stored.cell! }]
     }
-    const visit = (stored: StoredCell): boolean => found.push({ key: stored.key, cell: stored.cell! }) < max
+    return this.collect(range, max)
+  }
+
+  private collect({ end, reverse, start }: Range, max: number): ReadonlyArray<Entry> {
+    let found: Array<Entry> | undefined
+    const visit = ({ cell, key }: StoredCell): boolean => {
+      found = pushed(found, { key, cell: cell! })
+      return found.length < max
+    }
     if (reverse === true) this.present.forEachReverse(start, end, visit)
     else this.present.forEach(start, end, visit)
-    return found
+    return found ?? noEntries
   }
 
   /** Calls `visit` for the present cells of [start, end) in order, until it returns false. */

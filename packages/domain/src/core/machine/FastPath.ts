@@ -16,6 +16,7 @@ import { forgotten, type Outcomes } from "./Outcomes.ts"
 import { type Changes, changeWidth, type RecentCommits } from "./RecentCommits.ts"
 import { fromCounter, toCounter, type Value } from "../values/Value.ts"
 import * as Version from "../commits/Version.ts"
+import { pushed } from "../pushed.ts"
 import * as Writes from "../commits/Writes.ts"
 
 /** The state of a store, as far as the fast path needs it. The class `Machine` has these fields. */
@@ -172,7 +173,7 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
     const value = newValueOf(write, before, key)
     if (value !== undefined && "_tag" in value) return reject(machine, request, value)
     if (value === undefined && before === undefined) continue
-    if (writes[i]!._tag === "Add") (sums ??= []).push(toCounter(value!)!)
+    if (writes[i]!._tag === "Add") sums = pushed(sums, toCounter(value!)!)
     const at = count * changeWidth
     changes[at] = key
     changes[at + 1] = before
@@ -200,18 +201,21 @@ const additionOf = (machine: Machine, writes: ReadonlyArray<Write>, index: numbe
 /** Sorts changes of different keys. Usually they are few, or in order already. */
 const sorted = (changes: Array<Changes[number]>): Changes => {
   const { length } = changes
-  if (length <= maxComparedWrites * changeWidth) {
-    for (let from = changeWidth; from < length; from += changeWidth) {
-      for (let at = from; at > 0 && (changes[at] as Key) < (changes[at - changeWidth] as Key); at -= changeWidth) {
-        for (let i = at; i < at + changeWidth; i++) {
-          const change = changes[i]
-          changes[i] = changes[i - changeWidth]
-          changes[i - changeWidth] = change
-        }
+  if (length > maxComparedWrites * changeWidth) return sortedCopy(changes)
+  for (let from = changeWidth; from < length; from += changeWidth) {
+    for (let at = from; at > 0 && (changes[at] as Key) < (changes[at - changeWidth] as Key); at -= changeWidth) {
+      for (let i = at; i < at + changeWidth; i++) {
+        const change = changes[i]
+        changes[i] = changes[i - changeWidth]
+        changes[i - changeWidth] = change
       }
     }
-    return changes
   }
+  return changes
+}
+
+const sortedCopy = (changes: Changes): Changes => {
+  const { length } = changes
   const offsets = Array.from({ length: length / changeWidth }, (_, i) => i * changeWidth)
   offsets.sort((a, b) => ((changes[a] as Key) < (changes[b] as Key) ? -1 : 1))
   const out: Array<Changes[number]> = new Array(length)

@@ -58,9 +58,11 @@ export const lockName = (tree: string, path: ReadonlyArray<unknown>): string => 
   return name ?? ""
 }
 
+const plainWord = /^[a-z_-]{1,32}$/i
+
 /** Names a tuple by its first field, if that is a plain word such as `task`. */
 export const tupleName = ([first]: ReadonlyArray<unknown>): string | undefined =>
-  typeof first === "string" && /^[a-z_-]{1,32}$/i.test(first) ? first : undefined
+  typeof first === "string" && plainWord.test(first) ? first : undefined
 
 /** What has happened under one name in some time. */
 export interface Stats {

@@ -17,9 +17,11 @@ import { NamespaceMismatch } from "./NamespaceMismatch.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
+const transactionIn = Context.getOrUndefined(Transaction)
+
 export const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
   // The cast is right: only the guard and `branch` provide this service, and both provide an `Attempt`.
-  const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
+  const attempt = transactionIn(context) as Attempt | undefined
   // `sql.afterCommit` runs its effect with the context of its caller, which still has the attempt that has ended. That
   // effect is outside any transaction, so the attempt is ignored.
   const isLeftOver = attempt?.active === false && attempt.transaction.options.external?.isAfterCommit(context) === true

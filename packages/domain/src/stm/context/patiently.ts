@@ -1,12 +1,11 @@
 /** Lets the operations that wait by their nature, such as a take, also wait for the end of an outage (`Outages.ts`). */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import { otherVersion, weftVersion } from "../../backend/copies.ts"
 import { isNoSuchTenant, isOutage } from "../../backend/errors.ts"
 import { asPatient, type Retries } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import { attemptOf, engineOf } from "./currentAttempt.ts"
+import { attemptOf, engineOf, refuseOtherVersion } from "./currentAttempt.ts"
 
 /** Runs `self` again after each transient error. Inside a transaction it runs once, because the whole attempt has failed. */
 export const despiteOutages = <A, E, R, Id>(
@@ -16,8 +15,7 @@ export const despiteOutages = <A, E, R, Id>(
 ): Effect.Effect<A, E | StoreError, R | Id> =>
   Effect.withFiber((fiber) => {
     const engine = engineOf(fiber, store)
-    if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
-    return attemptOf(fiber) === undefined ? engine.outages.retry(self, retries) : self
+    return refuseOtherVersion(engine) ?? (attemptOf(fiber) === undefined ? engine.outages.retry(self, retries) : self)
   })
 
 /**
@@ -51,8 +49,11 @@ export const patiently = <A, E, R, Id>(
 ): Effect.Effect<A, E | StoreError, R | Id> =>
   Effect.withFiber((fiber) => {
     const attempt = attemptOf(fiber)
-    // A store in memory loses no response, so its takes need not pay for a new context.
-    if (attempt === undefined) return despiteOutages(store, engineOf(fiber, store).sync ? self : asPatient(self))
+    if (attempt === undefined) {
+      const engine = engineOf(fiber, store)
+      // A store in memory loses no response, so its takes need not pay for a new context.
+      return refuseOtherVersion(engine) ?? engine.outages.retry(engine.sync ? self : asPatient(self))
+    }
     if (attempt.parent === undefined) attempt.transaction.patience ??= "wanted"
     return self
   })

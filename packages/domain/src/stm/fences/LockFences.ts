@@ -26,9 +26,13 @@ const none: ReadonlyArray<Fence> = []
 
 /** Returns those of the current fiber's locks that are in one store. */
 export const fencesOf = (context: Context.Context<never>, engine: Engine): ReadonlyArray<Fence> => {
-  const fences = Context.get(context, Fences)
-  return fences.length === 0 ? none : fences.filter((fence) => fence.engine === engine)
+  const fences = fencesIn(context)
+  return fences.length === 0 ? none : fences.filter(isOf(engine))
 }
+
+const fencesIn = Context.get(Fences)
+
+const isOf = (engine: Engine) => (fence: Fence) => fence.engine === engine
 
 /**
  * Returns the first lock whose cleanup action is gone, if any. Adds the cells that it reads to the read set. This is

@@ -40,9 +40,11 @@ export const refusingOnlyWithin = <A, E, R>(body: Effect.Effect<A, E, R>): Effec
     return Effect.updateContext<A, E, R, R>(Effect.tx(within), withoutEffectTx)
   })
 
+const effectTxIn = Context.getOrUndefined(Effect.Transaction)
+
 /** Whether a context is in an `Effect.tx` that is still open. A fiber that was forked inside one may have outlived it. */
 export const isInEffectTx = (context: Context.Context<never>): boolean => {
-  const state = Context.getOrUndefined(context, Effect.Transaction)
+  const state = effectTxIn(context)
   if (state === undefined || isRefusing(state)) return false
   return Effect.runSync(Effect.provideService(Effect.tx(Effect.Transaction), Effect.Transaction, state)) === state
 }

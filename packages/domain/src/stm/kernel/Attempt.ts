@@ -286,13 +286,8 @@ export class Attempt implements TxView, TransactionHandle {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
       if (thrown === suspend) {
-        const suspension = this.root.suspension!
-        // The fetch must not run with the attempt in its context, so `asStoreWork` takes the attempt out. An operation
-        // that is called directly, without a body, never had the attempt in its context.
-        const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
-        const { draws } = this
         this.nextFreeIndex = nextFreeIndex
-        return Effect.flatMap(wait, () => this.perform(operation, fiber, opening, draws?.rewind()))
+        return this.performAfterSuspension(operation, fiber, opening)
       }
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
@@ -301,6 +296,19 @@ export class Attempt implements TxView, TransactionHandle {
       if (!StoreError.is(thrown)) return Exit.die(thrown)
       return mayReturn(this.root) ? Exit.fail(thrown) : restartExit
     }
+  }
+
+  private performAfterSuspension<A>(
+    operation: (tx: Attempt) => A,
+    fiber: Fiber.Fiber<any, any>,
+    opening: Opening<unknown> | undefined
+  ): Effect.Effect<A, StoreError> {
+    const suspension = this.root.suspension!
+    // The fetch must not run with the attempt in its context, so `asStoreWork` takes the attempt out. An operation
+    // that is called directly, without a body, never had the attempt in its context.
+    const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
+    const { draws } = this
+    return Effect.flatMap(wait, () => this.perform(operation, fiber, opening, draws?.rewind()))
   }
 
   private noteWrite(): void {
@@ -518,15 +526,17 @@ export class Attempt implements TxView, TransactionHandle {
       const entries = this.source.range(this, rest)
       this.addRangeToReadSet(rest, entries, entries.length >= limit ? entries[entries.length - 1]!.key : undefined)
       items = itemsOf(entries)
-    } else {
-      const read = (chunk: Range) => this.source.range(this, chunk)
-      const merged = readMerged(journal, rest, limit, read, (entry) => this.ownValue(entry))
-      this.addRangeToReadSet(rest, merged.entries, this.mayBeOvertaken(merged.last, rest) ? undefined : merged.last)
-      items = merged.items
-    }
+    } else items = this.rangeWithOwnWrites(rest, limit)
     this.engine.workBudget.spend(items.length)
     journal.addEmptyRange(rest, items[0]?.key)
     return items
+  }
+
+  private rangeWithOwnWrites(range: Range, limit: number): ReadonlyArray<Item> {
+    const read = (chunk: Range) => this.source.range(this, chunk)
+    const merged = readMerged(this.journal, range, limit, read, (entry) => this.ownValue(entry))
+    this.addRangeToReadSet(range, merged.entries, this.mayBeOvertaken(merged.last, range) ? undefined : merged.last)
+    return merged.items
   }
 
   /**
@@ -649,10 +659,11 @@ export class Attempt implements TxView, TransactionHandle {
   }
 
   append(prefix: Key, index: number, suffix: Key, value: Value): Key {
-    const placeholder = placeholderOf({ prefix, suffix }, index)
+    const appendedKey = { prefix, index, suffix }
+    const placeholder = placeholderOf(appendedKey, index)
     this.checkKey(prefix, placeholder.length)
     this.checkValue(prefix, value)
-    this.journal.append(placeholder, { prefix, index, suffix }, value)
+    this.journal.append(placeholder, appendedKey, value)
     return placeholder
   }
 

@@ -6,7 +6,7 @@
 import type * as Cause from "effect/Cause"
 import type * as Clock from "effect/Clock"
 import type * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
+import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Backend } from "../../backend/Backend.ts"
 import type { Outages } from "../../backend/Outages.ts"
@@ -130,3 +130,6 @@ export interface Guard {
   /** Returns an error if a fiber must not make the write that it has just made. */
   refuseWrite(fiber: AnyFiber, attempt: Attempt): StoreError | undefined
 }
+
+/** What a `Committer` returns if the commit has succeeded without a wait. */
+export const committed = Exit.succeed(true)

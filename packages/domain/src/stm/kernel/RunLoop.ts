@@ -57,6 +57,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
 import { ForeignBailout } from "./defects.ts"
 import { type Abort, type Ending, type OutdatedRead, wait } from "./Ending.ts"
+import { committed, type Committer } from "./EngineParts.ts"
 import { mayCommit, workAfterBody, workBeforeBody } from "./Participant.ts"
 import { tooManyRestarts } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
@@ -136,7 +137,12 @@ export class RunLoop<A, E, R> {
   private commit(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const isWriting = Exit.isSuccess(exit) && attempt.journal.hasWrites
     if (!mayCommit(attempt, isWriting)) return this.afterAbort(attempt, attempt.ending!)
-    return Effect.flatMapEager(attempt.engine.committer.commit(attempt, exit), (isCommitted) =>
+    const outcome = attempt.engine.committer.commit(attempt, exit)
+    return outcome === committed ? this.finish(attempt, exit) : this.awaitCommit(attempt, exit, outcome)
+  }
+
+  private awaitCommit(attempt: Attempt, exit: BodyExit<A, E>, outcome: ReturnType<Committer["commit"]>): Rest<A, R> {
+    return Effect.flatMapEager(outcome, (isCommitted) =>
       isCommitted ? this.finish(attempt, exit) : this.commit(attempt, exit)
     )
   }

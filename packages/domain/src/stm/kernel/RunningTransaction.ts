@@ -11,6 +11,7 @@ import type * as Fiber from "effect/Fiber"
 import { unobservedClock } from "../../backend/time/hostClock.ts"
 import type { Committed } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { pushed } from "../../core/pushed.ts"
 import { Attempt } from "./Attempt.ts"
 import type { Ending } from "./Ending.ts"
 import type { Contender, EngineParts, Guard } from "./EngineParts.ts"
@@ -102,8 +103,7 @@ export class RunningTransaction {
   }
 
   join<P extends Participant>(participant: P): P {
-    if (this.participants === nobody) this.participants = [participant]
-    else this.participants.push(participant)
+    this.participants = pushed(this.participants, participant)
     return participant
   }
 

@@ -12,7 +12,7 @@ import { isHeldBack } from "../contention/checks.ts"
 import type { ContendedEngine } from "../contention/Contender.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, tooOld } from "../kernel/Ending.ts"
-import type { Committer } from "../kernel/EngineParts.ts"
+import { committed, type Committer } from "../kernel/EngineParts.ts"
 import { mayCommit, restartsAfter } from "../kernel/Participant.ts"
 import { isPauseNear } from "../kernel/withoutYield.ts"
 
@@ -64,8 +64,6 @@ export const commitSync = (engine: StoreClient, attempt: Attempt): StoreError | 
   attempt.abort(reply._tag === "TooOld" ? tooOld : conflictOn(reply, engine.isLocalSince(attempt.version)))
   return undefined
 }
-
-const committed = Exit.succeed(true)
 
 export class SyncCommitter implements Committer {
   private readonly engine: ContendedEngine

@@ -25,14 +25,15 @@ export const guard: Guard = {
     if (engine.lastContexts?.ofCaller !== context)
       engine.lastContexts = { ofCaller: context, ofBody: withGuards(withObservedClock(context), fiber) }
     supervise(fiber)
-    fiber.setContext(Context.add(engine.lastContexts.ofBody, Transaction, attempt))
+    fiber.setContext(Context.addUnsafe(engine.lastContexts.ofBody, Transaction.key, attempt))
   },
   refuseUse: refuseSharedWork,
   // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
-  refuseWrite: ({ context }, { engine, journal, transaction }) => {
+  refuseWrite: (fiber, { engine, journal, transaction }) => {
+    const { context } = fiber
     const error = isInEffectTx(transaction.context) ? writeInEffectTx() : engine.backend.external?.refuseWrite(context)
     if (error !== undefined) return writesData(journal) ? error : undefined
-    const inWorkflow = Context.get(context, InWorkflow)
+    const inWorkflow = fiber.getRef(InWorkflow)
     const why = inWorkflow && writesData(journal) ? inWorkflow() : undefined
     return why === undefined ? undefined : invalidInput(why)
   }

@@ -62,8 +62,7 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       const { label } = options
       // Without a tracer no span is made, because a span costs more than a transaction in memory.
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
-      const traced = Effect.withFiber((inner: AnyFiber) => start(self, engine, inner, options))
-      return Effect.withSpan(traced, label, { attributes: { "weft.store": store.key } })
+      return Effect.withSpan(startLazily(self, engine, options), label, { attributes: { "weft.store": store.key } })
     }
     if (attempt.engine !== engine)
       return inOtherEngine(
@@ -81,6 +80,9 @@ const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: Transa
   options.timeout === undefined
     ? transactOn(self, engine, fiber, options)
     : runWithTimeLimit(self, engine, options, options.timeout)
+
+const startLazily = (self: AnyEffect, engine: Engine, options: TransactOptions): AnyEffect =>
+  Effect.withFiber((fiber: AnyFiber) => start(self, engine, fiber, options))
 
 /** Runs a transaction with a time limit. Its attempts run in a fiber of their own. */
 const runWithTimeLimit = (

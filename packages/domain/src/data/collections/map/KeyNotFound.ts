@@ -16,12 +16,13 @@ export class KeyNotFound extends Schema.TaggedError<KeyNotFound>()("KeyNotFound"
   }
 }
 
+export const keyNotFound = (collection: string, key: unknown): Effect.Effect<never, KeyNotFound> =>
+  Effect.fail(new KeyNotFound({ collection, key: format(key) }))
+
 /** Makes `update` of a `modify`, which returns `None` for a missing key. */
 export const failIfMissing = <E, R>(
   collection: string,
   key: unknown,
   modify: Effect.Effect<Option.Option<unknown>, E, R>
 ): Effect.Effect<void, E | KeyNotFound, R> =>
-  Effect.flatMap(modify, (before) =>
-    Option.isSome(before) ? Effect.void : Effect.fail(new KeyNotFound({ collection, key: format(key) }))
-  )
+  Effect.flatMap(modify, (before) => (Option.isSome(before) ? Effect.void : keyNotFound(collection, key)))

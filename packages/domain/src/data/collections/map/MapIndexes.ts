@@ -240,6 +240,7 @@ export class MapIndexes<K, V> {
    *   (`IndexUpkeep.prepare`). In all other generations, the entry becomes pending.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
+    if (this.declared.length === 0 && this.listToWrite(tx).length === 0) return
     for (const update of this.updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
   }
 
