@@ -131,6 +131,10 @@ const maxIndexedFields = 31
 const isIndexable = (value: unknown): boolean =>
   value === null || (typeof value !== "object" && typeof value !== "function" && typeof value !== "symbol")
 
+const schemaAt = (i: number, field: Is<unknown>) => (tuple: ReadonlyArray<unknown>) => field.matches(tuple[i])
+
+const equalAt = (i: number, field: unknown) => (tuple: ReadonlyArray<unknown>) => Equal.equals(field, tuple[i])
+
 /** Compiles a template. Throws `InvalidField`. Takes O(arity). */
 export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates): Compiled => {
   let mask = 0
@@ -138,13 +142,13 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
   for (let i = 0; i < template.length; i++) {
     const field = template[i]
     if (isAny(field)) continue
-    if (Is.is(field)) checks.push((tuple) => field.matches(tuple[i]))
+    if (Is.is(field)) checks.push(schemaAt(i, field))
     else if (Where.is(field)) checks.push(predicateAt(i, field.predicate, predicates))
     else if (i < maxIndexedFields && isIndexable(field)) mask |= 1 << i
     else {
       const why = whyBare(field, i)
       if (why !== undefined) throw new InvalidField(why)
-      checks.push((tuple) => Equal.equals(field, tuple[i]))
+      checks.push(equalAt(i, field))
     }
   }
   const matchesRest =
