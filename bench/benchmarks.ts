@@ -96,6 +96,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "jobs in simulated time, with 1 to 16 workers",
     load: async () => (await import("./applications/simulated.ts")).jobWorkloads
   },
+  embedded: {
+    title: "memory beside Effect.tx, a file beside SQLite, and typed calls beside effect/rpc",
+    needs: [compiler],
+    isApplication: true,
+    load: () => workloadsOf(import("./embedded/embedded.ts"))
+  },
   transactions: {
     title: "transactions in memory, beside TxRef",
     load: () => workloadsOf(import("./memory/uncontended.ts"), import("./memory/contended.ts"))

@@ -29,7 +29,7 @@ const ratio = (figure: Figure | null | undefined): string => {
 }
 
 /** The details that the table shows. `latest.jsonl` has all. */
-const shown = ["attempts", "roundTrips", "messages", "wireBytes", "peakMegabytes"]
+const shown = ["attempts", "roundTrips", "messages", "wireBytes", "allocatedBytes", "peakMegabytes"]
 
 /** Weft's counts that its peer has, too. */
 const countsBeside = ({ attempts, details, peerDetails }: Line): string =>

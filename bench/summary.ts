@@ -49,6 +49,29 @@ const far = "1 ms each way, 4 processes"
 export const rows: ReadonlyArray<Row> = [
   inReadme(
     row(
+      ["transactions: a transfer; a get; a set", "memory", "`Effect.tx`"],
+      "embedded",
+      ...["transfer", "get", "set"].map((work) => `memory, ${work}`)
+    )
+  ),
+  row(["16 fibers share a mutex", "memory", "`TxReentrantLock`"], "embedded", "memory, mutex, 16 callers"),
+  inReadme(
+    row(
+      ["transactions: transfers by 1 caller; by 64", "a file", "SQLite by hand"],
+      "embedded",
+      "a file, transfer",
+      "a file, transfer, 64 callers"
+    )
+  ),
+  inReadme(
+    row(
+      ["typed RPC: 64 callers get; set", "a served file", "`effect/rpc`, without order or deduplication"],
+      "embedded",
+      ...["get", "set"].map((work) => `typed calls, ${work}, 64 callers`)
+    )
+  ),
+  inReadme(
+    row(
       ["transactions: 4 processes transfer among 100,000 accounts", "PostgreSQL", rowLocks],
       "transfers",
       `Weft on PostgreSQL, ${far}, many accounts`

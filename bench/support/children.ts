@@ -39,11 +39,12 @@ interface Options {
   readonly settings: unknown
   readonly count: number
   readonly nodeOptions?: ReadonlyArray<string>
+  readonly env?: Readonly<Record<string, string>>
 }
 
-const start = <Api extends Functions>({ nodeOptions = [], program, settings }: Options) => {
+const start = <Api extends Functions>({ env, nodeOptions = [], program, settings }: Options) => {
   const execArgv = ["--no-warnings", ...nodeOptions]
-  const child = fork(program, [JSON.stringify(settings)], { env: withCompileCache, execArgv })
+  const child = fork(program, [JSON.stringify(settings)], { env: { ...withCompileCache, ...env }, execArgv })
   const ended = once(child, "exit")
   const waiting = new Map<
     number,

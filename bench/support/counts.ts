@@ -1,5 +1,6 @@
 /** Counters that only grow, such as round trips or CPU time, and arithmetic on them. Loads nothing of Effect. */
 import { readdirSync, readFileSync } from "node:fs"
+import { GCProfiler, getHeapStatistics } from "node:v8"
 
 export type Counts = Readonly<Record<string, number>>
 
@@ -22,6 +23,19 @@ export const growth = (before: Counts, after: Counts, operations = 1): Counts =>
 export const ownCpuMicros = (): number => {
   const { system, user } = process.cpuUsage()
   return system + user
+}
+
+/** Starts to count the bytes that this thread allocates on V8's heap, garbage included. The result ends the count. */
+export const countAllocations = (): (() => number) => {
+  const collections = new GCProfiler()
+  collections.start()
+  const before = getHeapStatistics().used_heap_size
+  return () => {
+    let bytes = getHeapStatistics().used_heap_size - before
+    for (const { afterGC, beforeGC } of collections.stop().statistics)
+      bytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize
+    return bytes
+  }
 }
 
 /** The fields of `/proc/PID/stat` after the program's name. A process that has ended has none. */

@@ -16,8 +16,6 @@ const source = `
 #include <time.h>
 #include <unistd.h>
 
-int fsync(int file) { return 0; }
-
 int fdatasync(int file) {
   struct stat delay;
   if (stat(DELAY, &delay) != 0) return 0;
@@ -27,7 +25,9 @@ int fdatasync(int file) {
   write(count, "x", 1);
   close(count);
   return 0;
-}`
+}
+
+int fsync(int file) { return SLOWS_FSYNC ? fdatasync(file) : 0; }`
 
 export class SlowDisk {
   /** For `LD_PRELOAD`. */
@@ -35,7 +35,8 @@ export class SlowDisk {
   private readonly delay: string
   private readonly count: string
 
-  constructor(directory: string, syncMillis: number) {
+  /** PostgreSQL commits by `fdatasync`. For SQLite, `fsync` must be slow, too. */
+  constructor(directory: string, syncMillis: number, { slowsFsync = false } = {}) {
     this.library = path.join(directory, "slowDisk.so")
     this.delay = path.join(directory, "delay")
     this.count = path.join(directory, "count")
@@ -44,7 +45,11 @@ export class SlowDisk {
       fs.chmodSync(file, 0o666)
     }
     const files = [`-DDELAY=${JSON.stringify(this.delay)}`, `-DCOUNT=${JSON.stringify(this.count)}`]
-    execFileSync("cc", ["-shared", "-fPIC", "-w", ...files, "-o", this.library, "-x", "c", "-"], { input: source })
+    execFileSync(
+      "cc",
+      ["-shared", "-fPIC", "-w", ...files, `-DSLOWS_FSYNC=${Number(slowsFsync)}`, "-o", this.library, "-x", "c", "-"],
+      { input: source }
+    )
     this.setSyncMillis(syncMillis)
   }
 
