@@ -157,7 +157,7 @@ simulate("the running child of a removed parent does not stand in for the next j
 simulate("a sweep removes no job that is kept for ever", function* () {
   const sweep = (keepMillis: number) =>
     Operation.make(Store, "sweep", (tx) => {
-      storeRetention(tx, jobs.name, [["cancelled", keepMillis]])
+      storeRetention(tx, jobs.name, [{ state: "cancelled", keepMillis, maxCount: Infinity, sweepMillis: keepMillis }])
       // Another process has only the bytes, and JSON has no infinity.
       tx.set(retentionKey(jobs.name), new Value(tx.get(retentionKey(jobs.name))!.bytes))
       sweepJobs(tx, jobs.name, 10)

@@ -464,6 +464,27 @@ test("a new worker takes the role of the scheduler, so that its options rule", f
   expect(yield* run(mails.counts)).toMatchObject({ completed: 1 })
 })
 
+for (const [older, newer] of [
+  [{ keepCompleted: 10 * second }, { keepCompleted: day }],
+  [
+    { keepCompleted: day, maxCompleted: 1 },
+    { keepCompleted: day, maxCompleted: 100 }
+  ]
+])
+  test(`a worker with ${JSON.stringify(older)} removes no job that the newest keeps`, function* (world) {
+    const { callsIn, note, run, start } = world
+    const startWith = (options: typeof older) => start(DJobs.make("mails", { value, ...options }).worker(note))
+    yield* startWith(older)
+    yield* Effect.flatMap(startWith(newer), Fiber.interrupt)
+    // The frequent jobs make it the scheduler.
+    for (const pause of [minute, second])
+      yield* Effect.replicateEffect(Effect.delay(run(mails.add("a", { delay: 100 })), pause), 6)
+    yield* untilRest
+    expect([(yield* run(mails.counts)).completed, yield* callsIn(anHour)]).toEqual([12, none])
+    yield* startWith(older)
+    expect((yield* run(mails.counts)).completed).toBeLessThan(2)
+  })
+
 test("a new worker has the role before its first job", function* ({ hasScheduler, note, run, start, starts }) {
   yield* run(mails.add("a"))
   yield* start(mails.worker(() => Effect.flatMap(Effect.orDie(hasScheduler), (has) => note(`${has}`))))

@@ -17,7 +17,16 @@ import { maxTimedJobs } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import * as Gates from "../stored/limits/gates.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
-import { type Kept, storeRetention } from "../stored/states/retention.ts"
+import {
+  hasRetention,
+  type Kept,
+  removeOld,
+  type Retention,
+  retentionKey,
+  retentionOf,
+  storedRetention,
+  storeRetention
+} from "../stored/states/retention.ts"
 import { sweepLater } from "../stored/states/sweepLater.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 
@@ -33,6 +42,18 @@ export interface CleanerSettings {
   /** How many finished jobs are kept, for each state that has such a limit. */
   readonly keepCounts: KeepCounts
 }
+
+const ofState = (stored: ReadonlyArray<Retention>, state: Retention["state"]) => stored.find((it) => it.state === state)
+
+/** Returns how long a worker keeps the jobs of a state: by its own option, or by the newest worker's if that is longer. */
+const keptUnder = (stored: ReadonlyArray<Retention>, [state, millis]: Kept): Kept => [
+  state,
+  Math.max(millis, ofState(stored, state)?.keepMillis ?? 0)
+]
+
+/** Like `keptUnder`, for the number of jobs. */
+const maxUnder = (stored: ReadonlyArray<Retention>, [state, max]: KeepCounts[number]): number =>
+  Math.max(max, ofState(stored, state)?.maxCount ?? 0)
 
 export class Cleaner {
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
@@ -56,13 +77,55 @@ export class Cleaner {
 
   /**
    * Makes sure that old jobs are removed even if no process uses the queue any more. It sets a reminder, and stores how
-   * long jobs are kept, so that any process can do the removal. Each new worker overwrites these times with its own
-   * options.
+   * long jobs are kept, so that any process can do the removal. `isNew` says that the worker has just started.
    */
-  remind(tx: TxView): void {
+  remind(tx: TxView, isNew: boolean): void {
     const { name, store } = this.base
     sweepLater(tx, store, name)
-    storeRetention(tx, name, this.kept)
+    storeRetention(tx, name, this.retentionToStore(tx, isNew))
+  }
+
+  /** Whether `remind` would change the stored retention. */
+  mustRemind(tx: TxView, isNew: boolean): boolean {
+    return !hasRetention(tx, this.base.name, this.retentionToStore(tx, isNew))
+  }
+
+  /** Only a new worker lowers a time. So workers that each keep another state longer don't overwrite each other for ever. */
+  private retentionToStore(tx: TxView, isNew: boolean): ReadonlyArray<Retention> {
+    if (isNew) {
+      const counts = new Map<string, number>(this.keepCounts)
+      return this.kept.map(([state, keepMillis]) => ({
+        state,
+        keepMillis,
+        maxCount: counts.get(state) ?? Infinity,
+        sweepMillis: keepMillis
+      }))
+    }
+    const own = new Map(this.kept)
+    return storedRetention(tx, this.base.name).map((it) => ({
+      ...it,
+      sweepMillis: Math.max(it.sweepMillis, own.get(it.state) ?? 0)
+    }))
+  }
+
+  /** Returns `kept`, with the times of the newest worker where those are longer. */
+  keptUnder(stored: ReadonlyArray<Retention>): ReadonlyArray<Kept> {
+    return this.kept.map((own) => keptUnder(stored, own))
+  }
+
+  /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
+  removeOld(tx: TxView, own: Kept, max: number): boolean {
+    const [state, keepMillis] = own
+    // The stored retention may cost a round trip, for which due jobs would wait. So it is read only if a job may go.
+    const hasOld =
+      keepMillis < Infinity && this.cells.listUntil(tx, state, tx.nowMillis() - keepMillis, max).jobs.length > 0
+    return hasOld && removeOld(tx, this.cells, keptUnder(storedRetention(tx, this.base.name), own), max)
+  }
+
+  /** Whether `removeExcess` has work. */
+  hasExcess(tx: TxView): boolean {
+    const stored = storedRetention(tx, this.base.name)
+    return this.keepCounts.some((own) => tx.counter(this.cells.counterKey(own[0])) > maxUnder(stored, own))
   }
 
   /**
@@ -117,9 +180,10 @@ const removeBeyond = Effect.fnUntraced(function* (
   const list = keysAfter(cells.lists[state])
   const look = (limit: number) =>
     Effect.map(
-      engine.backend.read({ keys: [cells.counterKey(state)], ranges: [{ ...list, limit }] }),
-      ({ cells: [counter], ranges: [oldest = []] }) => {
-        const excess = Math.max(0, (counter === undefined ? 0 : toCounter(counter.value)!) - max)
+      engine.backend.read({ keys: [cells.counterKey(state), retentionKey(cells.name)], ranges: [{ ...list, limit }] }),
+      ({ cells: [counter, stored], ranges: [oldest = []] }) => {
+        const allowed = maxUnder(retentionOf(stored?.value), [state, max])
+        const excess = Math.max(0, (counter === undefined ? 0 : toCounter(counter.value)!) - allowed)
         return { excess, oldest: oldest.slice(0, excess) }
       }
     )

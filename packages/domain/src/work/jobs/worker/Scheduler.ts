@@ -27,6 +27,7 @@ import type { WorkerName } from "../stored/JobCells.ts"
 import { controlsKey } from "../stored/limits/controls.ts"
 import * as Gates from "../stored/limits/gates.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
+import { type Kept, retentionKey, retentionOf } from "../stored/states/retention.ts"
 import { addCleanup } from "./addCleanup.ts"
 import type { Cleaner } from "./Cleaner.ts"
 import type { ClockRepair } from "./ClockRepair.ts"
@@ -62,6 +63,8 @@ interface NextTick {
   readonly firstDelayed: Key | undefined
   /** The version of the counter of the jobs that are set aside. */
   readonly setAsideVersion: Version
+  /** How long finished jobs are kept. */
+  readonly kept: ReadonlyArray<Kept>
   /** The store's time at the tick. */
   readonly nowMillis: number
   /** When the next tick begins at the latest. */
@@ -103,10 +106,10 @@ export class Scheduler {
    * Returns the time at which the scheduler has work next. Removals of old jobs count no earlier than `removalMillis`,
    * so that several are done together.
    */
-  private nextDue(tx: TxView, removalMillis: number): number {
-    const { cells, cleaner } = this.queue
+  private nextDue(tx: TxView, kept: ReadonlyArray<Kept>, removalMillis: number): number {
+    const { cells } = this.queue
     let next = cells.nextTimeAfter(tx, "delayed", -1) ?? Number.POSITIVE_INFINITY
-    for (const [state, keepMillis] of cleaner.kept) {
+    for (const [state, keepMillis] of kept) {
       const first = keepMillis < Number.POSITIVE_INFINITY ? cells.nextTimeAfter(tx, state, -1) : undefined
       if (first !== undefined) next = Math.min(next, Math.max(first + keepMillis, removalMillis))
     }
@@ -133,15 +136,23 @@ export class Scheduler {
         ...timed.map(([state]) => cells.lists[state])
       ]
       const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...relay.lookRanges]
-      const keys = [cells.scheduler, controlsKey(cells.name), cells.onDeadQueue.wanted, cells.setAsideCounter]
+      const keys = [
+        cells.scheduler,
+        controlsKey(cells.name),
+        cells.onDeadQueue.wanted,
+        cells.setAsideCounter,
+        retentionKey(cells.name)
+      ]
       const reply = yield* engine.backend.read({ keys, ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const delayed = reply.ranges[3]![0]
-      const times = timed.map(([state, keepMillis], i) =>
+      const kept = cleaner.keptUnder(retentionOf(reply.cells[4]?.value))
+      const times = [timed[0]!, ...kept].map(([state, keepMillis], i) =>
         heads[i] === undefined ? Number.POSITIVE_INFINITY : cells.timeAt(state, heads[i]) + keepMillis
       )
       return {
         scheduler: reply.cells[0] && (jsonOf(reply.cells[0].value) as WorkerName),
+        kept,
         recordsDeaths: reply.cells[2] !== undefined,
         hasSetAside: reply.cells[3] !== undefined && toCounter(reply.cells[3].value) !== 0,
         setAsideVersion: reply.cells[3]?.version ?? 0,
@@ -190,10 +201,11 @@ export class Scheduler {
       // this wakes another.
       const wakes = isBusy && hasIdle
       const prepare = (tx: TxView): void => {
+        if (takesOver) tx.prefetch([session.existsKey, retentionKey(cells.name)], [])
         if (takesOver && Sessions.exists(tx, session)) {
           addCleanup(tx, session, cells)
           tx.set(cells.scheduler, jsonValue(name))
-          cleaner.remind(tx)
+          cleaner.remind(tx, false)
           cells.onDeadQueue.announce(tx)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
@@ -217,7 +229,8 @@ export class Scheduler {
       if (look.hasSetAside && taker !== undefined && (yield* this.findSetAside(taker, session.id)))
         untilMillis = nowMillis
       const hasBacklog = isBusy && !isNew
-      return { isScheduler, hasBacklog, firstDelayed, setAsideVersion: look.setAsideVersion, nowMillis, untilMillis }
+      const { kept, setAsideVersion } = look
+      return { isScheduler, hasBacklog, firstDelayed, kept, setAsideVersion, nowMillis, untilMillis }
     })
   }
 
@@ -225,7 +238,7 @@ export class Scheduler {
    * Waits until the next tick. Without a backlog, the wait also ends when the role of the scheduler or the
    * jobs that are set aside change, and for the scheduler when work is due.
    */
-  private wait({ hasBacklog, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextTick, name: WorkerName) {
+  private wait({ hasBacklog, isScheduler, kept, nowMillis, setAsideVersion, untilMillis }: NextTick, name: WorkerName) {
     const { base, cells } = this.queue
     const sleep = Effect.sleep(Math.max(0, untilMillis - nowMillis))
     if (hasBacklog || untilMillis <= nowMillis) return sleep
@@ -234,7 +247,7 @@ export class Scheduler {
       tx.prefetch([scheduler, setAsideCounter], [])
       if (tx.versionOf(setAsideCounter) !== setAsideVersion) return
       if (isScheduler ? !this.isScheduler(tx, name) : cells.schedulerOf(tx) === undefined) return
-      const next = isScheduler ? this.nextDue(tx, nowMillis + removalIntervalMillis) : Infinity
+      const next = isScheduler ? this.nextDue(tx, kept, nowMillis + removalIntervalMillis) : Infinity
       // The wait is over if the time has come, or if the clock was set back since the tick.
       if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
       if (next < untilMillis) tx.wakeAt(next)

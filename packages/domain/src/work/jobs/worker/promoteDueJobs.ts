@@ -7,7 +7,6 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
-import { removeOld } from "../stored/states/retention.ts"
 import type { Cleaner } from "./Cleaner.ts"
 
 /** What this needs of its queue. */
@@ -29,7 +28,7 @@ export const promoteDueJobs = (
     first?.(tx)
     return cells.makeDueJobsReady(tx, max).isMore
   }
-  const removals = cleaner.kept.map((kept) => (tx: TxView, max: number) => removeOld(tx, cells, kept, max))
+  const removals = cleaner.kept.map((kept) => (tx: TxView, max: number) => cleaner.removeOld(tx, kept, max))
   const together = base.operation("keep", (tx) =>
     [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
   )

@@ -1,12 +1,14 @@
 /**
- * Removes the finished jobs that were kept long enough. A queue's *scheduler* does that: the one worker that does its
- * timed work (`Scheduler.ts`). The scheduler also stores how long it keeps them, so that any process can go on in a
- * sweep when the queue has no worker any more.
+ * Removes the finished jobs that were kept long enough, and stores how long that is. A queue's workers do the removal.
+ * When it has none any more, any process goes on in a sweep.
+ *
+ * Each new worker stores its options. During a deploy, the older workers then remove nothing that the newest would keep.
  */
 import { type Key, prefixEnd } from "../../../../core/keys/Key.ts"
 import { encodePart } from "../../../../core/keys/KeyCodec.ts"
 import { perCollection } from "../../../../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"
+import type { Value } from "../../../../core/values/Value.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { TimedState } from "../JobKeys.ts"
 import * as Gates from "../limits/gates.ts"
@@ -20,28 +22,42 @@ export const sweepIntervalMillis = 86_400_000
 
 export const retentionKey = (name: string): Key => perCollection.retention + encodePart(name)
 
-const limitedOf = (kept: ReadonlyArray<Kept>) => kept.filter(([, millis]) => Number.isFinite(millis))
-
-export const storeRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): void =>
-  tx.set(retentionKey(name), jsonValue(limitedOf(kept)))
-
-/** Whether these are the times that are stored. */
-export const hasRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): boolean =>
-  JSON.stringify(storedRetention(tx, name)) === JSON.stringify(limitedOf(kept))
-
-const storedRetention = (tx: TxView, name: string): ReadonlyArray<Kept> => {
-  const stored = tx.get(retentionKey(name))
-  return stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
+/** What is stored for one state. */
+export interface Retention {
+  readonly state: TimedState
+  /** The options of the newest worker. */
+  readonly keepMillis: number
+  readonly maxCount: number
+  /** How long a sweep keeps the jobs. Older workers raise this to their own time, because the newest may have left. */
+  readonly sweepMillis: number
 }
 
-/**
- * Returns the stored times, each raised to the given one. None falls, so workers that each keep another state longer
- * don't overwrite each other for ever.
- */
-export const raisedRetention = (tx: TxView, name: string, kept: ReadonlyArray<Kept>): ReadonlyArray<Kept> => {
-  const own = new Map(kept)
-  return storedRetention(tx, name).map(([state, millis]) => [state, Math.max(millis, own.get(state) ?? 0)])
-}
+/** JSON has `null` for `Infinity`. */
+type Row = readonly [state: TimedState, sweepMillis: number | null, keepMillis: number | null, maxCount: number | null]
+
+const rowsOf = (all: ReadonlyArray<Retention>): ReadonlyArray<Row> =>
+  all.map(({ keepMillis, maxCount, state, sweepMillis }) => [state, sweepMillis, keepMillis, maxCount])
+
+export const retentionOf = (stored: Value | undefined): ReadonlyArray<Retention> =>
+  // The cast is right, because only `storeRetention` writes this cell.
+  (stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Row>)).map(
+    ([state, sweepMillis, keepMillis, maxCount]) => ({
+      state,
+      keepMillis: keepMillis ?? Infinity,
+      maxCount: maxCount ?? Infinity,
+      sweepMillis: sweepMillis ?? Infinity
+    })
+  )
+
+export const storedRetention = (tx: TxView, name: string): ReadonlyArray<Retention> =>
+  retentionOf(tx.get(retentionKey(name)))
+
+export const storeRetention = (tx: TxView, name: string, all: ReadonlyArray<Retention>): void =>
+  tx.set(retentionKey(name), jsonValue(rowsOf(all)))
+
+/** Whether this is what is stored. */
+export const hasRetention = (tx: TxView, name: string, all: ReadonlyArray<Retention>): boolean =>
+  JSON.stringify(rowsOf(storedRetention(tx, name))) === JSON.stringify(rowsOf(all))
 
 /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
 export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kept, max: number): boolean => {
@@ -62,7 +78,9 @@ export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const laterMillis = tx.nowMillis() + sweepIntervalMillis
   tx.prefetch([cells.scheduler, retentionKey(name)], [])
   if (cells.schedulerOf(tx) !== undefined) return laterMillis
-  const kept = storedRetention(tx, name)
+  const kept = storedRetention(tx, name).flatMap(({ state, sweepMillis }): Array<Kept> =>
+    sweepMillis < Infinity ? [[state, sweepMillis]] : []
+  )
   // A damaged entry may survive its removal, and would be found again without end. So more is due only if the first
   // entry is really gone.
   const hasMore = (each: Kept) => {
