@@ -24,6 +24,7 @@ import type { JobMetadata } from "../work/jobs/stored/JobValue.ts"
 import { JobStates } from "../work/jobs/stored/states/JobStates.ts"
 import { controlsKey, controlsOf } from "../work/jobs/stored/limits/controls.ts"
 import { hasWrongTime } from "../work/jobs/worker/ClockRepair.ts"
+import { localWork } from "../work/jobs/worker/LocalWork.ts"
 import { rateLimitEnd } from "../work/jobs/worker/rateLimitEnd.ts"
 
 /** Stuck jobs are tried again after the time for which they have been stuck, but at least this many milliseconds. */
@@ -143,7 +144,10 @@ export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = E
 export const putOff = ({ queue, state }: Work): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "tenant.putOff", (tx) => {
     const [before, now] = [stuckIn(tx, queue, state), tx.nowMillis()]
-    const isUnserved = before === undefined && new JobStates(queue).schedulerOf(tx) === undefined
+    // A worker that rests has no role.
+    const hasWorker =
+      localWork.get(tx.store)?.limits.has(queue) === true || new JobStates(queue).schedulerOf(tx) !== undefined
+    const isUnserved = before === undefined && !hasWorker
     const sinceMillis = before?.sinceMillis ?? now
     const stuckMillis = Math.max(minStuckMillis, now - sinceMillis)
     const untilMillis = stuckMillis < maxStuckMillis ? now + stuckMillis : Number.MAX_VALUE

@@ -118,7 +118,11 @@ export abstract class SessionEnd {
 
   /** Whether the session has a pin or a listener, or was used since `untilUnused` last looked. */
   isInUse(): boolean {
-    return this.#wasUsed || this.#pins > 0 || this.#lostListeners.size > 0
+    return this.#wasUsed || this.isPinned()
+  }
+
+  isPinned(): boolean {
+    return this.#pins > 0 || this.#lostListeners.size > 0
   }
 
   /** Waits until the session has not been in use for a lease. That is noticed up to half a lease late. */

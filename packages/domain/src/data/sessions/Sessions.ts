@@ -10,7 +10,7 @@
  * action. Any process may run it after the session has ended.
  *
  * The session that a process shares closes once it has held nothing for a lease, so an idle process sends nothing. The
- * next use opens another one.
+ * next use opens another one. If only the workers of job queues have used it, it closes as soon as they all rest.
  *
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
@@ -119,6 +119,25 @@ class OpenSession extends SessionEnd implements Session {
 
   /** Whether the store is known to have nothing of the session any more. */
   isRemoved = false
+
+  /**
+   * Whether only workers have used the session. They check in each commit that it still exists. Other callers of `current`
+   * may rely on the lease for which it stays open after a use.
+   */
+  isOnlyOfWorkers = true
+
+  /** Opens when a worker begins to rest. */
+  readonly shiftEnded = Latch.makeUnsafe()
+
+  noteUseBy(isWorker: boolean): this {
+    this.noteUse()
+    this.isOnlyOfWorkers &&= isWorker
+    return this
+  }
+
+  mayClose(): boolean {
+    return !(this.isOnlyOfWorkers ? this.isPinned() : this.isInUse())
+  }
 
   stop(): void {
     this.isStopped = !this.isLost()
@@ -262,7 +281,7 @@ interface SharedSession {
   closing: Latch.Latch | undefined
   /** Closes the newest session. After that session is lost, this is run once its successor has opened. */
   close: Effect.Effect<void> | undefined
-  opening: Effect.Effect<Session, StoreError> | undefined
+  opening: Effect.Effect<OpenSession, StoreError> | undefined
 }
 
 const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
@@ -275,10 +294,30 @@ const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSessio
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreError, Id> =>
   Effect.withFiber(({ context }) => currentIn(context, store))
 
+/** Like `current`, for a worker of a job queue. Unless the worker pins the session, that may close at any time. */
+export const ofWorker = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreError, Id> =>
+  Effect.withFiber(({ context }) => currentIn(context, store, true))
+
+/** Closes the shared session in the background, if only workers have used it and it holds nothing. */
+export const closeAfterShift = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
+  Effect.map(store, ({ engine }: StoreShape) => {
+    const session = shared.get(engine)?.session
+    if (session?.isOnlyOfWorkers === true) session.shiftEnded.openUnsafe()
+  })
+
+/** Returns the lease that the shared session has, or would get now. */
+export const sharedLeaseMillis = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>) {
+  const { engine }: StoreShape = yield* store
+  const session = shared.get(engine)?.session
+  if (session?.isLost() === false) return session.leaseMillis
+  return yield* leaseOf(yield* Lease, engine.backend.capabilities.failoverMillis)
+})
+
 /** Like `current`, for a caller whose context is at hand. Returns an `Exit` if there is nothing to wait for. */
 export const currentIn = <Id>(
   context: Context.Context<never>,
-  store: StoreKey<Id>
+  store: StoreKey<Id>,
+  isWorker = false
 ): Effect.Effect<Session, StoreError, Id> => {
   const ofClient = Context.get(context, OfClient)
   if (ofClient?.store.key === store.key) return ofClient.session
@@ -290,11 +329,12 @@ export const currentIn = <Id>(
     shared.set(engine, sharedSession)
   }
   const { closing, session } = sharedSession
-  session?.noteUse()
-  if (closing !== undefined) return Effect.flatMap(closing.await, () => currentIn(context, store))
+  session?.noteUseBy(isWorker)
+  if (closing !== undefined) return Effect.flatMap(closing.await, () => currentIn(context, store, isWorker))
   if (session !== undefined && !session.isLost()) return Effect.succeed(session)
   if (engine.isClosing) return Effect.fail(engine.closedError())
-  return (sharedSession.opening ??= openShared(engine, store, sharedSession, context))
+  sharedSession.opening ??= openShared(engine, store, sharedSession, context)
+  return Effect.map(sharedSession.opening, (opened) => opened.noteUseBy(isWorker))
 }
 
 /**
@@ -307,7 +347,7 @@ const closeIfEmpty = <Id>(store: StoreKey<Id>, sharedSession: SharedSession, ses
   const closeEmpty = Operation.make(store, "session.rest", (tx) => {
     // A read below may end this run of the function early.
     isClosing = false
-    isClosing = !session.isInUse() && sessionOps.closeIfEmpty(tx, session.id)
+    isClosing = session.mayClose() && sessionOps.closeIfEmpty(tx, session.id)
     if (isClosing) sharedSession.closing = closing
   })
   const closed = Effect.onExit(closeEmpty, (exit) =>
@@ -322,7 +362,7 @@ const closeIfEmpty = <Id>(store: StoreKey<Id>, sharedSession: SharedSession, ses
   return Effect.ignore(closed)
 }
 
-/** Closes the shared session once it has held nothing for a lease. */
+/** Closes the shared session once it has held nothing for a lease, or after a shift. */
 const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   store: StoreKey<Id>,
   engine: Engine,
@@ -331,7 +371,8 @@ const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   scope: Scope.Closeable
 ) {
   const tryClose = Effect.suspend(() => closeIfEmpty(store, sharedSession, session))
-  const untilClosed = Effect.forever(Effect.andThen(session.untilUnused(session.leaseMillis), tryClose))
+  const unused = Effect.raceFirst(session.untilUnused(session.leaseMillis), session.shiftEnded.await)
+  const untilClosed = Effect.forever(Effect.all([unused, session.shiftEnded.close, tryClose]))
   yield* Effect.ignore(session.guard(untilClosed))
   // The session may also have been lost. Either way, the process goes on watching until the store has no session. So
   // a dead process is removed even if all others hold their sessions only briefly.
@@ -349,8 +390,8 @@ const openShared = <Id>(
   store: StoreKey<Id>,
   sharedSession: SharedSession,
   context: Context.Context<never>
-): Effect.Effect<Session, StoreError> => {
-  const result: Deferred.Deferred<Session, StoreError> = Deferred.makeUnsafe()
+): Effect.Effect<OpenSession, StoreError> => {
+  const result: Deferred.Deferred<OpenSession, StoreError> = Deferred.makeUnsafe()
   const open = Effect.flatMap(Scope.fork(engine.scope), (scope) =>
     Effect.onExit(Scope.provide(openSession(store, undefined), scope), (exit) => {
       if (exit._tag === "Failure") return Scope.close(scope, Exit.void)

@@ -6,7 +6,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DJobs, DMap, Sessions, Tx } from "../../../src/index.ts"
-import { quietLeases } from "../../../src/work/jobs/worker/runWorker.ts"
+import { maxQuietLeases } from "../../../src/work/jobs/worker/Pace.ts"
 import { badNetwork } from "../../../testing/FaultyBackend.ts"
 import * as SimCluster from "../../../testing/SimCluster.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -45,7 +45,7 @@ const produce = Effect.fnUntraced(function* (node: string, rests: boolean) {
       if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
     })
     if (i % 4 === 0) yield* persist(Tx.transact(meddle))
-    if (rests && i % 7 === 0) yield* Effect.delay(pause(4 * restLeaseMillis), quietLeases * restLeaseMillis)
+    if (rests && i % 3 === 0) yield* pause(2 * maxQuietLeases * restLeaseMillis)
     else if (!rests && i % 3 === 0) yield* pause(3_000)
   }
 })

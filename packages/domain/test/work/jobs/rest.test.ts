@@ -104,8 +104,8 @@ const test = (name: string, body: (world: World) => Effect.fn.Return<void, unkno
     ).pipe(Effect.scoped, Effect.provide(Logger.layer([])), (self) => new Sim({ seed: 1, taskMillis: 0.001 }).run(self))
   )
 
-/** The first two adds of a process also read the Schema. */
-const warmUp = Effect.replicateEffect(Effect.andThen(mails.add("first"), Effect.sleep(second)), 2)
+/** The first two adds of a process also read the Schema. After four jobs in quick succession, a worker stays awake. */
+const warmUp = Effect.replicateEffect(Effect.andThen(mails.add("first"), Effect.sleep(second)), 4)
 const untilRest = Effect.sleep(2 * minute)
 const anHour = Effect.sleep(hour)
 const none = { reads: 0, commits: 0 }
@@ -188,11 +188,11 @@ describe("a resting worker makes no call", () => {
 })
 
 describe("the cost of a rest", () => {
-  test("the first job starts in 4 round trips, and the next in 2", function* ({ millisUntil, note, run, start }) {
+  test("the first job starts in 4 round trips, and frequent ones in 2", function* ({ millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
     yield* Effect.andThen(run(warmUp), untilRest)
-    const millis = yield* Effect.forEach(["a", "b"], (name) => millisUntil(name, mails.add(name)))
-    expect(millis.map(inRoundTrips)).toEqual([4, 2])
+    const millis = yield* Effect.forEach("abcde", (name) => millisUntil(name, mails.add(name)))
+    expect([millis[0]!, millis[4]!].map(inRoundTrips)).toEqual([4, 2])
   })
 
   test("a job starts in 3 round trips after a hold has ended", function* ({ millisUntil, note, run, start }) {
@@ -227,7 +227,7 @@ describe("a worker does not rest", () => {
   test("while its jobs keep coming", function* ({ millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(warmUp)
-    for (const name of "abcd") expect(inRoundTrips(yield* millisUntil(name, mails.add(name), 55 * second))).toBe(2)
+    for (const name of "abcd") expect(inRoundTrips(yield* millisUntil(name, mails.add(name), 9 * second))).toBe(2)
   })
 
   test("while a handler runs", function* ({ millisUntil, note, run, start }) {
@@ -353,13 +353,13 @@ describe("a resting worker", () => {
     yield* start(
       mails.worker((name) => (name === "long" ? Effect.sleep(hour) : note(name)), { concurrency: 2, grace: 0 })
     )
-    yield* Effect.andThen(run(mails.add("long")), Effect.sleep(second))
+    yield* Effect.all([run(warmUp), run(mails.add("long")), Effect.sleep(second)])
     const awake = yield* idleKeys
-    // The shift ends after a minute. The end of its session would wake a worker, but comes later.
-    yield* Effect.andThen(start(mails.worker(note)), Effect.sleep(65 * second))
+    // The end of its session would wake a worker, so a lock keeps that open.
+    yield* Effect.andThen(start(Lock.write("/a").withLock(mails.worker(note))), Effect.sleep(minute))
     expect(yield* idleKeys).toEqual(awake)
     const before = yield* roleVersion
-    yield* Effect.andThen(run(mails.add("short")), Effect.sleep(second))
+    yield* run(warmUp)
     expect([(yield* idleKeys).length, yield* roleVersion]).toEqual([2, before])
   })
 

@@ -157,6 +157,8 @@ export class Dispatcher<A, B> {
   private idleKey: Key | undefined
   /** The session of the last take. It has the cleanup action of this queue. */
   private session: Sessions.Session | undefined
+  /** Ends the pin on the session, without which another worker of this process might close it. */
+  private unpin: (() => void) | undefined
   /**
    * The cell of the queue's controls as the last dispatch saw it, which the next dispatch assumes. `undefined` if there
    * was no such cell, and `"limited"` if the queue was paused or had a limit.
@@ -236,7 +238,7 @@ export class Dispatcher<A, B> {
       return resumed === undefined ? this.changed.await : Effect.raceFirst(this.changed.await, resumed)
     }
     permits?.leave(this.notify)
-    const dispatch = Effect.flatMap(Sessions.current(this.queue.base.store), (session) =>
+    const dispatch = Effect.flatMap(Sessions.ofWorker(this.queue.base.store), (session) =>
       this.runDispatch({
         session,
         succeeded: this.succeeded.splice(0, maxTakenJobs),
@@ -256,8 +258,14 @@ export class Dispatcher<A, B> {
     return this.local?.track("running", self) ?? self
   }
 
+  private pin(session: Sessions.Session | undefined): void {
+    this.unpin?.()
+    this.unpin = session?.pin()
+  }
+
   private runDispatch(dispatch: Dispatch<A, B>): Effect.Effect<void, StoreError, any> {
     const { base } = this.queue
+    this.pin(dispatch.session)
     // The succeeded jobs whose completion is not known to be committed.
     let open = dispatch.succeeded
     const committed = versionedOf(
@@ -583,5 +591,6 @@ export class Dispatcher<A, B> {
       yield* releaseInBackground(base.store, leave)
     }
     while (this.running.size + this.ending.size > 0) yield* Fiber.awaitAll([...this.running, ...this.ending])
+    this.pin(undefined)
   })
 }

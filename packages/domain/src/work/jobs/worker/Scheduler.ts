@@ -273,7 +273,7 @@ export class Scheduler {
       opened.openUnsafe()
     }
     const tick = (last?: NextTick) =>
-      Effect.flatMap(Sessions.current(base.store), (session) => {
+      Effect.flatMap(Sessions.ofWorker(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, id: session.uniqueName() }
         return Effect.map(this.tick(session, name!, isNew, last, { claimsRole, taker }), note)

@@ -1,0 +1,48 @@
+/**
+ * Decides how long a worker stays awake after its jobs. Waking has a cost, and so has staying awake: four heartbeats in
+ * each lease, and the reads of the ticks. The pauses so far tell which is less.
+ *
+ * After a long pause, the shift is *brief*: it ends as soon as the queue is empty. After short pauses, the worker waits
+ * a lease for further jobs, and one more each time that it has rested in vain.
+ */
+import type * as Clock from "effect/Clock"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
+
+/** Most leases for which a worker waits for a job. By default that is 40 seconds, so a job each minute never keeps it awake. */
+export const maxQuietLeases = 4
+
+/** What waking costs a kind of worker. */
+export interface WakingCost {
+  /** A pause is long from so many leases on. Its heartbeats would cost as much as waking does. */
+  readonly longPauseLeases: number
+  /** So many short pauses in a row still lead to brief shifts. */
+  readonly maxShortPauses: number
+}
+
+/** The session, the scheduler's role and the wait for jobs each take commits of their own. */
+export const withTicks: WakingCost = { longPauseLeases: 3, maxShortPauses: 0 }
+
+export class Pace {
+  private readonly clock: Clock.Clock
+  private readonly cost: WakingCost
+  private pausedSinceMillis = Number.NEGATIVE_INFINITY
+  private shortPauses = 0
+
+  constructor(clock: Clock.Clock, cost: WakingCost) {
+    this.clock = clock
+    this.cost = cost
+  }
+
+  /** Notes that a shift has ended, so many milliseconds after its last job. */
+  endShift(quietMillis: number): void {
+    this.pausedSinceMillis = monotonicMillis(this.clock) - quietMillis
+  }
+
+  /** Returns after how many leases without a job the shift ends. 0 for a brief shift. */
+  beginShift(leaseMillis: number): number {
+    const { longPauseLeases, maxShortPauses } = this.cost
+    const isLong = monotonicMillis(this.clock) - this.pausedSinceMillis >= longPauseLeases * leaseMillis
+    this.shortPauses = isLong ? 0 : this.shortPauses + 1
+    return Math.min(Math.max(0, this.shortPauses - maxShortPauses), maxQuietLeases)
+  }
+}
