@@ -26,6 +26,7 @@ const takingLong = [
   "packages/domain/test/data/collections/schemaKinds.test.ts",
   "packages/domain/test/data/collections/takesWithCodecs.test.ts",
   "packages/domain/test/tenants/idempotencyKeys.test.ts",
+  "packages/domain/test/work/jobs/briefShifts.test.ts",
   "packages/domain/test/work/jobs/groupControls.test.ts",
   "packages/domain/test/work/jobs/jobCombinations.test.ts",
   "packages/domain/test/work/jobs/model/table.test.ts",

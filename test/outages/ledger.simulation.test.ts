@@ -128,7 +128,7 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   })
   for (let round = 0; round < 4; round++) {
     interrupts = isRough && round !== restRound
-    // Sessions close after 10 to 15 seconds without use, and workers rest after 60. So the outage may meet either edge.
+    // Sessions close after 10 to 15 seconds without use, and busy workers rest after 10. The outage may meet either edge.
     yield* Effect.sleep(round === restRound ? prng.pick(rests) : 3000)
     yield* Effect.forkScoped(Effect.replicateEffect(putNext, 12, { concurrency: 6 }))
     yield* Effect.sleep(prng.below(25))

@@ -377,10 +377,11 @@ describe.each(["in memory", "far away"])("%s", (where) => {
         DQueue.make("queue", newer),
         DJobs.make("jobs", { value: New, migrations: newer.migrations })
       ]
-      yield* inOld(Effect.all([queue.offer(one), jobs.add(one)]))
+      yield* inOld(Effect.all([queue.offer(one), jobs.add(one), jobs.add(one)]))
       const isMigrated = yield* Deferred.make<void>()
       const handler = () => Deferred.await(isMigrated)
       const handling = yield* Effect.forkChild(inOld(queue.process(handler)))
+      // The worker meets the fence when it takes the second job.
       const working = yield* Effect.forkChild(inOld(fails(jobs.worker(handler), "SchemaMismatch")))
       yield* Effect.sleep("1 second")
       yield* inNew(Effect.all([Migrations.migrate(nextQueue), Migrations.migrate(nextJobs)]))

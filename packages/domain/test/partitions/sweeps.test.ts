@@ -245,7 +245,8 @@ describe("a process that ends", () => {
         const { send, servers, Shards } = setUp()
         const program = Effect.gen(function* () {
           yield* Effect.forkScoped(Effect.provide(jobs.worker(idle), Shards.at(0)))
-          yield* Effect.andThen(Effect.provide(jobs.add(0), Shards.at(0)), Effect.sleep(100))
+          // Frequent jobs keep the worker awake, so its stop finds the source down.
+          yield* Effect.replicateEffect(Effect.andThen(Effect.provide(jobs.add(0), Shards.at(0)), Effect.sleep(100)), 4)
           yield* send(1)
           servers.silent.add("0")
         })

@@ -53,7 +53,7 @@ const bytesPerJob = (workers: number) =>
     Effect.gen(function* () {
       const open = farStore()
       const all = yield* Effect.replicateEffect(open({ hasCache: true }), workers)
-      yield* all[0]!.run(mails.addMany(Array.from({ length: 2400 }, (_, n) => ({ value: n }))))
+      yield* all[0]!.run(mails.addMany(Array.from({ length: 3400 }, (_, n) => ({ value: n }))))
       let ran = 0
       const work = mails.worker(() => Effect.sync(() => ran++), { concurrency: 16 })
       for (const { run } of all) yield* Effect.forkScoped(run(work))
@@ -62,7 +62,8 @@ const bytesPerJob = (workers: number) =>
           until(() => ran >= jobs, { pause: Effect.sleep(1) }),
           () => ({ ran, bytes: all.reduce((sum, { counts }) => sum + counts.bytes, 0) })
         )
-      const [from, to] = [yield* after(1000), yield* after(2000)]
+      // By then all workers have opened their sessions.
+      const [from, to] = [yield* after(2000), yield* after(3000)]
       return (to.bytes - from.bytes) / (to.ran - from.ran)
     })
   )

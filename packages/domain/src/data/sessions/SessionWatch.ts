@@ -36,8 +36,9 @@ import { closeMillis } from "../../stm/client/DueWork.ts"
 import { handlingReminders } from "../expiry/reminders.ts"
 import { type Engine, engineIn } from "../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
-import { retry, type TxView } from "../../stm/kernel/TxView.ts"
+import type { TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
+import { retryUntil } from "../../stm/waiting/retryUntil.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
 import { leaseOf } from "./sessionContext.ts"
 import { Lease } from "./SessionEnd.ts"
@@ -91,6 +92,7 @@ class SessionWatch {
   private isNeeded = false
   /** Set while a fiber runs the ticks. That fiber stops when this is replaced by another object. */
   private running: { readonly leaseMillis: number } | undefined
+  private ignored: string | undefined
   private last: Look | undefined
   private hasSearched = false
   private readonly hasNoTicks = Latch.makeUnsafe(true)
@@ -118,9 +120,26 @@ class SessionWatch {
     })
   }
 
-  /** Treats a session that has ended like that of another process, although its scope is still open. */
-  disown(sid: string): void {
+  /** Keeps the commits of a session that this process is about to open from ending the wait on call, which costs reads. */
+  ignore(sid: string): void {
+    this.ignored = sid
+  }
+
+  /**
+   * Treats a session that has ended like that of another process, and watches until the store has no session. So a dead
+   * process is removed even if all others hold their sessions only briefly. The wait on call does that without a read, if
+   * the session is known to have left nothing.
+   */
+  disown(sid: string, clock: Clock.Clock, hasLeftNothing = false): void {
     this.own.delete(sid)
+    if (hasLeftNothing && this.callers > 0) return
+    if (this.ignored === sid) this.ignored = undefined
+    this.whileAnyExists(clock)
+  }
+
+  private isIgnored(key: Key): boolean {
+    const sid = this.ignored
+    return sid !== undefined && (key === Cells.existsKey(sid) || key.startsWith(Cells.cleanupPrefix(sid)))
   }
 
   owns(sid: string): boolean {
@@ -151,17 +170,20 @@ class SessionWatch {
   private tickWhenNeeded(clock: Clock.Clock): Effect.Effect<never, never, any> {
     const untilNeeded = Operation.make(this.store, "session.onCall", (tx) => {
       const { user } = this.engine
-      const [session, action] = [exists, cleanup].map((prefix) => ({ ...Cells.rangeOf(prefix, user), limit: 1 }))
+      const [session, action] = [exists, cleanup].map((prefix) => ({ ...Cells.rangeOf(prefix, user), limit: 2 }))
       const reminders = user === undefined ? [ReminderCells.first] : []
       tx.prefetch([], [session!, action!, ...reminders])
-      if (tx.range(session!).length > 0) return
+      // A second cell may hide further ones.
+      const hasAny = (range: Range) => tx.range(range).some(({ key }, i) => i > 0 || !this.isIgnored(key))
+      if (hasAny(session!)) return
       const [reminder] = reminders.flatMap((range) => tx.range(range))
-      const dueMillis = tx.range(action!).length > 0 ? 0 : reminder && ReminderCells.timeOf(reminder.key)
-      if (dueMillis === undefined) throw retry
+      const dueMillis = hasAny(action!) ? 0 : reminder && ReminderCells.timeOf(reminder.key)
+      const wait = () => retryUntil(tx, (_, keys) => !keys.every((key) => this.isIgnored(key)))
+      if (dueMillis === undefined) return wait()
       const searchMillis = Math.max(dueMillis, tx.nowMillis() + this.nextSearchMillis - monotonicMillis(clock))
       if (searchMillis <= tx.nowMillis()) return
       tx.wakeAt(Math.ceil(searchMillis))
-      throw retry
+      return wait()
     })
     // If the wait fails, the ticks take its place.
     const waited = Effect.ignoreCause(this.engine.outages.retry(untilNeeded, isOutage))

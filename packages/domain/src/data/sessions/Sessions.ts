@@ -11,6 +11,7 @@
  *
  * The session that a process shares closes once it has held nothing for a lease, so an idle process sends nothing. The
  * next use opens another one. If only the workers of job queues have used it, it closes as soon as they all rest.
+ * A worker may open and close it in commits of its own (`withOpening`, `withClosing`).
  *
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
@@ -39,11 +40,10 @@ import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { tokenAt, type TokenOrigin } from "../../core/locks/TokenRules.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
-import { refuseDuringRestore } from "../../stm/store/restoreMarker.ts"
+import { releaseInBackground } from "../../stm/run/eventually.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { HolderSessions } from "../../stm/client/cutOff.ts"
 import { withDefaultPolicy } from "../../stm/client/Policy.ts"
-import { SessionNames } from "../../backend/SessionNames.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
@@ -54,7 +54,8 @@ import { runCleanup } from "./afterSession.ts"
 import { Fences } from "../../stm/fences/LockFences.ts"
 import { Renewals } from "./Renewals.ts"
 import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
-import { Lease, newEpoch, Owner, SessionEnd } from "./SessionEnd.ts"
+import { makeDraft, type SessionDraft } from "./SessionDraft.ts"
+import { Lease, newEpoch, SessionEnd } from "./SessionEnd.ts"
 import * as sessionOps from "./sessionOps.ts"
 import { watchOf } from "./SessionWatch.ts"
 
@@ -64,10 +65,10 @@ export { Lease, Owner } from "./SessionEnd.ts"
 export { remove, runCleanup } from "./afterSession.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
-export const exists = (tx: TxView, session: Session): boolean => Cells.isOpen(tx, session)
+export const exists = (tx: TxView, session: Cells.SessionRef): boolean => Cells.isOpen(tx, session)
 
 /** Adds a cleanup action, to run when the session ends. `name` must be unique within the session. */
-export const addCleanup = (tx: TxView, session: Session, name: Key, cleanup: Cells.CleanupAction): void =>
+export const addCleanup = (tx: TxView, session: Cells.SessionRef, name: Key, cleanup: Cells.CleanupAction): void =>
   tx.set(Cells.cleanupPrefix(session.id) + name, Cells.cleanupValue(cleanup))
 
 /** Returns the cleanup action with this name. */
@@ -119,6 +120,9 @@ class OpenSession extends SessionEnd implements Session {
 
   /** Whether the store is known to have nothing of the session any more. */
   isRemoved = false
+
+  /** Set if the commit that closes the session has failed. It may still take effect, so no new work gets the session. */
+  isRetired = false
 
   /**
    * Whether only workers have used the session. They check in each commit that it still exists. Other callers of `current`
@@ -183,20 +187,21 @@ const openSession = <Id>(
 ): Effect.Effect<OpenSession, StoreError, Id | Scope.Scope> =>
   Effect.gen(function* () {
     const { engine }: StoreShape = yield* store
-    const leaseMillis = yield* leaseOf(lease ?? (yield* Lease), engine.backend.capabilities.failoverMillis)
-    const id = givenId ?? Cells.ownPrefix(engine.user) + (yield* yield* SessionNames)
-    const name = yield* Owner
+    const draft = yield* makeDraft(engine, lease, givenId)
+    const { version } = yield* versioned(store, "session.open", draft.open)
+    return yield* keepOpen(store, draft, version)
+  })
+
+/** Keeps a session alive until the scope closes. The commit at `version` has opened it. */
+const keepOpen = <Id>(
+  store: StoreKey<Id>,
+  { id, leaseMillis, name, written }: SessionDraft,
+  version: Version
+): Effect.Effect<OpenSession, never, Id | Scope.Scope> =>
+  Effect.gen(function* () {
+    const { engine }: StoreShape = yield* store
     const clock = yield* Clock.Clock
-    let sinceMillis = 0
-    const { value: origin, version } = yield* versioned(store, "session.open", (tx) => {
-      sessionOps.prefetchOpening(tx)
-      refuseDuringRestore(tx)
-      const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
-      sessionOps.open(tx, id, leaseMillis, name, engine.nowMillis(clock))
-      // The lease counts from here, after the reads, so that their round trips don't use up a part of it.
-      sinceMillis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
-      return origin
-    })
+    const { origin, sinceMillis } = written!
     const renewals = new Renewals({ clock, leaseMillis, sinceMillis, asksAfterPause: true })
     const existsCell = { value: Cells.existsValue(leaseMillis, name), version }
     const session = new OpenSession(id, leaseMillis, engine, origin, renewals, existsCell)
@@ -216,13 +221,18 @@ const openSession = <Id>(
     return session
   })
 
-const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> =>
+const closeById = <Id>(
+  store: StoreKey<Id>,
+  id: string,
+  isPlanned: () => boolean
+): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(
-    Operation.make(store, "session.close", (tx) =>
-      sessionOps.closeOwn(tx, session.id, session.isStopped || session.isOutdated())
-    ),
-    (hasActions) => (hasActions ? runCleanup(store, session.id) : Effect.void)
+    Operation.make(store, "session.close", (tx) => sessionOps.closeOwn(tx, id, isPlanned())),
+    (hasActions) => (hasActions ? runCleanup(store, id) : Effect.void)
   )
+
+const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> =>
+  closeById(store, session.id, () => session.isStopped || session.isOutdated())
 
 /**
  * Ends and closes a session when the store begins a new epoch. If the store does not answer then, the session expires
@@ -277,14 +287,25 @@ export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<
 
 interface SharedSession {
   session: OpenSession | undefined
-  /** Set while a commit that closes `session` is in flight. Callers wait for its outcome. */
-  closing: Latch.Latch | undefined
+  /** Set while a transaction may close `session`, or that of a worker may open it. Callers wait for its outcome. */
+  changing: Latch.Latch | undefined
   /** Closes the newest session. After that session is lost, this is run once its successor has opened. */
   close: Effect.Effect<void> | undefined
   opening: Effect.Effect<OpenSession, StoreError> | undefined
 }
 
 const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
+
+const sharedOf = (engine: Engine): SharedSession => {
+  if (!shared.has(engine))
+    shared.set(engine, { session: undefined, changing: undefined, close: undefined, opening: undefined })
+  return shared.get(engine)!
+}
+
+const endChange = (sharedSession: SharedSession, changing: Latch.Latch): void => {
+  if (sharedSession.changing === changing) sharedSession.changing = undefined
+  changing.openUnsafe()
+}
 
 /**
  * Returns the session that this process shares for all its work in a store. It is opened at the first use, and again
@@ -323,43 +344,128 @@ export const currentIn = <Id>(
   if (ofClient?.store.key === store.key) return ofClient.session
   const { engine } = Context.getUnsafe(context, store)
   if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
-  let sharedSession = shared.get(engine)
-  if (sharedSession === undefined) {
-    sharedSession = { session: undefined, closing: undefined, close: undefined, opening: undefined }
-    shared.set(engine, sharedSession)
-  }
-  const { closing, session } = sharedSession
+  const sharedSession = sharedOf(engine)
+  const { changing, session } = sharedSession
   session?.noteUseBy(isWorker)
-  if (closing !== undefined) return Effect.flatMap(closing.await, () => currentIn(context, store, isWorker))
+  if (changing !== undefined) return Effect.flatMap(changing.await, () => currentIn(context, store, isWorker))
   if (session !== undefined && !session.isLost()) return Effect.succeed(session)
   if (engine.isClosing) return Effect.fail(engine.closedError())
   sharedSession.opening ??= openShared(engine, store, sharedSession, context)
   return Effect.map(sharedSession.opening, (opened) => opened.noteUseBy(isWorker))
 }
 
+/** The shared session, for a worker that opens it in its own commit. */
+export interface Opening extends Cells.SessionRef {
+  readonly open: SessionDraft["open"]
+  /** Returns the session, after `open` has committed at this version. */
+  readonly confirm: (version: Version) => Effect.Effect<Session, StoreError>
+}
+
 /**
- * Closes the shared session if it holds nothing. One transaction checks and closes, so it conflicts with a request that
- * takes something under the session.
+ * Runs `use` with the session of `ofWorker`. If there is none, `use` may open it, and other callers wait meanwhile. If it
+ * fails before `confirm`, whatever it may have taken under the session is released.
  */
-const closeIfEmpty = <Id>(store: StoreKey<Id>, sharedSession: SharedSession, session: OpenSession) => {
-  const closing = Latch.makeUnsafe()
-  let isClosing = false
-  const closeEmpty = Operation.make(store, "session.rest", (tx) => {
-    // A read below may end this run of the function early.
-    isClosing = false
-    isClosing = session.mayClose() && sessionOps.closeIfEmpty(tx, session.id)
-    if (isClosing) sharedSession.closing = closing
-  })
-  const closed = Effect.onExit(closeEmpty, (exit) =>
-    Effect.sync(() => {
-      session.isRemoved = isClosing && Exit.isSuccess(exit)
-      // A commit that fails may have taken effect, so the session ends then, too.
-      if (isClosing) session.stop()
-      if (sharedSession.closing === closing) sharedSession.closing = undefined
-      closing.openUnsafe()
+export const withOpening = <A, Id>(
+  store: StoreKey<Id>,
+  use: (session: Session | Opening) => Effect.Effect<A, StoreError, Id>
+): Effect.Effect<A, StoreError, Id> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.withFiber(({ context }) => {
+      const { engine } = Context.getUnsafe(context, store)
+      const sharedSession = sharedOf(engine)
+      const { changing, opening, session } = sharedSession
+      if (changing !== undefined) return restore(Effect.andThen(changing.await, withOpening(store, use)))
+      if (opening !== undefined || session?.isLost() === false || engine.isClosing)
+        return restore(Effect.flatMap(ofWorker(store), use))
+      const own = (sharedSession.changing = Latch.makeUnsafe())
+      const watch = watchOf(engine, store)
+      let unconfirmed: SessionDraft | undefined
+      const run = Effect.flatMap(makeDraft(engine), (draft) => {
+        unconfirmed = draft
+        watch.ignore(draft.id)
+        const confirm = (version: Version) =>
+          Effect.suspend(() => {
+            if (engine.isClosing) return Effect.fail(engine.closedError())
+            unconfirmed = undefined
+            const opened = (sharedSession.opening = openShared(
+              engine,
+              store,
+              sharedSession,
+              context,
+              keepOpen(store, draft, version)
+            ))
+            endChange(sharedSession, own)
+            return opened
+          })
+        return use({ id: draft.id, existsKey: draft.existsKey, open: draft.open, confirm })
+      })
+      return Effect.onExit(restore(run), (exit) => {
+        endChange(sharedSession, own)
+        if (Exit.isSuccess(exit) || unconfirmed?.written === undefined) return Effect.void
+        watch.disown(unconfirmed.id, Context.get(context, Clock.Clock))
+        return releaseInBackground(
+          store,
+          closeById(store, unconfirmed.id, () => true),
+          exit
+        )
+      })
     })
   )
-  return Effect.ignore(closed)
+
+export type CloseIf = (tx: TxView, isWanted: boolean) => void
+
+/**
+ * Runs a transaction that may close the shared session. Each of its runs must end with a call of `closeIf`, which closes
+ * the session only if that holds nothing. So the transaction conflicts with a request that takes something under it.
+ */
+export const withClosing = <A, Id>(
+  store: StoreKey<Id>,
+  { id }: Cells.SessionRef,
+  transact: (closeIf: CloseIf) => Effect.Effect<A, StoreError, Id>
+): Effect.Effect<A, StoreError, Id> =>
+  Effect.flatMap(store, ({ engine }: StoreShape) => {
+    const sharedSession = sharedOf(engine)
+    const { session } = sharedSession
+    return session?.id === id && session.isOnlyOfWorkers
+      ? closing(sharedSession, session, transact, () => retire(sharedSession, session))
+      : transact(() => {})
+  })
+
+/** The commit that has failed to close a session may also have failed to complete its jobs. So it lives on for these. */
+const retire = (sharedSession: SharedSession, session: OpenSession): void => {
+  if (sharedSession.session !== session) return
+  session.isRetired = true
+  sharedSession.session = sharedSession.close = undefined
+}
+
+/** Calls `onDoubt` if a commit that closes the session fails, and so may have taken effect. */
+const closing = <A, Id>(
+  sharedSession: SharedSession,
+  session: OpenSession,
+  transact: (closeIf: CloseIf) => Effect.Effect<A, StoreError, Id>,
+  onDoubt: () => void
+) => {
+  const own = Latch.makeUnsafe()
+  let isClosing = false
+  const closeIf = (tx: TxView, isWanted: boolean): void => {
+    // A read below may end this run of the function early.
+    isClosing = false
+    isClosing =
+      isWanted &&
+      (sharedSession.changing ?? own) === own &&
+      session.mayClose() &&
+      sessionOps.closeIfEmpty(tx, session.id)
+    if (isClosing) sharedSession.changing = own
+  }
+  return Effect.onExit(transact(closeIf), (exit) =>
+    Effect.sync(() => {
+      if (isClosing && Exit.isSuccess(exit)) {
+        session.isRemoved = true
+        session.stop()
+      } else if (isClosing) onDoubt()
+      endChange(sharedSession, own)
+    })
+  )
 }
 
 /** Closes the shared session once it has held nothing for a lease, or after a shift. */
@@ -370,15 +476,15 @@ const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   session: OpenSession,
   scope: Scope.Closeable
 ) {
-  const tryClose = Effect.suspend(() => closeIfEmpty(store, sharedSession, session))
+  const closeAlone = (closeIf: CloseIf) => Operation.make(store, "session.rest", (tx) => closeIf(tx, true))
+  const tryClose = Effect.ignore(
+    Effect.suspend(() => closing(sharedSession, session, closeAlone, () => session.stop()))
+  )
   const unused = Effect.raceFirst(session.untilUnused(session.leaseMillis), session.shiftEnded.await)
   const untilClosed = Effect.forever(Effect.all([unused, session.shiftEnded.close, tryClose]))
   yield* Effect.ignore(session.guard(untilClosed))
-  // The session may also have been lost. Either way, the process goes on watching until the store has no session. So
-  // a dead process is removed even if all others hold their sessions only briefly.
-  watchOf(engine, store).whileAnyExists(yield* Clock.Clock)
-  watchOf(engine, store).disown(session.id)
-  if (session.isRemoved) engine.fork(Scope.close(scope, Exit.void))
+  watchOf(engine, store).disown(session.id, yield* Clock.Clock, session.isRemoved && session.isOnlyOfWorkers)
+  if (session.isRemoved || session.isRetired) engine.fork(Scope.close(scope, Exit.void))
 })
 
 /**
@@ -389,11 +495,12 @@ const openShared = <Id>(
   engine: Engine,
   store: StoreKey<Id>,
   sharedSession: SharedSession,
-  context: Context.Context<never>
+  context: Context.Context<never>,
+  opened = openSession(store, undefined)
 ): Effect.Effect<OpenSession, StoreError> => {
   const result: Deferred.Deferred<OpenSession, StoreError> = Deferred.makeUnsafe()
   const open = Effect.flatMap(Scope.fork(engine.scope), (scope) =>
-    Effect.onExit(Scope.provide(openSession(store, undefined), scope), (exit) => {
+    Effect.onExit(Scope.provide(opened, scope), (exit) => {
       if (exit._tag === "Failure") return Scope.close(scope, Exit.void)
       const closeLost = sharedSession.close
       sharedSession.close = Effect.andThen(exit.value.awaitWork, Scope.close(scope, Exit.void))

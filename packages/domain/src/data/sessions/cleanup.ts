@@ -139,7 +139,8 @@ const kinds: Kinds = {
     isEmpty: (tx, { name }, key) => {
       const cells = new JobStates(name)
       const { active } = cells.lists
-      if (cells.activeEntries(tx, encodePart(sidOf(key))).length > 0) return false
+      const isDeleted = (entry: Key) => tx.hasWritten(entry) && tx.get(entry) === undefined
+      if (cells.activeEntries(tx, encodePart(sidOf(key))).some((entry) => !isDeleted(entry.key))) return false
       // `activeEntries` only peeks, and a take does not write the action again. This read makes the take conflict.
       tx.range({ start: active, end: prefixEnd(active) })
       return true

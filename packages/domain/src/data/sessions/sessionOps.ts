@@ -3,8 +3,9 @@
  * records what to release when it dies. Each function is synchronous and is one step of a transaction. The other files
  * of this folder decide when to run them, and `core/sessions/SessionCells.ts` describes the cells.
  */
+import type { Range } from "../../core/commits/Commit.ts"
 import { epochOf } from "../../core/commits/Version.ts"
-import { prefixEnd, successor } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as TokenRules from "../../core/locks/TokenRules.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
@@ -22,9 +23,9 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
 
 const anySessionOf = (tx: TxView) => ({ ...Cells.rangeOf(Cells.prefixes.exists, restrictedTo(tx)), limit: 1 })
 
-/** Fetches in one round trip what `tokenOrigin` and `refuseDuringRestore` read. */
-export const prefetchOpening = (tx: TxView): void =>
-  tx.prefetch([TokenRules.originKey, restoreMarker], [anySessionOf(tx)])
+/** Fetches in one round trip what `tokenOrigin` and `refuseDuringRestore` read, and the caller's own keys and ranges. */
+export const prefetchOpening = (tx: TxView, keys: ReadonlyArray<Key> = [], ranges: ReadonlyArray<Range> = []): void =>
+  tx.prefetch([TokenRules.originKey, restoreMarker, ...keys], [anySessionOf(tx), ...ranges])
 
 /**
  * Returns the *origin* of the fencing tokens for a session that is about to open. Tokens are counted from that origin,
@@ -83,6 +84,12 @@ export const closeOwn = (tx: TxView, sid: string, isPlanned: boolean): boolean =
 /** Cleanup actions that `closeIfEmpty` reads at once. The first of them usually shows that a session holds something. */
 const actionsPerRead = 16
 
+/** The range that `closeIfEmpty` reads first. */
+export const firstActionsOf = (sid: string): Range => {
+  const start = Cells.cleanupPrefix(sid)
+  return { start, end: prefixEnd(start), limit: actionsPerRead }
+}
+
 /** Ends a session and removes its cleanup actions, unless one of them holds something. Returns whether it did. */
 export const closeIfEmpty = (tx: TxView, sid: string): boolean => {
   const prefix = Cells.cleanupPrefix(sid)
@@ -94,7 +101,7 @@ export const closeIfEmpty = (tx: TxView, sid: string): boolean => {
     if (page.length < actionsPerRead) break
   }
   close(tx, sid)
-  for (const { key, value } of actions) runAction(tx, key, value, 1)
+  for (const { key, value } of actions) runAction(tx, key, value, Infinity)
   return true
 }
 

@@ -102,8 +102,12 @@ describe("handlers that each compute for a second don't delay the heartbeats", (
     await world.run(
       Effect.gen(function* () {
         const added = yield* jobs.addMany(upTo(32).map((value) => ({ value })))
-        const work = Effect.as(Effect.delay(world.compute(), 5), [Exit.void, Exit.void])
-        yield* Effect.forkScoped(jobs.batchWorker(() => work, { size: 2, concurrency: 16 }))
+        const work = (batch: ReadonlyArray<unknown>) =>
+          Effect.as(
+            Effect.delay(world.compute(), 5),
+            batch.map(() => Exit.void)
+          )
+        yield* Effect.forkScoped(jobs.batchWorker(work, { size: 2, concurrency: 16 }))
         for (const { id } of added) yield* jobs.awaitResult(id)
       })
     )

@@ -142,12 +142,12 @@ it("an idle worker does not read again at the end of each wait", () => {
   return Effect.gen(function* () {
     const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
     yield* Effect.forkScoped(run(jobs.worker(() => Effect.void)))
-    // Without a job, the worker would rest.
-    yield* run(jobs.add(1))
-    yield* Effect.sleep("4 seconds")
+    // Without frequent jobs, the worker would rest.
+    yield* Effect.replicateEffect(Effect.andThen(run(jobs.add(1)), Effect.sleep("1 second")), 4)
+    yield* Effect.sleep("3 seconds")
     reads = 0
-    yield* Effect.sleep("25 seconds")
-    // Ten looks of the worker, and ten at the sessions.
-    expect(reads).toBe(20)
+    yield* Effect.sleep("5 seconds")
+    // Two looks of the worker, and two at the sessions.
+    expect(reads).toBe(4)
   }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
 })

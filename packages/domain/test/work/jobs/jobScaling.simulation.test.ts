@@ -24,8 +24,8 @@ import { Sim } from "../../../testing/Sim.ts"
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 
-/** Ends the rest of a queue's only worker. A worker that starts later finds a scheduler, and so does not rest. */
-const wakeFirstWorker = Effect.andThen(jobs.add(-1), Effect.sleep(50))
+/** Frequent jobs keep a queue's only worker awake. A later worker finds a scheduler, and so does not rest. */
+const wakeFirstWorker = Effect.replicateEffect(Effect.andThen(jobs.add(-1), Effect.sleep(50)), 4)
 
 /**
  * Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. Unless the workers are `atRest`,
@@ -200,16 +200,15 @@ it("workers don't race for delayed jobs", () =>
     })
   ))
 
-it("workers that a delayed job has woken from their rest don't race for it, nor for later ones", () =>
+it("resting workers race only for the first of frequent delayed jobs", () =>
   simulate(
     Effect.gen(function* () {
       const { producer, started, workers } = yield* start(8, { atRest: true })
       const conflicts = () => workers.map(({ engine }) => engine.stats.foreignConflicts)
       for (const n of upTo(8)) yield* producer.run(jobs.add(n, { delay: 100 + 50 * n }))
-      // Sessions that open at the same time conflict. That is over before the first job is due.
-      yield* Effect.sleep(70)
+      yield* Effect.sleep(100 + 50 * 4)
       const before = conflicts()
-      yield* Effect.sleep(30 + 50 * 7 + 30)
+      yield* Effect.sleep(50 * 3 + 30)
       expect([started, conflicts()]).toEqual([upTo(8), before])
     })
   ))

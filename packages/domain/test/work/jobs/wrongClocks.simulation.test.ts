@@ -15,6 +15,8 @@ import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
 import { Operation, retry } from "../../../src/unstable.ts"
 import { DJobs, DMap, Store } from "../../../src/index.ts"
 import { isAfterWait } from "../../../src/stm/operations/waits.ts"
+import * as InboxCells from "../../../src/core/InboxCells.ts"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { makeProcesses, type Process, type Skew, trueMillis } from "./model/processes.ts"
 
@@ -68,9 +70,14 @@ const work = Effect.fnUntraced(function* (
   return starts
 })
 
-/** Ends the rest of the workers, by a job that is almost due. They then look at the time in each tick. */
-const wake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) =>
-  run(Effect.flatMap(Effect.tap(jobs.add(0, { delay: 900 }), Effect.sleep(100)), jobs.remove))
+/** Keeps the workers awake, by a row of the inbox that they refuse. They then look at the time in each tick. */
+const wake = ({ run }: Process, jobs: ReturnType<typeof makeJobs>) => {
+  const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value: "no number" }))
+  const add = Operation.make(Store, "addRow", (tx) =>
+    tx.set(InboxCells.rowKey(jobs.name, "waiting", encodePart(1)), row)
+  )
+  return run(Effect.andThen(add, Effect.sleep(100)))
+}
 
 const many = Array.from({ length: 100 }, (_, value) => ({ value }))
 const threeAMinute = { rateLimit: { max: 3, per: "1 minute" } } as const
@@ -309,7 +316,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
         )
       )
       yield* Effect.sleep(3 * minute)
-      expect(starts).toEqual([179])
+      expect(starts).toEqual([180])
     }))
 
   test("a hold ends in a queue without a worker", ({ seconds }, { run }, whileAhead) =>
@@ -339,6 +346,7 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       const jobs = makeJobs(everyMinute)
       const date = (yield* trueMillis) + 3 * hour
       const starts = yield* work(world, [process], jobs, Effect.fail("no"))
+      yield* wake(process, jobs)
       const delayed = Array.from({ length: 300 }, (_, value) => ({ value, delay: "10 minutes" as const }))
       yield* whileAhead(
         process.run(jobs.addMany([{ value: 1 }, { value: 2, id: "date", at: new Date(date) }, ...delayed]))

@@ -51,6 +51,9 @@ export const maxMetadataBytes = 4_096
 /** Most jobs that one transaction moves because their time has come. */
 export const maxTimedJobs = 256
 
+/** How many jobs `listBatch` reads first. */
+const firstPageJobs = 16
+
 /**
  * Largest value that is stored in its entry, in bytes. A take of `maxTakenJobs` such entries stays below
  * `maxTakenBytes`. A worker reads larger values after its take, all in one round trip.
@@ -473,6 +476,11 @@ export class JobCells extends JobKeys {
     return this.listBatch(tx, state, this.lists[state], this.endAfter(state, millis), max)
   }
 
+  /** The range that `listUntil` reads first. */
+  firstPageUntil(state: TimedState, millis: number): Range {
+    return { start: this.lists[state], end: this.endAfter(state, millis), limit: firstPageJobs }
+  }
+
   /**
    * Returns the first jobs in [from, end) of a list, for a transaction that will change them. Returns at most `max`
    * jobs, and no more than that transaction can write. `isMore` says that more jobs may follow.
@@ -486,7 +494,7 @@ export class JobCells extends JobKeys {
     let start = from
     // The first page is small, because the size of the jobs is not known yet. Too many large jobs would not fit into
     // one response of the store.
-    for (let limit = Math.min(16, max); limit > 0; limit = Math.min(2 * limit, max - jobs.length)) {
+    for (let limit = Math.min(firstPageJobs, max); limit > 0; limit = Math.min(2 * limit, max - jobs.length)) {
       const page = this.listJobs(tx, state, { start, end, limit })
       for (const job of page) {
         if (bytes > maxBytes) return { jobs, isMore: true }

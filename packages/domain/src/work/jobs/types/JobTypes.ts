@@ -432,7 +432,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Conflicts: none with other workers, because the store decides each take. With `maxActive` or `rateLimit`, their
    *   takes conflict.
    * - Cost: one commit completes jobs and takes the next ones. Groups and parents add a round trip of reads.
-   *   After six leases without a job, the worker rests and makes no calls. Its next job then needs two more round trips.
+   *   Unless jobs are frequent, the worker rests between them and makes no calls. A job then needs one more round trip.
    *
    * @example
    * ```ts run

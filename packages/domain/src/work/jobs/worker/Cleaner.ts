@@ -92,7 +92,9 @@ export class Cleaner {
 
   /** Only a new worker lowers a time. So workers that each keep another state longer don't overwrite each other for ever. */
   private retentionToStore(tx: TxView, isNew: boolean): ReadonlyArray<Retention> {
-    if (isNew) {
+    const stored = isNew ? [] : storedRetention(tx, this.base.name)
+    // A drop or a reset of the queue also leaves nothing stored.
+    if (stored.length === 0) {
       const counts = new Map<string, number>(this.keepCounts)
       return this.kept.map(([state, keepMillis]) => ({
         state,
@@ -102,7 +104,7 @@ export class Cleaner {
       }))
     }
     const own = new Map(this.kept)
-    return storedRetention(tx, this.base.name).map((it) => ({
+    return stored.map((it) => ({
       ...it,
       sweepMillis: Math.max(it.sweepMillis, own.get(it.state) ?? 0)
     }))
@@ -115,11 +117,7 @@ export class Cleaner {
 
   /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
   removeOld(tx: TxView, own: Kept, max: number): boolean {
-    const [state, keepMillis] = own
-    // The stored retention may cost a round trip, for which due jobs would wait. So it is read only if a job may go.
-    const hasOld =
-      keepMillis < Infinity && this.cells.listUntil(tx, state, tx.nowMillis() - keepMillis, max).jobs.length > 0
-    return hasOld && removeOld(tx, this.cells, keptUnder(storedRetention(tx, this.base.name), own), max)
+    return removeOld(tx, this.cells, keptUnder(storedRetention(tx, this.base.name), own), max)
   }
 
   /** Whether `removeExcess` has work. */

@@ -27,6 +27,10 @@
  * job starts once a pause is committed. The dispatch does not fetch that cell. It *assumes* the cell that it saw last,
  * and the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the
  * dispatches of different workers can conflict.
+ *
+ * In a shift without ticks (`runWorker.ts`), jobs are few, and commits are what they cost. So a dispatch reads the waiting
+ * list first, and takes only if a job waits. The first take also opens the session, and the last completion closes it.
+ * An `idle` worker then waits for the waiting list itself, and joins no idle workers.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -43,6 +47,7 @@ import { interruptedByItself } from "../../../data/leases/leasedRuns.ts"
 import type { Cell, Entry } from "../../../core/commits/Commit.ts"
 import { maxTakenBytes } from "../../../core/commits/Limits.ts"
 import type { Key } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
@@ -50,7 +55,7 @@ import { addHolderSession } from "../../../stm/client/cutOff.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
 import { despiteOutages } from "../../../stm/context/patiently.ts"
-import { versionedOf } from "../../../stm/operations/withVersion.ts"
+import { type Versioned, versionedOf } from "../../../stm/operations/withVersion.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import { maxTakenJobs, maxTimedJobs } from "../stored/JobCells.ts"
 import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
@@ -63,7 +68,8 @@ import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
 import { LendPlace, LentPlaces } from "./LentPlaces.ts"
 import { type LocalWork, localWork } from "./LocalWork.ts"
-import type { Running } from "./runWorker.ts"
+import type { Running, Shift } from "./runWorker.ts"
+import { backlogJobs, countWaiting, mayRiskConflict, prefetchWithoutTicks } from "./readsWithoutTicks.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
 
 /** What a dispatcher needs of its queue. */
@@ -91,7 +97,14 @@ export interface Dispatched<A, B> {
 
 /** The plan for one dispatch. */
 interface Dispatch<A, B> {
-  readonly session: Sessions.Session
+  /** An `Opening` is replaced by its session when the dispatch has committed. */
+  session: Sessions.Session | Sessions.Opening
+  readonly hasTicks: boolean
+  /** Whether the dispatch reads the waiting list before it takes. */
+  readonly looksFirst: boolean
+  /** Whether the dispatch completes the last jobs of the worker, and closes the session unless it takes more. */
+  readonly mayClose: boolean
+  readonly attempts: Set<object>
   readonly succeeded: ReadonlyArray<Succeeded<A, B>>
   /** How many jobs to take. `joinsIdle` says whether the dispatch also joins the idle workers. */
   readonly count: number
@@ -125,6 +138,8 @@ interface DispatchResult<A, B> {
   readonly exists: boolean
   /** How many jobs the limits allowed the dispatch to take. */
   readonly allowed: number
+  /** How many jobs were waiting, if the dispatch has looked. */
+  readonly waiting: number | undefined
   /** Set if the dispatch took only jobs of this priority. */
   readonly priority: number | undefined
 }
@@ -147,6 +162,10 @@ export class Dispatcher<A, B> {
   private readonly queue: Dispatched<A, B>
   private readonly concurrency: number
   private readonly running: Running
+  private readonly shift: Shift
+  /** Without ticks: how many takes the shift has had, and how many of the jobs that it has seen should still wait. */
+  private takes = 0
+  private jobsLeft = 0
   /** The fibers of the runs that are being ended in transactions of their own. */
   private readonly ending = new Set<Fiber.Fiber<unknown, unknown>>()
   private readonly changed = Latch.makeUnsafe()
@@ -187,7 +206,13 @@ export class Dispatcher<A, B> {
    */
   private readonly forkUnder: (session: Sessions.Session) => Fork
 
-  constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
+  constructor(
+    queue: Dispatched<A, B>,
+    concurrency: number,
+    running: Running,
+    context: Context.Context<any>,
+    shift: Shift
+  ) {
     const { base, limits } = queue
     // After an error that is no outage, the queue counts as closed. If the error lasts, the next dispatch reports it.
     const ask = (step: (tx: TxView) => boolean) =>
@@ -217,12 +242,18 @@ export class Dispatcher<A, B> {
     this.queue = queue
     this.concurrency = concurrency
     this.running = running
+    this.shift = shift
   }
 
   /** Runs one dispatch, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
     if (this.isStopping) return Effect.never
     const [{ permits }, local] = [this.queue, this.local]
+    const hasTicks = this.shift.ticks.isOpen()
+    const hasNoRun = this.running.size + this.ending.size === 0
+    if (!hasTicks && hasNoRun && this.succeeded.length === 0 && this.stopIfIdle())
+      return Effect.asVoid(this.shift.end.open)
+    if (this.state === "idle" && this.waiter === undefined) this.awaitJob()
     const places = this.lent.giveBack(this.concurrency - this.running.size + this.lent.size, this.state !== "idle")
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
     const resumed = local?.takesStopped.isOpen() === true ? local.takesAllowed.await : undefined
@@ -238,19 +269,25 @@ export class Dispatcher<A, B> {
       return resumed === undefined ? this.changed.await : Effect.raceFirst(this.changed.await, resumed)
     }
     permits?.leave(this.notify)
-    const dispatch = Effect.flatMap(Sessions.ofWorker(this.queue.base.store), (session) =>
+    const looksFirst = !hasTicks && free > 0 && this.jobsLeft <= 0
+    const run = (session: Dispatch<A, B>["session"]) =>
       this.runDispatch({
         session,
+        hasTicks,
+        looksFirst,
+        mayClose: !hasTicks && hasNoRun && this.succeeded.length > 0 && (looksFirst || this.state === "idle"),
+        attempts: new Set(),
         succeeded: this.succeeded.splice(0, maxTakenJobs),
         count: free,
-        joinsIdle: free > 0 && (this.state === "unknown" || (this.state === "woken" && free > 1)),
+        joinsIdle: hasTicks && free > 0 && (this.state === "unknown" || (this.state === "woken" && free > 1)),
         recalls: this.recalls.slice(0, free),
         running: this.running.size,
         leaves: this.state === "idle" ? undefined : this.idleKey,
         started: undefined,
         isHandedOver: false
       })
-    )
+    const { store } = this.queue.base
+    const dispatch = looksFirst ? Sessions.withOpening(store, run) : Effect.flatMap(Sessions.ofWorker(store), run)
     return this.tracked(permits?.during(free, dispatch) ?? dispatch)
   })
 
@@ -263,18 +300,39 @@ export class Dispatcher<A, B> {
     this.unpin = session?.pin()
   }
 
+  /** Commits a dispatch, and with it the opening or closing of its session. */
+  private commit(dispatch: Dispatch<A, B>): Effect.Effect<Versioned<DispatchResult<A, B>>, StoreError, any> {
+    const { base } = this.queue
+    const { mayClose, session } = dispatch
+    const transact = (closeIf?: Sessions.CloseIf) => {
+      const write = base.operation("worker.take", (tx) => {
+        const result = this.write(tx, dispatch)
+        closeIf?.(tx, result.allowed === 0 && mayRiskConflict(tx, dispatch.attempts))
+        return result
+      })
+      return versionedOf(base.store, "worker.take", write)
+    }
+    if (!("open" in session)) {
+      this.pin(mayClose ? undefined : session)
+      return mayClose ? Sessions.withClosing(base.store, session, transact) : transact()
+    }
+    return Effect.flatMap(transact(), (committed) => {
+      if (committed.value.allowed === 0) return Effect.succeed(committed)
+      return Effect.map(session.confirm(committed.version), (opened) => {
+        dispatch.session = opened
+        // The session has sent no heartbeat yet. If the reply took a lease, other workers may have its jobs by now.
+        return opened.mayHaveExpired() ? { ...committed, taken: undefined } : committed
+      })
+    })
+  }
+
   private runDispatch(dispatch: Dispatch<A, B>): Effect.Effect<void, StoreError, any> {
     const { base } = this.queue
-    this.pin(dispatch.session)
     // The succeeded jobs whose completion is not known to be committed.
     let open = dispatch.succeeded
-    const committed = versionedOf(
-      base.store,
-      "worker.take",
-      base.operation("worker.take", (tx) => this.write(tx, dispatch))
-    )
-    const started = Effect.flatMap(committed, ({ taken, value }) => {
+    const started = Effect.flatMap(this.commit(dispatch), ({ taken, value }) => {
       const { allowed, exists, lost } = value
+      const { session } = dispatch
       open = []
       for (const each of lost) this.endAlone(each.job, Exit.succeed(each.result))
       if (dispatch.leaves !== undefined) this.idleKey = undefined
@@ -283,11 +341,15 @@ export class Dispatcher<A, B> {
         const done = dispatch.recalls.slice(0, allowed)
         this.recalls = this.recalls.filter((key) => !done.includes(key))
       }
-      if (exists && allowed === 0) return Effect.sync(() => this.awaitLimits(dispatch.session))
-      if (exists) return this.startTaken(dispatch, value, taken?.[0])
+      if ("open" in session || (exists && allowed === 0 && !dispatch.hasTicks)) {
+        this.state = "idle"
+        return Effect.void
+      }
+      if (exists && allowed === 0) return Effect.sync(() => this.awaitLimits(session))
+      if (exists) return this.startTaken(dispatch, session, value, taken?.[0])
       // The session has ended, so the dispatch took nothing. The next dispatch gets a new session.
       this.state = "unknown"
-      return Sessions.renew(base.store, dispatch.session)
+      return Sessions.renew(base.store, session)
     })
     const undone = Effect.onExit(started, (exit) =>
       Exit.isSuccess(exit) ? Effect.void : this.undo(dispatch, open, exit)
@@ -300,29 +362,40 @@ export class Dispatcher<A, B> {
     )
   }
 
+  /** Fetches or assumes what a dispatch reads. */
+  private prefetch(tx: TxView, dispatch: Dispatch<A, B>): void {
+    const { cells, limits } = this.queue
+    const { count, looksFirst, mayClose, session, succeeded } = dispatch
+    const jobs = succeeded.map(({ job }) => job)
+    const keys = [...(count > 0 ? [session.existsKey, limits.controls] : []), ...jobs.map(({ key }) => key)]
+    for (const job of jobs) if (job.entry !== undefined) assume(tx, job.key, job.entry)
+    if ("open" in session || looksFirst || mayClose) prefetchWithoutTicks(tx, cells, keys, dispatch)
+    else {
+      if (count > 0 && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
+      if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
+      tx.prefetch(keys, [])
+    }
+    cells.prefetchEnds(tx, jobs)
+  }
+
   /** The transaction of a dispatch: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
   private write(tx: TxView, dispatch: Dispatch<A, B>): DispatchResult<A, B> {
-    const { base, cells, complete, limits } = this.queue
+    const { base, cells, complete } = this.queue
     const { count, session, succeeded } = dispatch
     const started = (dispatch.started ??= startMillis(tx))
-    if (count > 0 && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
-    if (count > 0 && this.controls !== "limited") assume(tx, limits.controls, this.controls)
-    for (const { job } of succeeded) if (job.entry !== undefined) assume(tx, job.key, job.entry)
-    const ofJobs = succeeded.map(({ job }) => job.key)
-    tx.prefetch(count > 0 ? [session.existsKey, limits.controls, ...ofJobs] : ofJobs, [])
-    cells.prefetchEnds(
-      tx,
-      succeeded.map(({ job }) => job)
-    )
-    const exists = count > 0 && Sessions.exists(tx, session)
-    const allowed = exists ? this.admit(tx, dispatch) : 0
+    this.prefetch(tx, dispatch)
+    const waiting = dispatch.looksFirst ? countWaiting(tx, cells, dispatch.attempts) : undefined
+    const exists = count > 0 && ("open" in session || Sessions.exists(tx, session))
+    const allowed = exists && waiting !== 0 ? this.admit(tx, dispatch) : 0
     const priority = allowed > 0 ? this.priorityInTurn(tx, dispatch) : undefined
     if (allowed > 0) {
       const recalled = cells.stillSetAside(tx, dispatch.recalls.slice(0, allowed))
       if (this.controls === "limited") this.recordStarts(tx, allowed, recalled, started, priority)
+      if ("open" in session) session.open(tx)
       if (this.session !== session) {
         addCleanup(tx, session, cells)
         sweepLater(tx, base.store, cells.name)
+        if (dispatch.looksFirst) cells.onDeadQueue.announce(tx)
       }
       // This must be the commit's first take, because `runDispatch` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
@@ -338,6 +411,7 @@ export class Dispatcher<A, B> {
     return {
       allowed,
       exists,
+      waiting,
       priority,
       lost: complete(tx, succeeded).filter(({ job }) => !job.isCompleted)
     }
@@ -396,11 +470,12 @@ export class Dispatcher<A, B> {
    */
   private startTaken(
     dispatch: Dispatch<A, B>,
-    { allowed, priority }: DispatchResult<A, B>,
+    session: Sessions.Session,
+    { allowed, priority, waiting }: DispatchResult<A, B>,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
     const { base, cells, fairPriority, handlers, open } = this.queue
-    const { joinsIdle, session, started } = dispatch
+    const { hasTicks, joinsIdle, started } = dispatch
     this.session = session
     if (joinsIdle) this.idleKey = this.idleKeyOf(dispatch)
     let entries: ReadonlyArray<Item | Entry> = []
@@ -420,7 +495,7 @@ export class Dispatcher<A, B> {
       dispatch.isHandedOver = true
       const isFull = entries.length === allowed || mayBeCut(entries)
       // A take of one priority does not tell whether other jobs wait.
-      this.state = isFull || priority !== undefined ? "busy" : joinsIdle ? "idle" : "unknown"
+      this.state = isFull || priority !== undefined ? "busy" : joinsIdle || !hasTicks ? "idle" : "unknown"
       this.owesTurn =
         isFull && fairPriority !== undefined && entries.every((it) => cells.priorityAt(it.key) < fairPriority)
       let unreadable: Unreadable | undefined
@@ -428,7 +503,10 @@ export class Dispatcher<A, B> {
         if ("unreadable" in job) unreadable = job
         else this.start(job)
       }
-      if (this.state === "idle") this.awaitWakeUp(session, this.idleKey!)
+      if (!hasTicks) {
+        this.jobsLeft = isFull ? (waiting ?? this.jobsLeft) - allowed : 0
+        if (Math.max(++this.takes, isFull ? (waiting ?? 0) : 0) >= backlogJobs) this.shift.ticks.openUnsafe()
+      } else if (this.state === "idle") this.awaitWakeUp(session, this.idleKey!)
       this.recall(this.recalls)
       return unreadable === undefined ? Effect.void : Effect.ignore(handlers.handleMissing(unreadable))
     })
@@ -475,7 +553,10 @@ export class Dispatcher<A, B> {
   private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
     const fiber = this.fork(this.queue.handlers.end(job, exit, this.queue.end))
     this.ending.add(fiber)
-    fiber.addObserver(() => this.ending.delete(fiber))
+    fiber.addObserver(() => {
+      this.ending.delete(fiber)
+      this.notifySoon()
+    })
   }
 
   /** Waits in the background until the worker's cell among the idle workers is deleted, which is its wake-up. */
@@ -515,14 +596,28 @@ export class Dispatcher<A, B> {
     this.idleUntil(session, allowed)
   }
 
-  private idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
+  /** Waits in the background until a job can start, without a cell among the idle workers. */
+  private awaitJob(): void {
+    const { base, cells, limits } = this.queue
+    const first = { ...cells.waitingRange(undefined), limit: 1 }
+    const startable = base.operation("worker.idle", (tx) => {
+      tx.prefetch([encodePart(cells.name), limits.controls], [first])
+      // This read makes the wait share its channel with that of `Rest.ts`.
+      tx.get(encodePart(cells.name))
+      if (tx.range(first).length === 0 || limits.countStartable(tx, 1) === 0) throw retry
+    })
+    this.idleUntil(undefined, this.recalls.length > 0 ? Effect.void : startable)
+  }
+
+  private idleUntil(session: Sessions.Session | undefined, woken: Effect.Effect<void, StoreError, any>): void {
     // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next
     // dispatch reports it.
     const ended = Effect.catch(despiteOutages(this.queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
     const fiber = (this.waiter = this.fork(ended))
-    const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
+    const unsubscribe = session?.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver(() => {
-      unsubscribe()
+      unsubscribe?.()
+      this.waiter = undefined
       this.state = "woken"
       this.notify()
     })

@@ -3,7 +3,7 @@
  * each lease, and the reads of the ticks. The pauses so far tell which is less.
  *
  * After a long pause, the shift is *brief*: it ends as soon as the queue is empty. After short pauses, the worker waits
- * a lease for further jobs, and one more each time that it has rested in vain.
+ * a lease for further jobs, and `maxQuietLeases` if that has led to a short rest again.
  */
 import type * as Clock from "effect/Clock"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
@@ -21,6 +21,9 @@ export interface WakingCost {
 
 /** The session, the scheduler's role and the wait for jobs each take commits of their own. */
 export const withTicks: WakingCost = { longPauseLeases: 3, maxShortPauses: 0 }
+
+/** A brief shift needs no commit of its own. But all resting workers race for its job, which starts later. */
+export const withoutTicks: WakingCost = { longPauseLeases: 1 / 4, maxShortPauses: 2 }
 
 export class Pace {
   private readonly clock: Clock.Clock
@@ -43,6 +46,7 @@ export class Pace {
     const { longPauseLeases, maxShortPauses } = this.cost
     const isLong = monotonicMillis(this.clock) - this.pausedSinceMillis >= longPauseLeases * leaseMillis
     this.shortPauses = isLong ? 0 : this.shortPauses + 1
-    return Math.min(Math.max(0, this.shortPauses - maxShortPauses), maxQuietLeases)
+    if (this.shortPauses <= maxShortPauses) return 0
+    return this.shortPauses === maxShortPauses + 1 ? 1 : maxQuietLeases
   }
 }

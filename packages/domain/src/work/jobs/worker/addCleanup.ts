@@ -1,5 +1,5 @@
 /** Ties the active jobs of a worker to its session, so that other processes requeue them if this process dies. */
-import { existsOf } from "../../../core/sessions/SessionCells.ts"
+import { existsOf, type SessionRef } from "../../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobCells } from "../stored/JobCells.ts"
@@ -9,7 +9,7 @@ import type { JobCells } from "../stored/JobCells.ts"
  * has the name of the process, which is in the session's cell. Each caller has read that cell already, so this costs no
  * further read.
  */
-export const addCleanup = (tx: TxView, session: Sessions.Session, { lists, name }: JobCells): void => {
+export const addCleanup = (tx: TxView, session: SessionRef, { lists, name }: JobCells): void => {
   const exists = tx.get(session.existsKey)
   Sessions.addCleanup(tx, session, lists.active, { kind: "jobs", name, worker: exists && existsOf(exists)?.name })
 }

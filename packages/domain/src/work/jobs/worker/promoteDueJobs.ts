@@ -7,6 +7,7 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
+import { retentionKey } from "../stored/states/retention.ts"
 import type { Cleaner } from "./Cleaner.ts"
 
 /** What this needs of its queue. */
@@ -29,9 +30,14 @@ export const promoteDueJobs = (
     return cells.makeDueJobsReady(tx, max).isMore
   }
   const removals = cleaner.kept.map((kept) => (tx: TxView, max: number) => cleaner.removeOld(tx, kept, max))
-  const together = base.operation("keep", (tx) =>
-    [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
-  )
+  const together = base.operation("keep", (tx) => {
+    const timed = [["delayed", 0] as const, ...cleaner.kept].filter(([, millis]) => millis < Infinity)
+    tx.prefetch(
+      [retentionKey(cells.name)],
+      timed.map(([state, millis]) => cells.firstPageUntil(state, tx.nowMillis() - millis))
+    )
+    return [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
+  })
   const alone = (step: typeof start) =>
     inSmallSteps(maxTimedJobs, (max) => base.operation("keep", (tx) => step(tx, max)))
   const all = Effect.catchIf(together, isTooLarge, () =>

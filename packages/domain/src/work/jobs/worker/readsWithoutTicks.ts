@@ -1,0 +1,43 @@
+/** What a dispatch reads in a shift without ticks, to save commits (`Dispatcher.ts`). */
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { plannedEndKey } from "../../../core/sessions/SessionCells.ts"
+import * as sessionOps from "../../../data/sessions/sessionOps.ts"
+import type * as Sessions from "../../../data/sessions/Sessions.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+
+/** So many waiting jobs, or takes in one shift, are a backlog. The ticks then begin, and dispatches read nothing. */
+export const backlogJobs = 16
+
+/** Reads that conflict with other workers only save a commit. So a dispatch gives them up after so many attempts. */
+const maxAttempts = 2
+
+/** `attempts` collects the attempts of one dispatch. */
+export const mayRiskConflict = (tx: TxView, attempts: Set<object>): boolean => attempts.add(tx.root).size <= maxAttempts
+
+const firstWaiting = (cells: JobStates) => ({ ...cells.waitingRange(undefined), limit: backlogJobs })
+
+/** Fetches `keys` in one round trip with the first waiting jobs, and with what opening or closing the session reads. */
+export const prefetchWithoutTicks = (
+  tx: TxView,
+  cells: JobStates,
+  keys: ReadonlyArray<Key>,
+  { mayClose, session }: { readonly session: Sessions.Session | Sessions.Opening; readonly mayClose: boolean }
+): void => {
+  const waiting = firstWaiting(cells)
+  const ofFirstTake = [...keys, cells.onDeadQueue.wanted]
+  if ("open" in session) return sessionOps.prefetchOpening(tx, ofFirstTake, [waiting])
+  if (!mayClose) return tx.prefetch(ofFirstTake, [waiting])
+  const lists = [cells.lists.active, cells.idleWorkers.list].map((start) => ({ start, end: prefixEnd(start) }))
+  tx.prefetch(
+    [...keys, cells.scheduler, plannedEndKey(session.id)],
+    [waiting, sessionOps.firstActionsOf(session.id), ...lists]
+  )
+}
+
+/** Returns how many jobs wait, up to `backlogJobs`. */
+export const countWaiting = (tx: TxView, cells: JobStates, attempts: Set<object>): number => {
+  const { length } = tx.peek(firstWaiting(cells))
+  // All resting workers race for a lone job. The losers conflict, instead of opening a session for nothing.
+  return length <= 1 && mayRiskConflict(tx, attempts) ? tx.range(firstWaiting(cells)).length : length
+}

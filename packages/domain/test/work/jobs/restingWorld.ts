@@ -1,0 +1,117 @@
+/** Processes with workers around one store, in simulated time. For the tests of rests and of brief shifts. */
+import { Clock, Effect, Latch, Logger, Schema, type Scope, Stream } from "effect"
+import { it } from "vitest"
+import type { Backend } from "../../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import { prefixes } from "../../../src/core/sessions/SessionCells.ts"
+import { DJobs, type Store } from "../../../src/index.ts"
+import { JobStates } from "../../../src/work/jobs/stored/states/JobStates.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import * as FarStore from "../../support/FarStore.ts"
+
+export type Commit = ReturnType<Backend["Service"]["commit"]>
+
+export const [second, minute, hour, day] = [1_000, 60_000, 3_600_000, 86_400_000]
+export const roundTripMillis = 10
+export const cells = new JobStates("mails")
+export const value = Schema.String
+export const mails = DJobs.make("mails", { value })
+
+const makeWorld = Effect.fnUntraced(function* () {
+  const server = MemoryBackend.make()
+  const counts = { reads: 0, commits: 0 }
+  const starts = new Map<string, number>()
+  const isOver = Latch.makeUnsafe()
+  const open = Effect.suspend(() => {
+    /** A deaf process hears of no change. */
+    const state = {
+      isKilled: false,
+      isDeaf: false,
+      inboxWatches: 0,
+      followed: new Set<string>(),
+      aroundCommit: (commit: Commit) => commit
+    }
+    const unlessKilled = Effect.suspend(() => (state.isKilled ? isOver.await : Effect.void))
+    const oneWay = Effect.andThen(Effect.sleep(roundTripMillis / 2), unlessKilled)
+    const count = (kind: keyof typeof counts) => Effect.sync(() => (counts[kind] += Number(!state.isKilled)))
+    const far = FarStore.remote(server, { there: oneWay, back: oneWay })
+    const backend: Backend["Service"] = {
+      ...far,
+      read: (request) => Effect.andThen(count("reads"), far.read(request)),
+      commit: (requests) => Effect.andThen(count("commits"), state.aroundCommit(far.commit(requests))),
+      changes: (request) =>
+        far.changes(request).pipe(
+          Stream.onStart(Effect.sync(() => request.ranges?.forEach(({ start }) => state.followed.add(start)))),
+          Stream.chunks,
+          Stream.tap(() => (state.isDeaf ? isOver.await : oneWay)),
+          Stream.flattenIterable
+        ),
+      inbox: {
+        call: () => ({ strings: [], values: [] }),
+        watch: () =>
+          Effect.asVoid(
+            Effect.acquireRelease(
+              Effect.sync(() => state.inboxWatches++),
+              () => Effect.sync(() => state.inboxWatches--)
+            )
+          )
+      }
+    }
+    return Effect.map(FarStore.openProcess(backend, { reportMillis: 0 }), ({ run }) => ({ run, state }))
+  })
+  const { run } = yield* open
+  const has = (key: string) => Effect.map(server.read({ keys: [key], ranges: [] }), ({ cells }) => !!cells[0])
+  return {
+    open,
+    run,
+    isOver,
+    starts,
+    /** How many cells all sessions and their cleanup actions have. */
+    sessionCells: Effect.sync(
+      () => Object.values(prefixes).flatMap((start) => server.sync!.range({ start, end: prefixEnd(start) })).length
+    ),
+    hasScheduler: has(cells.scheduler),
+    /** Changes whenever a worker takes the role. */
+    roleVersion: Effect.map(server.read({ keys: [cells.scheduler], ranges: [] }), ({ cells }) => cells[0]?.version),
+    idleKeys: Effect.sync(() => {
+      const { list } = cells.idleWorkers
+      return server.sync!.range({ start: list, end: prefixEnd(list) }).map(({ key }) => key)
+    }),
+    note: (name: string) => Effect.map(Clock.currentTimeMillis, (now) => void starts.set(name, now)),
+    /** Runs a worker in a process of its own. */
+    start: <E>(worker: Effect.Effect<never, E, Store>) =>
+      Effect.flatMap(open, ({ run }) => Effect.tap(Effect.forkScoped(run(worker)), Effect.sleep(second))),
+    /** Returns the calls of all processes during an effect. */
+    callsIn: Effect.fnUntraced(function* <E, R>(self: Effect.Effect<unknown, E, R>) {
+      const { commits, reads } = counts
+      yield* self
+      return { reads: counts.reads - reads, commits: counts.commits - commits }
+    }),
+    /** Runs a change, and returns after how many milliseconds `name` was noted. */
+    millisUntil: Effect.fnUntraced(function* <E>(name: string, change: Effect.Effect<unknown, E, Store>, max = second) {
+      const since = yield* Clock.currentTimeMillis
+      yield* Effect.andThen(run(change), Effect.sleep(max))
+      return (starts.get(name) ?? Infinity) - since
+    })
+  }
+})
+
+export type World = Effect.Success<ReturnType<typeof makeWorld>>
+
+export const test = (name: string, body: (world: World) => Effect.fn.Return<void, unknown, Scope.Scope>) =>
+  it(name, () =>
+    Effect.flatMap(makeWorld(), (world) =>
+      Effect.ensuring(
+        Effect.gen(() => body(world)),
+        world.isOver.open
+      )
+    ).pipe(Effect.scoped, Effect.provide(Logger.layer([])), (self) => new Sim({ seed: 1, taskMillis: 0.001 }).run(self))
+  )
+
+/** The first two adds of a process also read the Schema. After four jobs in quick succession, a worker stays awake. */
+export const warmUp = Effect.replicateEffect(Effect.andThen(mails.add("first"), Effect.sleep(second)), 4)
+export const untilRest = Effect.sleep(2 * minute)
+export const anHour = Effect.sleep(hour)
+export const none = { reads: 0, commits: 0 }
+export const inRoundTrips = (millis: number) => Math.round(millis / roundTripMillis)
