@@ -32,7 +32,7 @@ export class User extends Schema.Class<User>("User")({
   name: Schema.String,
   email: Schema.String,
   tags: Schema.Array(Schema.String),
-  isActive: Schema.Boolean
+  isActive: Schema.Boolean.pipe(Schema.withDecodingDefaultKey(Effect.succeed(true)))
 }) {}
 
 export interface Transfer {
