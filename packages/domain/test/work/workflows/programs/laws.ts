@@ -310,9 +310,9 @@ const clockErrorMillis = 100
 
 const ends: Record<string, Law> = {
   *"each failure is the program's own"(life) {
-    // A child that the operator interrupts is a defect in its parent.
+    // A child that the operator interrupts is a defect in its parent. A later life replays it, unless a resume names it.
     const mayBeInterrupted =
-      life.owned.some((it) => it.has("interrupting")) ||
+      life.sofar.flatMap(({ owned }) => owned).some((it) => it.has("interrupting")) ||
       allNodes(life.start.program).some(({ flaw }) => flaw?.kind === "interrupt")
     for (const { value } of life.all("throws"))
       if (!/planned|has expired|outside a step/.test(value!) && !(mayBeInterrupted && /interrupt/i.test(value!)))
