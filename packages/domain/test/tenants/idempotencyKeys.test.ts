@@ -7,7 +7,7 @@ import { denied } from "../../src/backend/errors.ts"
 import { Archive, Backup, DJobs, Namespaces, Partitions, Store } from "../../src/index.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { remote } from "../support/FarStore.ts"
+import { remote, uncached } from "../support/FarStore.ts"
 import { classOn, Shared, tickets, withShared } from "../support/tenantSuite.ts"
 import { TappedStores } from "./TappedStores.ts"
 
@@ -198,13 +198,13 @@ describe("a tenant without a directory", () => {
     }))
 })
 
-test("an add in a tenant needs no more round trips than in a plain store", (stores, Tenants) =>
+test("an add in a tenant needs no more round trips than in a plain store, even without a cache", (stores, Tenants) =>
   Effect.gen(function* () {
     yield* Tenants.create("a")
     const adds = Effect.replicateEffect(Effect.all([fees.add(""), addJob, fees.remove("1")]), 5)
     const timeIn = (name: string) =>
       Effect.andThen(adds, Effect.timed(Effect.asVoid(adds))).pipe(
-        Effect.provide(Store.layer(Layer.sync(Backend, () => remote(stores.server(name)))))
+        Effect.provide(Store.layer(Layer.sync(Backend, () => uncached(stores.server(name)))))
       )
     expect(yield* timeIn("a")).toEqual(yield* timeIn("plain"))
   }))

@@ -50,8 +50,8 @@ const maxNearRanges = 2
 
 export class AsyncReader implements Reader {
   static readonly is = typeId(this, "AsyncReader")
-  /** Keys that `getUsuallyAbsent` has found absent. */
-  readonly absentKeys = new Set<Key>()
+  /** What `getUsuallyAbsent` and `getRarelyChanged` have last found. */
+  readonly rememberedCells = new Map<Key, Cell | undefined>()
   /** For each collection, how often `assumeNew` would have been right lately. */
   readonly insertCredits = new Map<Key, number>()
   readonly fetcher: Fetcher
@@ -125,7 +125,7 @@ export class AsyncReader implements Reader {
 
   hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: OutdatedRead): boolean {
     if (cause !== undefined) return false
-    if (snapshot.hasAssumptions || keys.some(({ key }) => this.absentKeys.has(key))) return true
+    if (snapshot.hasAssumptions || keys.some(({ key }) => this.rememberedCells.has(key))) return true
     // `local` is only an estimate of who has caused the conflict. If a commit of this process has really overwritten
     // one of the reads, the conflict is certain, and no wrong guess.
     return snapshot.needsCheck && (!local || this.speculativeReads.findOverwritten(journal, snapshot) === undefined)

@@ -19,8 +19,8 @@ import type { Item, TxView } from "../kernel/TxView.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
 import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
 
-/** The maximum number of keys that an engine remembers for `getUsuallyAbsent`. */
-const maxAbsentKeys = 65_536
+/** The maximum number of keys that an engine remembers for `getUsuallyAbsent` and `getRarelyChanged`. */
+const maxRememberedKeys = 65_536
 
 export const mayGuess = (attempt: Attempt): attempt is AsyncAttempt =>
   isAsync(attempt) &&
@@ -105,15 +105,24 @@ export const assumeEmpty = (tx: TxView, ranges: ReadonlyArray<Range>): boolean =
  * still is, and costs no round trip. Only the commit checks that assumption. So the result may decide what is
  * written, but nothing that the caller sees.
  */
-export const getUsuallyAbsent = (tx: TxView, key: Key): Value | undefined => {
+export const getUsuallyAbsent = (tx: TxView, key: Key): Value | undefined => getRemembered(tx, key, "ifAbsent")
+
+/** Like `getUsuallyAbsent`, but also assumes that a present cell is unchanged. Its value must refer to no other cell. */
+export const getRarelyChanged = (tx: TxView, key: Key): Value | undefined => getRemembered(tx, key, "always")
+
+const getRemembered = (tx: TxView, key: Key, guesses: "ifAbsent" | "always"): Value | undefined => {
   const { root } = asAttempt(tx)
   if (!isAsync(root)) return tx.get(key)
   const { journal } = root
-  const { absentKeys } = readerOf(root)
-  if (mayGuess(root) && absentKeys.has(key) && journal.find(key)?.read !== true) journal.addRead(key, undefined)
+  const { rememberedCells } = readerOf(root)
+  const last = rememberedCells.get(key)
+  const hasGuess = last === undefined ? rememberedCells.has(key) : guesses === "always"
+  if (mayGuess(root) && hasGuess && journal.find(key)?.read !== true) journal.addRead(key, last)
   const value = tx.get(key)
-  if (value !== undefined || absentKeys.size >= maxAbsentKeys) absentKeys.delete(key)
-  else absentKeys.add(key)
+  const cell = value && acknowledgedCell(tx, key)
+  const isUncommitted = value !== undefined && cell === undefined
+  if (isUncommitted || rememberedCells.size >= maxRememberedKeys) rememberedCells.delete(key)
+  else rememberedCells.set(key, cell)
   return value
 }
 

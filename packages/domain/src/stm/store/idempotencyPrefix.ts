@@ -17,7 +17,7 @@ import type { Value } from "../../core/values/Value.ts"
 import type { StoreShape } from "../engine/StoreKey.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import * as Operation from "../operations/Operation.ts"
-import { getUsuallyAbsent } from "../reads/guesses.ts"
+import { getRarelyChanged } from "../reads/guesses.ts"
 import { refuseDuringRestore } from "./restoreMarker.ts"
 import { Store } from "./Store.ts"
 
@@ -92,7 +92,7 @@ export const assignPrefixByName = (store: StoreShape, id: string, name: unknown)
 
 /** Returns the prefix for the work that a transaction adds. */
 export const currentPrefix = (tx: TxView): string | undefined => {
-  const stored = decode(getUsuallyAbsent(tx, idempotencyPrefix))
+  const stored = decode(getRarelyChanged(tx, idempotencyPrefix))
   const claim = claims.get(tx.store)
   return (claim === undefined ? stored : resolve(stored, claim))?.prefix
 }
