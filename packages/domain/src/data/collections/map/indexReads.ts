@@ -51,8 +51,8 @@ const readsOf = (plan: Plan): Reads =>
 interface Planned<K, V, P extends Plan> {
   readonly index: IndexCells<K, V>
   /**
-   * An error counts only once the snapshot has confirmed `index`. After a rebuild, this process may use another
-   * generation than the snapshot, and would refuse a valid cursor.
+   * The error of a page counts only once the snapshot has confirmed `index`. After a rebuild, this process may use
+   * another generation than the snapshot, and would refuse a valid cursor.
    */
   readonly plan: Result.Result<P, unknown>
   readonly reads: Reads
@@ -109,7 +109,7 @@ export const read = <K, V, P extends Plan, A>(
     const index = indexes.usedIn(tx, name)
     if (index === undefined) throw outdatedIndex
     if (planned?.index === index) return planned
-    const plan = Result.try(() => planOf(index))
+    const plan = label === "page" ? Result.try(() => planOf(index)) : Result.succeed(planOf(index))
     const { keys, ranges } = Result.isSuccess(plan) ? readsOf(plan.success) : noReads
     const reads = { keys: [indexes.registry.listKey, ...keys], ranges: [firstPending(index), ...ranges] }
     return (planned = { index, plan, reads })
