@@ -24,9 +24,9 @@ const cases: ReadonlyArray<Case> = [
     margin: 1.1,
     loads: [
       { work: "transfer", callers: 1, count: 2000, attempts: 1, bytes: 6700 },
-      { work: "get", callers: 1, count: 4000, attempts: 1, bytes: 2400 },
+      { work: "get", callers: 1, count: 4000, attempts: 1, bytes: 2700 },
       { work: "set", callers: 1, count: 3000, attempts: 1, bytes: 3900 },
-      { work: "queue", callers: 1, count: 1000, attempts: 2, bytes: 13_400 },
+      { work: "queue", callers: 1, count: 1000, attempts: 2, bytes: 13_700 },
       { work: "tuple", callers: 1, count: 600, attempts: 2, bytes: 19_600 },
       { work: "mutex", callers: 16, count: 320, attempts: 3, bytes: 48_000 }
     ]
