@@ -15,6 +15,9 @@ import type * as Fiber from "effect/Fiber"
  */
 const maxEntries = 512
 
+/** What a wake-up counts as, in entries. So an iteration has at most 64 of them. */
+const entriesPerWakeUp = 16
+
 export class WorkBudget {
   private entries = 0
   /** Whether the count has reached its maximum before, in this iteration of the event loop. */
@@ -23,6 +26,11 @@ export class WorkBudget {
   /** Counts entries that an operation has read or written. */
   spend(entries: number): void {
     this.entries += entries
+  }
+
+  /** Counts a wake-up. It restarts Effect's count of steps, so fibers that wake each other in turn would never pause. */
+  spendWakeUp(): void {
+    this.spend(entriesPerWakeUp)
   }
 
   /** Whether a fiber must yield before its next operation. */

@@ -141,6 +141,20 @@ it("over a network, each writer waits in the store", () =>
     })
   ))
 
+it.effect("writers that wake each other in turn let other fibers run", () =>
+  Effect.gen(function* () {
+    let holds = 0
+    const loop = Effect.replicateEffect(Effect.scoped(Effect.map(writer.scoped, () => holds++)), 100)
+    const fork = Effect.forkChild(loop, { startImmediately: true })
+    yield* Effect.scoped(Effect.all([writer.scoped, fork, fork, fork]))
+    while (holds < 300) {
+      const before = holds
+      yield* Effect.yieldNow
+      assert.isBelow(holds - before, 150)
+    }
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
 it.effect("a writer never sleeps for a later one that has joined first", () =>
   Effect.gen(function* () {
     const session = yield* Sessions.current(Store)

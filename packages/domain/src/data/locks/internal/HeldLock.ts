@@ -79,6 +79,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     let isProbablyNext = untilNear !== undefined
     const read = (tx: TxView) => {
       if (!isProbablyNext) return this.readAhead(tx)
+      this.engine.workBudget.spendWakeUp()
       if (lockOps.isSurelyGranted(tx, this.actionKey, prefix, this.nodes)) return noneAhead
       // A wait must not watch the ranges of that check, because later requests would wake it.
       isProbablyNext = false
