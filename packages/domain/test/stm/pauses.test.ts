@@ -6,6 +6,9 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Scheduler from "effect/Scheduler"
 import { describe, expect, it } from "vitest"
+import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
+import { noReads } from "../../src/core/commits/Reads.ts"
+import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import * as Tx from "../../src/stm/Tx.ts"
 import { atEveryMoment, waitIterations } from "../support/internal/Interruptions.ts"
@@ -90,6 +93,21 @@ for (const { layer, name } of setups) {
       it(title, () => Effect.runPromise(Effect.provide(body, layer())))
 
     test("a commit held back by priority goes on", Effect.forEach(range(2, 62), endPriority, { discard: true }))
+
+    test(
+      "an interrupted transaction leaves no priority cell",
+      Effect.gen(function* () {
+        const { backend } = (yield* Store).engine
+        const cells = backend.read({ ...noReads, ranges: [{ start: priorityPrefix, end: prefixEnd(priorityPrefix) }] })
+        yield* atEveryMoment((forkInterrupted) =>
+          Effect.gen(function* () {
+            yield* Fiber.await(yield* forkInterrupted(Store.runLocked(Effect.void)))
+            yield* waitIterations(50)
+            expect((yield* cells).ranges).toEqual([[]])
+          })
+        )
+      })
+    )
 
     test(
       "a transaction that reports a timeout has written nothing",

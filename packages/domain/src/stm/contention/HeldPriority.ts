@@ -64,10 +64,9 @@ export class HeldPriority implements Priority {
     const slowMillis = slowMillisOf(this.engine)
     const givesNotice = !isKnown && (hadTurn || this.hadCell || noticeMillis >= slowMillis)
     if (isKnown) localPriority.wakeBlocked()
-    const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(reads, contested))
-    return Effect.flatMap(acquired, (key) => {
-      this.sharedKey = key
-      this.hadCell = key !== undefined
+    const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(this, reads, contested))
+    return Effect.flatMap(acquired, () => {
+      this.hadCell = this.sharedKey !== undefined
       this.startTimer()
       return givesNotice ? Effect.sleep(Math.min(noticeMillis, slowMillis)) : Effect.void
     })

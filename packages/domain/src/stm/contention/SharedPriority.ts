@@ -193,31 +193,41 @@ export class SharedPriority {
   }
 
   /**
-   * Writes a priority cell, and waits until no earlier cell has a `contested` key. Returns the cell's key, for
-   * `release`. A user who may only read can't write the cell, and gets `undefined` and no priority.
+   * Writes a priority cell, and waits until no earlier cell has a `contested` key. Then sets the `sharedKey` of `holder`,
+   * which must `release` it. A returned key could be lost to an interruption, and its cell would be renewed for ever. A
+   * user who may only read can't write the cell, and gets no priority.
    */
   acquire(
+    holder: { sharedKey?: Key | undefined },
     footprint: Footprint,
     contested: Footprint = footprint,
     reads: Reads = noReads
-  ): Effect.Effect<Key | undefined, StoreError> {
+  ): Effect.Effect<void, StoreError> {
     const { clientId, groupCommit } = this.engine
-    return Effect.matchEffect(this.write(footprint.toValue(clientId, Math.floor(groupCommit?.batchMillis ?? 0))), {
-      onSuccess: (key) =>
-        Effect.onError(this.waitForEarlier(key, contested, reads), () => Effect.sync(() => this.release(key))),
-      onFailure: (error) => (error.reason._tag === "Denied" ? Effect.undefined : Effect.fail(error))
+    const value = footprint.toValue(clientId, Math.floor(groupCommit?.batchMillis ?? 0))
+    return Effect.suspend(() => {
+      let hasEnded = false
+      let written: Key | undefined
+      const writing = this.write(value, (key) => (hasEnded ? this.release(key) : (written = key)))
+      const acquired = Effect.matchEffect(writing, {
+        onSuccess: (key) => Effect.map(this.waitForEarlier(key, contested, reads), () => void (holder.sharedKey = key)),
+        onFailure: (error) => (error.reason._tag === "Denied" ? Effect.void : Effect.fail(error))
+      })
+      return Effect.onExitPrimitive(acquired, () => {
+        hasEnded = true
+        if (written !== undefined && written !== holder.sharedKey) this.release(written)
+        return undefined
+      })
     })
   }
 
   /**
    * Writes a priority cell. If the caller is interrupted while the commit is in flight, the cell would block others
-   * until its lease ends. So the commit runs in a fiber of the engine, which removes the cell if the caller is gone.
+   * until its lease ends. So the commit runs in a fiber of the engine, which calls `onWritten` even if the caller is gone.
    */
-  private write(value: Value): Effect.Effect<Key, StoreError> {
+  private write(value: Value, onWritten: (key: Key) => void): Effect.Effect<Key, StoreError> {
     return Effect.callback((resume) => {
       if (this.engine.isClosed) return resume(Exit.fail(this.engine.closedError()))
-      let isAbandoned = false
-      let written: Key | undefined
       const writing = Effect.gen({ self: this }, function* () {
         const journal = new Journal()
         const prefix = this.cells.start
@@ -225,21 +235,16 @@ export class SharedPriority {
         // This commit reads nothing, so the store rejects it only if a new epoch has begun. The second try uses the new
         // epoch.
         const version = (yield* this.commit(journal)) ?? (yield* this.commit(journal)) ?? 0
-        const key = (written = prefix + stampBytes(version, 0))
+        const key = prefix + stampBytes(version, 0)
         this.own.set(key, "inUse")
         this.engine.fork(this.renew(key, { value, version }))
-        if (isAbandoned) this.release(key)
+        onWritten(key)
         return key
       })
       // Only closing the store interrupts the engine's fibers, so the caller gets that error.
       const end = (exit: Exit.Exit<Key, StoreError>) =>
         Effect.sync(() => resume(Exit.hasInterrupts(exit) ? Exit.fail(this.engine.closedError()) : exit))
       this.engine.fork(Effect.onExit(writing, end), true)
-      return Effect.sync(() => {
-        isAbandoned = true
-        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`TimeSlices.ts`).
-        if (written !== undefined) this.release(written)
-      })
     })
   }
 
@@ -248,7 +253,7 @@ export class SharedPriority {
    * until the next owner notices that it is first. So an owner near the front polls without a pause at first, and an
    * owner further back only follows `watch`.
    */
-  private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<Key, StoreError> {
+  private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<void, StoreError> {
     const countEarlier = () =>
       [...this.seen.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
     return Effect.gen({ self: this }, function* () {
@@ -258,7 +263,7 @@ export class SharedPriority {
         yield* this.readCells(
           looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
         )
-        if (countEarlier() === 0 || this.own.get(key) !== "inUse") return key
+        if (countEarlier() === 0 || this.own.get(key) !== "inUse") return
         yield* Effect.sleep(Math.min(Math.floor(looks / pollMillis), pollMillis))
         while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)
       }

@@ -189,7 +189,7 @@ export class Turn {
         groupCommit!.noticeVersion(reply.version)
       }
       if (!this.isInStore || places.some(({ needsCell }) => needsCell) || (yield* sharedPriority.isWanted(footprint)))
-        this.sharedKey = yield* sharedPriority.acquire(footprint, footprint, reads)
+        yield* sharedPriority.acquire(this, footprint, footprint, reads)
     })
   }
 

@@ -87,8 +87,8 @@ const allKeys = new Footprint()
 allKeys.coverAll()
 
 test("an interruption behind an earlier priority removes the own cell", function* ({ engine, other, priorityCells }) {
-  yield* other.engine.sharedPriority.acquire(allKeys)
-  const waiting = yield* Effect.forkChild(engine.sharedPriority.acquire(allKeys))
+  yield* other.engine.sharedPriority.acquire({}, allKeys)
+  const waiting = yield* Effect.forkChild(engine.sharedPriority.acquire({}, allKeys))
   assert.strictEqual(yield* priorityCells, 2)
   yield* Fiber.interrupt(waiting)
   assert.strictEqual(yield* priorityCells, 1)
@@ -97,7 +97,7 @@ test("an interruption behind an earlier priority removes the own cell", function
 test("so does a failed look for earlier priorities", function* ({ engine, link, priorityCells, run }) {
   yield* Effect.andThen(run(Cells.set("a", 1)), Effect.sleep(10))
   link.beforeReads.push(Effect.fail(unavailable("away")))
-  yield* Effect.flip(engine.sharedPriority.acquire(allKeys))
+  yield* Effect.flip(engine.sharedPriority.acquire({}, allKeys))
   assert.strictEqual(yield* priorityCells, 0)
 })
 
@@ -111,7 +111,7 @@ test("so does an interruption of a fiber that has its cell, and waits to be resu
     shouldYield: () => isHeld,
     makeDispatcher: () => ({ scheduleTask: () => {}, flush: () => {} })
   }
-  const acquire = Effect.provideService(engine.sharedPriority.acquire(allKeys), Scheduler.Scheduler, holding)
+  const acquire = Effect.provideService(engine.sharedPriority.acquire({}, allKeys), Scheduler.Scheduler, holding)
   const held = yield* Effect.forkChild(acquire, { startImmediately: true })
   isHeld = true
   assert.strictEqual(yield* priorityCells, 1)
@@ -122,5 +122,5 @@ test("so does an interruption of a fiber that has its cell, and waits to be resu
 
 test("a closed store gives no priority", function* ({ engine }) {
   yield* engine.close
-  assert.strictEqual((yield* Effect.flip(engine.sharedPriority.acquire(allKeys))).reason._tag, "Closed")
+  assert.strictEqual((yield* Effect.flip(engine.sharedPriority.acquire({}, allKeys))).reason._tag, "Closed")
 })
