@@ -242,6 +242,9 @@ export const table: Readonly<Record<string, Row>> = {
     h.worker((n, run) => Effect.all([see(n), run.progress(n), run.check, run.complete()]))
   ),
   "DJobs.worker, which relays the inbox": row(jobsBySql, (h, see) => h.worker((n) => (n === 0 ? Effect.void : see(n)))),
+  "DJobs.worker, beside declared schedules": row({ ...jobs, mustWaitFirst: true }, (h, see) =>
+    Effect.scoped(Effect.andThen(h.declareSchedules([], { name: "shop" }), h.worker(see)))
+  ),
   "DJobs.batchWorker": row(jobs, (h, see) =>
     h.batchWorker((all) => Effect.forEach(all, (job) => Effect.exit(see(job.value))), { size: 2 })
   ),
