@@ -1,5 +1,5 @@
 /** A tenant declares no schedules. The guide's recipe runs one for all tenants from the shared store. */
-import { Deferred, Effect, Layer, Schema, Stream } from "effect"
+import { Deferred, Effect, Layer, Schema, Scope, Stream } from "effect"
 import { expect, it } from "vitest"
 import { isNoSuchTenant } from "../../src/backend/errors.ts"
 import { DJobs, DList, DSet, Tx } from "../../src/index.ts"
@@ -22,6 +22,17 @@ it("a tenant refuses to declare schedules, and an empty list ends the earlier on
         expect(String(yield* Effect.exit(refused))).toContain("Declare one schedule in the shared store")
       yield* use("a", Effect.all([mails.repeat("own", "1 day", ""), declare()]))
       expect(yield* use("a", mails.schedules())).toMatchObject([{ id: "own" }])
+    })
+  ))
+
+it("an empty list whose scope outlives its tenant logs nothing", () =>
+  simulate(
+    Effect.fnUntraced(function* (fleet) {
+      const { create, use } = yield* fleet.start()
+      yield* create("a")
+      yield* use("a", Scope.provide(mails.declareSchedules([], { name: "shop" }), yield* Effect.scope))
+      yield* Effect.sleep("10 minutes")
+      expect(fleet.logs).toEqual([])
     })
   ))
 

@@ -19,6 +19,9 @@ export const whileClosed = (problem: Problem, inMillis: number): Problem => {
 export const unfinished = (state: "refused" | "creating" | "removing" | "removed"): ReadonlyArray<Problem> => {
   if (state === "refused" || state === "removed") return []
   const message = state === "creating" ? "is not created yet" : "is closed, but some of its data may remain"
-  const detail = `Call ${state === "creating" ? "`create` or `adopt`" : "`remove`"} again, unless it still runs`
+  const detail =
+    state === "creating"
+      ? "Call `create` or `adopt` again, unless it still runs"
+      : "A process with the `layer` of its class finishes the removal. If none runs, call `remove` again"
   return [{ kind: "overdue", subject: "store", level: "warning", message, detail }]
 }

@@ -60,7 +60,7 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
   const despiteErrors = Effect.catch(again, (error) => {
     unanswered = 0
     if (error.isOutage) return Effect.void
-    if (isNoSuchTenant(error)) return Effect.never
+    if (isNoSuchTenant(error) || error.reason._tag === "Closed") return Effect.never
     return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${error.message}`)
   })
   yield* Effect.forkScoped(detach(Effect.forever(despiteErrors)))

@@ -50,7 +50,7 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
 
 /** A job keeps only 500 characters of its failure, so the list comes last. */
 const refusalOf = ({ shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string =>
-  `Its child ${JSON.stringify(child[0])} has run with another payload: ${difference}. Nothing was repeated or undone. Deploy code that passes the old one, or remove the child (${commandOf(shared.executions, "remove", child)}). Then resume. A removed child repeats its steps, but keeps its children's results. First check ${listOf(work)}`
+  `Its child ${JSON.stringify(child[0])} has run with another payload: ${difference}. It was not run again or undone. Deploy code that passes the old one, or remove the child (${commandOf(shared.executions, "remove", child)}). Then resume. A removed child repeats its steps with the old idempotency keys, and keeps its children's results. First check ${listOf(work)}`
 
 /**
  * Makes the work of a wait from the start of a child. A refusal pauses only the waits for that child. So steps in flight
