@@ -292,6 +292,11 @@ interface SharedSession {
   /** Closes the newest session. After that session is lost, this is run once its successor has opened. */
   close: Effect.Effect<void> | undefined
   opening: Effect.Effect<OpenSession, StoreError> | undefined
+  /**
+   * Set from when a worker has failed to open the session, until one is open. All callers then share `opening`. In an
+   * outage, the workers would otherwise fail in turns while others wait, and each try would leave a take to undo.
+   */
+  hasFailed?: boolean
 }
 
 const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
@@ -373,9 +378,9 @@ export const withOpening = <A, Id>(
     Effect.withFiber(({ context }) => {
       const { engine } = Context.getUnsafe(context, store)
       const sharedSession = sharedOf(engine)
-      const { changing, opening, session } = sharedSession
+      const { changing, hasFailed, opening, session } = sharedSession
       if (changing !== undefined) return restore(Effect.andThen(changing.await, withOpening(store, use)))
-      if (opening !== undefined || session?.isLost() === false || engine.isClosing)
+      if (hasFailed || opening !== undefined || session?.isLost() === false || engine.isClosing)
         return restore(Effect.flatMap(ofWorker(store), use))
       const own = (sharedSession.changing = Latch.makeUnsafe())
       const watch = watchOf(engine, store)
@@ -400,6 +405,7 @@ export const withOpening = <A, Id>(
         return use({ id: draft.id, existsKey: draft.existsKey, open: draft.open, confirm })
       })
       return Effect.onExit(restore(run), (exit) => {
+        if (Exit.isFailure(exit) && unconfirmed !== undefined) sharedSession.hasFailed = true
         endChange(sharedSession, own)
         if (Exit.isSuccess(exit) || unconfirmed?.written === undefined) return Effect.void
         watch.disown(unconfirmed.id, Context.get(context, Clock.Clock))
@@ -522,7 +528,10 @@ const openShared = <Id>(
     Effect.onExit((exit) =>
       Effect.sync(() => {
         sharedSession.opening = undefined
-        if (exit._tag === "Success") sharedSession.session = exit.value
+        if (exit._tag === "Success") {
+          sharedSession.session = exit.value
+          sharedSession.hasFailed = false
+        }
         // Only closing the store interrupts the engine's fibers, so the callers get that error.
         Deferred.doneUnsafe(result, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
       })

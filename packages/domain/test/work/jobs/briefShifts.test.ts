@@ -1,5 +1,5 @@
 /** A job costs the same whatever the pause before it, and survives faults at the edges of its shift. In simulated time. */
-import { Clock, Effect, Fiber, Layer, Schedule, Schema } from "effect"
+import { Clock, Duration, Effect, Fiber, Layer, Schedule, Schema } from "effect"
 import { DurableClock, Workflow } from "effect/workflow"
 import { describe, expect } from "vitest"
 import { unavailable } from "../../../src/backend/errors.ts"
@@ -133,6 +133,27 @@ const meanwhile = (millis: number, act: () => unknown) => (commit: Commit) =>
   Effect.andThen(Effect.forkDetach(Effect.delay(Effect.sync(act), millis)), commit)
 
 const killAfter = (millis: number, { state }: Process) => meanwhile(millis, () => (state.isKilled = true))
+
+test("takes that fail in an outage neither pile up nor hold up other callers", function* (world) {
+  const { callsIn, note, open, run, starts } = world
+  const queues = ["a", "b", "c", "d"].map((name) => DJobs.make(name, { value }))
+  const process = yield* open
+  for (const jobs of queues) yield* Effect.tap(Effect.forkScoped(process.run(jobs.worker(note))), aSecond)
+  hitCommit(
+    process,
+    1,
+    meanwhile(2, () => (process.state.isRefused = true))
+  )
+  yield* run(Effect.forEach(queues, (jobs) => jobs.add(jobs.name), { concurrency: "unbounded" }))
+  const [waited] = yield* Effect.delay(Effect.timed(Effect.flip(process.run(Sessions.current(Store)))), 15)
+  const calls = yield* Effect.replicateEffect(callsIn(Effect.sleep(10 * second)), 4)
+  expect(calls[3]!.reads).toBeLessThan(1.2 * calls[1]!.reads)
+  expect(inRoundTrips(Duration.toMillis(waited))).toBeLessThanOrEqual(2)
+  process.state.isRefused = false
+  yield* untilRest
+  expect(starts.size).toBe(queues.length)
+  expect((yield* callsIn(Effect.andThen(run(queues[0]!.add("a")), aSecond))).commits).toBe(3)
+})
 
 for (const [number, edge] of [
   [1, "take that opens"],

@@ -2,6 +2,7 @@
 import { Clock, Effect, Latch, Logger, Schema, type Scope, Stream } from "effect"
 import { it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
+import { unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { prefixes } from "../../../src/core/sessions/SessionCells.ts"
@@ -28,6 +29,7 @@ const makeWorld = Effect.fnUntraced(function* () {
     const state = {
       isKilled: false,
       isDeaf: false,
+      isRefused: false,
       inboxWatches: 0,
       followed: new Set<string>(),
       aroundCommit: (commit: Commit) => commit
@@ -35,7 +37,8 @@ const makeWorld = Effect.fnUntraced(function* () {
     const unlessKilled = Effect.suspend(() => (state.isKilled ? isOver.await : Effect.void))
     const oneWay = Effect.andThen(Effect.sleep(roundTripMillis / 2), unlessKilled)
     const count = (kind: keyof typeof counts) => Effect.sync(() => (counts[kind] += Number(!state.isKilled)))
-    const far = FarStore.remote(server, { there: oneWay, back: oneWay })
+    const there = Effect.flatMap(oneWay, () => (state.isRefused ? Effect.fail(unavailable("no")) : Effect.void))
+    const far = FarStore.remote(server, { there, back: oneWay })
     const backend: Backend["Service"] = {
       ...far,
       read: (request) => Effect.andThen(count("reads"), far.read(request)),
