@@ -1,15 +1,19 @@
 /** Workers, producers and an operator on simulated nodes, with every kind of fault. A failure prints its seed. */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
-import { DJobs, DMap, Sessions, Tx } from "../../../src/index.ts"
+import { DJobs, DMap, Sessions, Store, Tx } from "../../../src/index.ts"
 import { maxQuietLeases } from "../../../src/work/jobs/worker/Pace.ts"
 import { badNetwork } from "../../../testing/FaultyBackend.ts"
 import * as SimCluster from "../../../testing/SimCluster.ts"
 import { isFullScale } from "../../../testing/scale.ts"
+import { delayed, openProcess } from "../../support/FarStore.ts"
+import { makeEdgeFinder, type SessionEdge } from "../../support/sessionEdges.ts"
 
 const runs = isFullScale ? 200 : 2
 const jobsPerNode = 20
@@ -55,11 +59,45 @@ const allDone = Effect.gen(function* () {
   return (yield* ledger.size) === nodes.length * jobsPerNode && active + dead + delayed + waiting === 0
 })
 
+/** A kill just before or after the commit at an edge of a session. */
+interface EdgeKill {
+  readonly edge: SessionEdge
+  readonly isLost: boolean
+}
+
+const edgeKills = (["opening", "closing"] as const).flatMap((edge) => [true, false].map((isLost) => ({ edge, isLost })))
+
+/** Runs a node that may die by one of the kills that are `left`. It then fails, and the cluster starts it again. */
+const withEdgeKills = Effect.fnUntraced(function* <E>(node: Effect.Effect<unknown, E, Store>, left: Set<EdgeKill>) {
+  const killed = Latch.makeUnsafe()
+  const ifAlive = Effect.suspend(() => (killed.isOpen() ? Effect.never : Effect.void))
+  const backend = delayed((yield* Store).engine.backend, { there: ifAlive, back: ifAlive })
+  const edgeOf = makeEdgeFinder()
+  const commit: typeof backend.commit = Effect.fnUntraced(function* (requests) {
+    yield* ifAlive
+    const edge = edgeOf(requests)
+    const kill = [...left].find((it) => it.edge === edge)
+    if (kill === undefined || (yield* Random.nextBoolean)) return yield* backend.commit(requests)
+    left.delete(kill)
+    if (!kill.isLost) yield* Effect.ignore(backend.commit(requests))
+    return yield* Effect.andThen(killed.open, Effect.never)
+  })
+  const process = Effect.flatMap(openProcess({ ...backend, commit }), ({ run }) => run(node))
+  const fiber = yield* Effect.forkDetach(Effect.scoped(process))
+  // Nobody waits for the finalizers of a dead process.
+  yield* Effect.ensuring(
+    Effect.raceFirst(Fiber.join(fiber), killed.whenOpen(Effect.fail("killed"))),
+    Effect.sync(() => fiber.interruptUnsafe())
+  )
+})
+
 const scenario =
   (options: Partial<SimCluster.Options>, mayLoseLeases: boolean, rests = false) =>
   async () => {
     let running = new Set<string>()
     let succeeded = new Set<string>()
+    let killsLeft = new Set(edgeKills)
+    const neverHit = new Set(rests ? edgeKills : [])
     const twice: Array<string> = []
     const handler = Effect.fnUntraced(function* (value: string, run: DJobs.Run<unknown>) {
       const id = value.trim()
@@ -89,7 +127,9 @@ const scenario =
           ),
           work(1),
           work(3)
-        ]).pipe(Effect.provideService(Sessions.Lease, rests ? restLeaseMillis : undefined)),
+        ]).pipe(Effect.provideService(Sessions.Lease, rests ? restLeaseMillis : undefined), (node) =>
+          rests ? withEdgeKills(node, killsLeft) : node
+        ),
       check: Effect.gen(function* () {
         for (const node of nodes) {
           for (let i = 0; i < jobsPerNode; i++) {
@@ -100,10 +140,13 @@ const scenario =
           }
         }
         if (!mayLoseLeases) expect(twice).toEqual([])
+        for (const kill of edgeKills) if (!killsLeft.has(kill)) neverHit.delete(kill)
+        killsLeft = new Set(edgeKills)
         running = new Set()
         succeeded = new Set()
       })
     })
+    expect([...neverHit]).toEqual([])
   }
 
 it(
@@ -114,4 +157,8 @@ it(
 
 it("with kills and partitions, every job is done, and booked once", scenario({}, true), 600_000)
 
-it("so it is if workers rest between the jobs", scenario({ kills: 6 }, true, true), 600_000)
+it(
+  "so it is if workers rest between the jobs, and die as they open or close a session",
+  scenario({ kills: 6 }, true, true),
+  600_000
+)

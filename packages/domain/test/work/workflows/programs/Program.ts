@@ -1,4 +1,5 @@
 /** Workflow programs, and what happens to them, as data. Times are milliseconds. */
+import type { SessionEdge } from "../../../support/sessionEdges.ts"
 
 /** How a step goes wrong. Without `until` and `attempts`, it always does. */
 export interface Flaw {
@@ -76,6 +77,9 @@ export interface Change {
 export interface Incident {
   readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy" | "stop" | "patch"
   readonly commits: number
+  /** Puts the incident off until a commit at this edge. With `isLost`, that commit never reaches the store. */
+  readonly edge?: SessionEdge
+  readonly isLost?: true
   readonly delay?: number
   /** How long an outage lasts, or how long it takes until the next worker starts. */
   readonly millis?: number

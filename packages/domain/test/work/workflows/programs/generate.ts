@@ -228,6 +228,17 @@ const withRest = (random: Prng, programs: Programs, scenario: Scenario): Scenari
   return { ...scenario, program, incidents: [...scenario.incidents, incident] }
 }
 
+const withKillAtEdge = (random: Prng, scenario: Scenario): Scenario => {
+  const kill: Incident = {
+    kind: "kill",
+    commits: random.between(1, 6),
+    edge: random.pick(["opening", "closing"] as const),
+    millis: random.pick([20, 7_000]),
+    ...(random.chance(0.5) && { isLost: true })
+  }
+  return { ...scenario, incidents: [...scenario.incidents, kill] }
+}
+
 const withNaps = (random: Prng, node: Node): Node => ({
   ...node,
   parts: node.parts.map((part) => withNaps(random, part)),
@@ -258,6 +269,7 @@ const basicScenario = (seed: number): Scenario => {
 /** The last digits of the seed choose the additions. So each range has its share, and the known seeds have none. */
 export const generate = (seed: number): Scenario => {
   const [scenario, random] = [basicScenario(seed), new Prng(seed).fork()]
+  if ([0, 2, 4].includes(seed % 20)) return withKillAtEdge(random, scenario)
   if (seed % 20 === 8) return withUnequalLoad(random, scenario)
   return [5, 6, 7].includes(seed % 10) ? withNestedSteps(random, scenario) : scenario
 }
