@@ -1,7 +1,6 @@
 /**
  * One process has 100 tenants, each with a job queue and a worker, and nothing to do. The figure is the CPU time that
- * the process and its server use in a second. No worker has had a job yet: after one, Weft's workers need a minute to
- * rest again.
+ * the process and its server use in a second. No worker has had a job yet.
  */
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"

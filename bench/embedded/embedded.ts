@@ -8,7 +8,7 @@ import { withCounts } from "../support/callers.ts"
 import { type Setup, withSubject } from "./measure.ts"
 import type { Load } from "./model.ts"
 
-/** A load with Weft's bounds for one operation. Those on bytes are a tenth to a quarter above the result. */
+/** A load with Weft's bounds for one operation. Those on bytes leave room for a busy machine. */
 interface BoundedLoad extends Load {
   readonly attempts: number
   readonly bytes: number
