@@ -7,9 +7,8 @@
  * the old failures, which starts and stores nothing. If that shows nothing either, the execution stalls, and an
  * operator may waive the patch.
  */
-import { type Entry, labelOf, prefixes, splitLabel, type TakenPatch } from "./entries.ts"
+import { choiceOf, type Entry, labelOf, prefixes, splitLabel, type TakenPatch } from "./entries.ts"
 import { Journal } from "./Journal.ts"
-import { waitNameOf } from "./WaitNames.ts"
 
 type Taken = readonly [name: string, Entry<"patch"> & { readonly value: TakenPatch }]
 
@@ -25,7 +24,9 @@ export const bypassedPatches = (journal: Journal): ReadonlyArray<Taken> =>
  */
 export const markBypassed = (journal: Journal, failures: ReadonlyArray<string>): void => {
   // The code of a step may handle failures of which the journal knows nothing.
-  const repeatedSteps = failures.filter((label) => splitLabel(label)[0] === "step").map(waitNameOf)
+  const repeatedSteps = failures
+    .filter((label) => splitLabel(label)[0] === "step")
+    .map((label) => `step ${choiceOf(label)}`)
   const mayBeBypassed = ({ followsFailure, within }: TakenPatch) =>
     followsFailure || repeatedSteps.some((step) => step === within) || journal.has("reopened")
   const patches = takenPatches(journal).filter(([, { value }]) => value.bypass !== "waived" && mayBeBypassed(value))
