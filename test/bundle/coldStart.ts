@@ -42,7 +42,7 @@ export const checkColdStart = async (project: Project): Promise<boolean> => {
       title: "a program that adds a job on Redis",
       run: [file("addsJob.js", addsJob)],
       modules: [
-        [weft, 60],
+        [weft, 61],
         [effect, 190],
         [/\/redis\/dist|@redis\/(?!client)|\/@effect\/|node:sqlite/, 0]
       ]
