@@ -22,7 +22,7 @@ const counts = {
   follow: ["decodedAtOnce", "minQueuedChanges"],
   FollowedChanges: ["maxRanges"],
   GroupCommit: ["minHalfLength"],
-  guesses: ["maxAbsentKeys"],
+  guesses: ["maxRememberedKeys"],
   Holds: ["maxCheckedReads"],
   HotSpots: ["hotTurns"],
   indexBuild: ["maxRunEntries"],
