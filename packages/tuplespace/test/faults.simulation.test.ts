@@ -3,13 +3,14 @@
  * Every tuple must be consumed once. `WEFT_SCALE=full` runs the full size, `WEFT_SEED=n` one seed.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { type Context, Effect, Exit, Fiber, Layer, Schema } from "effect"
+import { type Context, Effect, Fiber, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { Sim } from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 
@@ -36,10 +37,10 @@ const removeSession = Effect.gen(function* () {
 
 for (const isSync of [true, false]) {
   describe(`takers in two processes, ${isSync ? "on the synchronous methods" : "on a store that answers later"}`, () => {
-    it.live(
+    it(
       `each of ${tuples} tuples is consumed once (replay: WEFT_SEED=${seed})`,
       () =>
-        Effect.scoped(
+        new Sim({ seed, idleIterations: 1 }).run(
           Effect.gen(function* () {
             const processes = yield* twoProcesses(isSync)
             const random = Prng.make(seed + (isSync ? 0 : 1000))
@@ -61,10 +62,13 @@ for (const isSync of [true, false]) {
                 Effect.gen(function* () {
                   const { done, tuple } = yield* space.takeLeased(["job", any])
                   if (random.below(3) === 0) return void counts.requeued++
-                  // A lease that was lost is no consumption: the tuple comes again.
-                  if (Exit.isFailure(yield* Effect.exit(done))) return
-                  counts.leased++
-                  consume(tuple[1])
+                  const count = () => {
+                    counts.leased++
+                    consume(tuple[1])
+                  }
+                  // A lease that was lost is no consumption: the tuple comes again. An interrupted `done` may take
+                  // effect, and would not be counted.
+                  yield* Effect.uninterruptible(Effect.ignore(Effect.map(done, count)))
                 })
               )
             })
@@ -116,7 +120,7 @@ for (const isSync of [true, false]) {
             const [first] = processes
             assert.strictEqual(yield* Effect.provideContext(space.count(["job", any]), first), 0)
             while ((yield* Effect.provideContext(space.interests, first)).length > 0) yield* Effect.sleep(1)
-          })
+          }).pipe(Effect.scoped)
         ),
       isFullScale ? 1_800_000 : 120_000
     )
