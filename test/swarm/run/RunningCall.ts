@@ -26,6 +26,12 @@ const modifiersByError: Readonly<Record<string, Call["modifiers"][number]>> = {
   TimeoutError: "interrupt"
 }
 
+/**
+ * A waiting call runs again whenever an entry that it has seen expires, even one that it has written itself. With a short
+ * TTL that makes thousands of equal attempts, which would use up the steps of the search.
+ */
+const maxCheckedAttempts = 100
+
 export class RunningCall {
   readonly who: string
   readonly call: CallBody
@@ -39,6 +45,7 @@ export class RunningCall {
   private mayHaveCommitted = false
   private version: number | undefined
   private commitHooks = 0
+  private checkedAttempts = 0
 
   constructor(actor: Actor, call: CallBody, siblings: ReadonlyArray<RunningCall> = []) {
     this.who = [actor.application.name, call.form, ...call.modifiers].join(" ")
@@ -147,9 +154,11 @@ export class RunningCall {
       (observation === undefined || observation.ending === "unknown" || observation.end.tick > start.tick)
     if (
       finished === 0 ||
+      this.checkedAttempts === maxCheckedAttempts ||
       this.siblings.some((other) => other !== this && wasWriting(other) && mayWrite(other.call.steps))
     )
       return
+    this.checkedAttempts++
     this.actor.history.situations.add("a discarded attempt is checked")
     this.observeSnapshot("in a discarded attempt", this.call.steps.slice(0, finished))
   }
