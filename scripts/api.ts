@@ -1,49 +1,51 @@
 /**
- * `npm run check:api` compares the public names of the packages with the report in `api/`, so that each new name shows
- * in a review. `npm run api` renews the report. Both fail if neither the guide nor a README names a public module,
- * or if there are too many names. The entries `unstable` promise nothing, so the report leaves them out.
+ * `npm run check:api` builds the packages, and compares their declarations with API Extractor's reports in `api/`, so
+ * that each change of a signature shows in a review. `npm run api` updates the reports. Both fail if neither the guide
+ * nor a README names a public module, or if there are too many names. `check:publish` includes this check.
  */
-import { readdirSync, writeFileSync } from "node:fs"
+import { writeFileSync } from "node:fs"
 import { join } from "node:path"
-import { differences, isNamed, modulesOf, reportOf } from "./api/report.ts"
+import { extractReports } from "./api/extract.ts"
+import { publicModules } from "./api/modules.ts"
+import { isNamed, namesOf, readReport, reportPath } from "./api/report.ts"
+import { build } from "./build.ts"
 import { root, sources } from "./files.ts"
 
 /** The most public names of all packages together. Each is a promise, and one more thing to learn. */
 const maxNames = 700
 
-const files = sources()
-const guide = files.flatMap(({ path, text }) =>
-  /^(docs\/(guide|operations)\/.*|(packages\/\w+\/)?README)\.md$/.test(path) ? text : []
-)
-const problems: Array<string> = []
-const totals = { entries: 0, names: 0 }
-
-for (const name of readdirSync(join(root, "packages"))) {
-  const path = `api/${name}.txt`
-  const modules = modulesOf(join(root, "packages", name))
-  const report = reportOf(modules)
-  if (process.argv.includes("--write")) writeFileSync(join(root, path), report)
-  else {
-    const changed = differences(files.find((file) => file.path === path)?.text ?? "", report)
-    if (changed.length > 0)
-      problems.push(`${path} is out of date. If you mean this change, run npm run api.`, ...changed)
-  }
-  for (const module of modules) {
-    totals.entries++
-    totals.names += module.names.size
-    if (!module.isMain && !guide.some((text) => isNamed(module, text))) {
-      problems.push(`Neither the guide nor a README names ${module.path}. Say there what it is for, or hide it.`)
-    }
-  }
-}
-
-if (totals.names > maxNames) {
-  problems.push(
-    `There are more than ${maxNames} public names (maxNames). Use an option instead of a name, or remove one.`
+const guidePages = (): ReadonlyArray<string> =>
+  sources().flatMap(({ path, text }) =>
+    /^(docs\/(guide|operations)\/.*|(packages\/\w+\/)?README)\.md$/.test(path) ? text : []
   )
+
+/** Checks the built packages, prints their problems, and returns whether there are none. */
+export const checkApi = ({ write = false } = {}): boolean => {
+  const reports = extractReports()
+  const problems: Array<string> = []
+  for (const [home, report] of reports) {
+    const path = reportPath(home)
+    if (write) writeFileSync(join(root, path), report)
+    else if (report !== readReport(home))
+      problems.push(`${path} differs from dist/${path}. If you mean this change, run npm run api.`)
+  }
+
+  const guide = guidePages()
+  let count = 0
+  for (const { home, isMain, path } of publicModules()) {
+    const names = namesOf(path, reports.get(home)!)
+    count += names.length
+    if (!isMain && !guide.some((text) => isNamed(path, names, text)))
+      problems.push(`Neither the guide nor a README names ${path}. Say there what it is for, or hide it.`)
+  }
+  if (count > maxNames)
+    problems.push(`There are more than ${maxNames} public names (maxNames). Use an option instead, or remove a name.`)
+
+  console.log([...problems, `${count} public names of at most ${maxNames}`].join("\n"))
+  return problems.length === 0
 }
 
-console.log(
-  [...problems, `${totals.names} public names of at most ${maxNames}, in ${totals.entries} entries`].join("\n")
-)
-process.exitCode = problems.length === 0 ? 0 : 1
+if (import.meta.main) {
+  const ok = (await build({ checksTypes: false })) && checkApi({ write: process.argv.includes("--write") })
+  process.exitCode = ok ? 0 : 1
+}

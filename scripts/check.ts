@@ -18,13 +18,12 @@ interface Check {
 /** The longest come first, so that the two lanes end together. */
 const checks: ReadonlyArray<Check> = [
   { name: "types", hint: "tsc over sources and tests, with the diagnostics of Effect" },
-  { name: "publish", hint: "builds the packages as published to npm, lints them, and runs programs with them" },
+  { name: "publish", hint: "builds the packages for npm, compares them with api/, and runs programs with them" },
   { name: "site", hint: "the documentation site builds, and each of its links finds its page and section" },
   { name: "consumer", hint: "a program that uses the packages and emits declarations" },
   { name: "lint", hint: "oxlint, with the import rules and the purity of core/; npm run fix corrects some" },
   { name: "format", hint: "oxfmt; npm run fix corrects all" },
   { name: "conventions", hint: "paths of one machine, casts without a reason, terms defined twice, stale names" },
-  { name: "api", hint: "the public names equal the report in api/; npm run api renews it" },
   { name: "mutants", hint: "each mutant of test/mutants still finds its code and its test" },
   { name: "unused", hint: "knip: unused exports, files and dependencies" }
 ]

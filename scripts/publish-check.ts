@@ -8,6 +8,7 @@
  */
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
+import { checkApi } from "./api.ts"
 import { build, packageNames, staged } from "./build.ts"
 import { root } from "./files.ts"
 import { runProgram } from "./programs.ts"
@@ -53,9 +54,10 @@ const report = (ok: boolean, what: string): boolean => {
 }
 
 const built = report(await build({ checksTypes: isAll }), "build")
+const reported = built && report(checkApi(), "the reports in api/")
 const validated =
   built && names.map((name) => report(validate(name), `@weft/${name}: exports and links`)).every(Boolean)
 const consumed =
   built && existsSync(join(root, "test", "consumer")) && report(consume(names), "consumer of the built packages")
 const bundled = built && (await checkBundles())
-process.exitCode = validated && consumed && bundled ? 0 : 1
+process.exitCode = reported && validated && consumed && bundled ? 0 : 1

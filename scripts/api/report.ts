@@ -1,52 +1,35 @@
-/** Lists the public modules of a package, and writes their names as the lines of a report. */
+/** Reads the public names from the reports in `api/`. */
 import { readFileSync } from "node:fs"
-import { join } from "node:path"
-import { exportsOf, type Names } from "./exportsOf.ts"
+import { basename, join } from "node:path"
+import { root } from "../files.ts"
 
-export interface Module {
-  /** What a user imports, such as `@weft/domain/DMap`. */
-  readonly path: string
-  readonly file: string
-  /** Whether this is the main entry of its package. */
-  readonly isMain: boolean
-  readonly names: Names
+export const reportPath = (home: string): string => `api/${home}.api.md`
+
+export const readReport = (home: string): string => readFileSync(join(root, reportPath(home)), "utf8")
+
+export interface Name {
+  readonly name: string
+  /** Whether it is a constant or a function, as opposed to a type, a class or a module. */
+  readonly isValue: boolean
 }
 
-/** Entries that may change in any version (docs/guide/stability.md), and the command, which exports nothing. */
-const notPublic = /^\.\/(unstable|internal|core|test|testing|weft)(\/|$)/
-
-export const modulesOf = (folder: string): ReadonlyArray<Module> => {
-  const { exports, name }: { exports: Record<string, string>; name: string } = JSON.parse(
-    readFileSync(join(folder, "package.json"), "utf8")
-  )
-  return Object.entries(exports)
-    .filter(([entry]) => !notPublic.test(entry))
-    .map(([entry, source]) => {
-      const file = join(folder, source)
-      return { path: name + entry.slice(1), file, isMain: entry === ".", names: exportsOf(file) }
-    })
-}
-
-/** Returns a sorted line for each name: its module, the name and its kinds. */
-export const reportOf = (modules: ReadonlyArray<Module>): string =>
-  modules
-    .flatMap(({ names, path }) =>
-      [...names].map(([name, kinds]) => `${path} ${name} ${[...kinds].toSorted().join(",")}\n`)
-    )
-    .toSorted()
-    .join("")
-
-/** Returns the lines that only one of two reports has, marked as in a diff. */
-export const differences = (before: string, after: string): ReadonlyArray<string> => {
-  const [old, now] = [new Set(before.match(/[^\r\n]+/g)), new Set(after.match(/[^\r\n]+/g))]
-  return [
-    ...[...old].filter((line) => !now.has(line)).map((line) => `- ${line}`),
-    ...[...now].filter((line) => !old.has(line)).map((line) => `+ ${line}`)
-  ]
+/** Returns the names that a module exports. A report numbers equal names, as in `make_2 as make`. */
+export const namesOf = (path: string, report: string): ReadonlyArray<Name> => {
+  const module = basename(path)
+  const namespace = new RegExp(`^export { (\\w+) as ${module} }`, "m").exec(report)?.[1] ?? module
+  const list = new RegExp(`^declare namespace ${namespace} {\\s+export {([^}]*)}`, "m").exec(report)?.[1]
+  if (list === undefined) throw new Error(`The reports in api/ do not have ${path}. Run npm run api.`)
+  const values = new Set(report.match(/(?<=^(?:const|function) )\w+/gm))
+  return list.split(",").map((entry) => {
+    const [local = "", name = local] = entry.trim().split(" as ")
+    return { name, isValue: values.has(local) }
+  })
 }
 
 /** Whether a text has a module as code: by its path, as `Name`, or with one of its names, as in `Name.make`. */
-export const isNamed = ({ names, path }: Module, text: string): boolean => {
-  const name = path.split("/").at(-1)!
-  return new RegExp(`${path}\\b|\`${name}\`|\\b${name}\\.(${[...names.keys()].join("|")})\\b`).test(text)
+export const isNamed = (path: string, names: ReadonlyArray<Name>, text: string): boolean => {
+  const module = basename(path)
+  return new RegExp(`${path}\\b|\`${module}\`|\\b${module}\\.(${names.map(({ name }) => name).join("|")})\\b`).test(
+    text
+  )
 }

@@ -1,7 +1,7 @@
 /** Makes the pages of the API reference from the docstrings, with TypeDoc. */
-import { globSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
+import { globSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join, relative } from "node:path"
-import { modulesOf } from "../api/report.ts"
+import { publicModules } from "../api/modules.ts"
 import { root, type Source } from "../files.ts"
 import { runTool, tools } from "./runTool.ts"
 
@@ -47,11 +47,10 @@ const withShortPath = (page: string): string =>
 /** Returns a page for each public module, and their index. Writes to the folder `work`. */
 export const referencePages = (work: string): ReadonlyArray<Source> => {
   mkdirSync(work, { recursive: true })
-  const entryPoints = readdirSync(join(root, "packages"))
-    .flatMap((name) => modulesOf(join(root, "packages", name)))
+  const entryPoints = publicModules()
     // Main entries get no page, because they repeat the modules. Only that of `@weft/raft` has names of its own.
     .filter(({ isMain, path }) => !isMain || path === "@weft/raft")
-    .map(({ file, path }) => entryPoint(work, path, file))
+    .map(({ home, path, source }) => entryPoint(work, path, join(root, "packages", home, source)))
   const [options, out] = [join(work, "typedoc.json"), join(work, "out")]
   const base = slashed(relative(work, join(root, "tsconfig.base.json")))
   writeFileSync(join(work, "tsconfig.json"), JSON.stringify({ extends: base, include: ["*.ts"] }))

@@ -1,5 +1,8 @@
 /** Each value in the reports of `api/`, and each operation of a public interface, needs a row or a reason. */
+import { basename } from "node:path"
 import { expect, it } from "vitest"
+import { publicModules } from "../../scripts/api/modules.ts"
+import { namesOf, readReport } from "../../scripts/api/report.ts"
 import { memberOperations } from "../../scripts/docs/docstrings.ts"
 import { sources } from "../../scripts/files.ts"
 import { collectionRows } from "./collections.ts"
@@ -8,13 +11,17 @@ import { others } from "./others.ts"
 
 const files = sources()
 
-const publicNames = files.flatMap(({ path, text }) => {
-  const home = /^api\/(\w+)\.txt$/.exec(path)?.[1]
-  if (home === undefined) return []
-  const values = Array.from(text.matchAll(/(\w+) (\w+) \S*value/g), ([, module, name]) => `${module}.${name}`)
+const modulesByHome = Map.groupBy(publicModules(), ({ home }) => home)
+
+const publicNames = [...modulesByHome].flatMap(([home, modules]) => {
+  const report = readReport(home)
+  const names = modules.flatMap(({ path }) =>
+    namesOf(path, report).map((each) => ({ ...each, module: basename(path) }))
+  )
+  const values = names.filter(({ isValue }) => isValue).map(({ module, name }) => `${module}.${name}`)
   const members = files
     .filter((file) => file.path.startsWith(`packages/${home}/src/`))
-    .flatMap((file) => memberOperations(file, (name) => text.includes(` ${name} type`)))
+    .flatMap((file) => memberOperations(file, (wanted) => names.some(({ name }) => name === wanted)))
   return [...values, ...members]
 })
 

@@ -129,7 +129,8 @@ export type InSession = Pick<Proposal, "session" | "sequence" | "resolved">
 /** All functions work on every node, and wait for a leader if there is none. */
 export interface RaftNode {
   readonly id: NodeId
-  /** The node's interface for frequent calls: callbacks instead of effects. */
+  // For frequent calls: callbacks instead of effects.
+  /** @internal */
   readonly driver: Driver
   /**
    * Replicates a command, applies it, and returns the response of the state machine. The log keeps the bytes

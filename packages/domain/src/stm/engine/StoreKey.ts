@@ -13,7 +13,7 @@ import type { Engine } from "./Engine.ts"
 export interface StoreShape {
   /** The capabilities and limits of the backend. */
   readonly capabilities: Capabilities
-  /** The transaction engine. Its members are internal. */
+  /** @internal */
   readonly engine: Engine
 }
 
