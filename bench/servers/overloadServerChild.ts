@@ -7,7 +7,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import * as Rights from "@weft/server/Rights"
+import * as Permissions from "@weft/server/Permissions"
 import * as StoreServer from "@weft/server/StoreServer"
 import { answer, childSettings } from "../support/children.ts"
 import { orders, served, type ServerApi, type Settings, tokenOf, users } from "./overloadModel.ts"
@@ -51,7 +51,7 @@ const portOf = (context: Context.Context<SocketServer>): number => {
 
 const serve = Effect.gen(function* () {
   const right = { read: [], write: [orders.name], functions: ["compute"], locks: [{ path: "/" }] }
-  for (const user of users) yield* Rights.rights.set(user, right)
+  for (const user of users) yield* Permissions.permissions.set(user, right)
   yield* orders.set(-1, "")
   const options = {
     port: 0,

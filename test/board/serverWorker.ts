@@ -22,7 +22,7 @@ const login = Login.make({
         onSuccess: ({ payload }) => ({ user: payload.sub!, expiresAtMillis: payload.exp! * 1000 })
       }
     ),
-  rights: { default: { functions: Object.keys(api) } }
+  permissions: { default: { functions: Object.keys(api) } }
 })
 
 const member = Effect.fnUntraced(function* (team: string) {

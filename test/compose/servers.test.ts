@@ -16,7 +16,7 @@ import { until } from "@weft/domain/test/until"
 import { Client, Collections, ServerFunction } from "@weft/server"
 import * as Monitoring from "@weft/server/Monitoring"
 import * as RemoteStore from "@weft/server/RemoteStore"
-import * as Rights from "@weft/server/Rights"
+import * as Permissions from "@weft/server/Permissions"
 import * as StoreServer from "@weft/server/StoreServer"
 import * as Tcp from "@weft/server/Tcp"
 import { loadModule } from "../../packages/server/src/cli/servers/userModule.ts"
@@ -174,14 +174,14 @@ const office = { visits, letters, takeLater, requeueLater }
 /** Serves `office` from the `Store` of the context. Returns a function that runs an effect as a user. */
 const serveOffice = Effect.fnUntraced(function* (audit: boolean) {
   for (const user of ["ada", "bob"])
-    yield* Rights.rights.set(user, { write: ["*"], functions: ["takeLater", "requeueLater"] })
+    yield* Permissions.permissions.set(user, { write: ["*"], functions: ["takeLater", "requeueLater"] })
   const server = yield* Layer.build(StoreServer.layerWith(office, { port: 0, users: tokens, audit }))
   const url = `weft://${Context.get(server, SocketServer.SocketServer).address}`
   return (user: keyof typeof tokens) => Effect.provide(Client.layer(office, url, { token: tokens[user] }))
 })
 
 const logOf = (collection: string) =>
-  Effect.map(Rights.audit.values({ limit: 100 }), (all) =>
+  Effect.map(Permissions.audit.values({ limit: 100 }), (all) =>
     all.filter(({ collections }) => collections.includes(collection))
   )
 

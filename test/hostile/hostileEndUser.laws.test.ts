@@ -136,9 +136,9 @@ const hostileRun = Effect.gen(function* () {
   // The run has reached most RPCs. The allowed ones have worked, and no others.
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFullScale ? 1 : tags.length * 0.8)
   for (const client of clients) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
-  const needsNoRight = planOf(served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, right }]) =>
-      isUpkeep === true || right === "own" ? [`${tag}.${name}`] : []
+  const needsNoPermission = planOf(served).served.flatMap(([tag, { table }]) =>
+    Object.entries(table).flatMap(([name, { isUpkeep, permission }]) =>
+      isUpkeep === true || permission === "own" ? [`${tag}.${name}`] : []
     )
   )
   // Everybody has the right to these, though some of them always fail.
@@ -146,7 +146,7 @@ const hostileRun = Effect.gen(function* () {
     name.startsWith("web ") ? `${tag}.compare` : []
   )
   const [byEve = [], byNobody = []] = [eve, nobody].map(({ successes }) =>
-    [...successes.keys()].filter((tag) => !needsNoRight.includes(tag) && !mayCompare.includes(tag))
+    [...successes.keys()].filter((tag) => !needsNoPermission.includes(tag) && !mayCompare.includes(tag))
   )
   expect(byEve).toEqual(expect.arrayContaining(["save.call", "page.call", "total.call", "secret.call"]))
   expect(byEve.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(10)

@@ -31,7 +31,7 @@ import { until } from "@weft/domain/test/until"
 import { withoutReports } from "@weft/domain/test/withoutReports"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
-import { rights } from "@weft/server/Rights"
+import { permissions } from "@weft/server/Permissions"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis, withLongLease } from "@weft/domain/test/patience"
@@ -116,7 +116,7 @@ const start = Effect.fnUntraced(function* (address: string) {
     ["eve", ofEve],
     ["bob", ofBob]
   ] as const
-  const prepare = [rights.setMany(entries), fill(world.known), fill(world.hidden)] as const
+  const prepare = [permissions.setMany(entries), fill(world.known), fill(world.hidden)] as const
   yield* Effect.provideContext(Effect.all(prepare), admin)
   // The server keeps the result of this call, under a series and a queue that the hostile user names, too.
   const connection = yield* Layer.build(RemoteStore.layerConnection(optionsOf("bob")))
@@ -190,8 +190,8 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
   // A call that only changes what the user holds needs no right, and finds nothing.
   const upkeep = planOf(world.served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, right }]) =>
-      isUpkeep === true || right === "own" ? [`${tag}.${name}`] : []
+    Object.entries(table).flatMap(([name, { isUpkeep, permission }]) =>
+      isUpkeep === true || permission === "own" ? [`${tag}.${name}`] : []
     )
   )
   expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])
@@ -200,7 +200,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   // Once the user has lost its rights, none of its locks is left.
   yield* Effect.andThen(eve.close, Fiber.interruptAll(holders))
   const lockAll = Lock.write("/").withLock(Effect.void)
-  yield* Effect.provideContext(Effect.andThen(rights.remove("eve"), lockAll), admin)
+  yield* Effect.provideContext(Effect.andThen(permissions.remove("eve"), lockAll), admin)
 })
 
 const test = (name: string, address: () => string) =>

@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { DMap, DRef, Tx } from "@weft/domain"
 import { Login, Paging, ServerFunction, ServerQuery } from "@weft/server"
-import * as Rights from "@weft/server/Rights"
+import * as Permissions from "@weft/server/Permissions"
 import { canary } from "./world.ts"
 
 /** The notes of the victim, and the sum of their cents. A hostile user has at most four notes. */
@@ -26,7 +26,7 @@ export const login = Login.make({
       const found = identities.get(cookies["session"] ?? "")
       return found && { ...found, expiresAtMillis: Number.POSITIVE_INFINITY }
     }),
-  rights: {
+  permissions: {
     nobody: { functions: ["web *"] },
     default: { write: mine, locks: [{ path: "/mine" }], coordination: mine, functions: mine },
     roles: { staff: { functions: ["staff *"], read: ["notes"] } }
@@ -79,7 +79,7 @@ export const queries = {
   ),
   byName: text(
     "web byName",
-    Effect.flatMap(Rights.User, (name) => (name === "login:bob" ? anyText : Effect.succeed(name)))
+    Effect.flatMap(Permissions.User, (name) => (name === "login:bob" ? anyText : Effect.succeed(name)))
   ),
   inBranch: text("web inBranch", orPublic(Tx.orElse(Tx.retry, () => Effect.raceFirst(secret, Effect.never)))),
   despiteAll: text(

@@ -42,8 +42,8 @@ export const others: Record<string, string> = {
     Partitions.indexOf PostgresBackend.layer PostgresBackend.make RaftBackend.layer RaftBackend.make RaftNode.make
     RedisBackend.layer RedisBackend.make RemoteStore.AddressSettings RemoteStore.layer RemoteStore.layerConnection
     Replicated.define Replicated.inChunks Replicated.layer Replicated.make Replicated.since ReplicatedThread.layer
-    ReplicatedThread.make RetryPolicy.layer RetryPolicy.linear RetryPolicy.times RetryPolicy.toSchedule Rights.Commit
-    Rights.Entry Rights.User Rights.audit Rights.rights ServerFunction.JobLease ServerFunction.make ServerQuery.make
+    ReplicatedThread.make RetryPolicy.layer RetryPolicy.linear RetryPolicy.times RetryPolicy.toSchedule Permissions.Commit
+    Permissions.Entry Permissions.User Permissions.audit Permissions.permissions ServerFunction.JobLease ServerFunction.make ServerQuery.make
     Sessions.Lease Sessions.Owner SqliteLogStorage.layer StoreError.Reason StoreServer.layer StoreServer.layerMount
     StoreServer.layerRoute StoreServer.layerWith StoreTupleSpace.make Tcp.layerClient Tcp.layerServer
     TcpTransport.make TupleSpace.any TupleSpace.is TupleSpace.where WeftCluster.layer WeftKeyValueStore.layer

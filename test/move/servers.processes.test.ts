@@ -11,7 +11,7 @@ import { Value } from "@weft/domain/unstable"
 import { fence, sqlFence } from "@weft/domain/core/MoveCells"
 import * as StoreServer from "@weft/server/StoreServer"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
-import { rights } from "../../packages/server/src/auth/Rights.ts"
+import { permissions } from "../../packages/server/src/auth/Permissions.ts"
 import { patient } from "../../packages/server/test/support/patient.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 import { busyClient, serveStoreHere } from "../../packages/server/test/support/serveHere.ts"
@@ -37,7 +37,7 @@ for (const [name, server] of Object.entries(servers)) {
       const served = yield* Layer.build(server().pipe(Layer.provide(Backends.layer(from)), Layer.provide(places)))
       const { port } = Context.get(served, SocketServer).address as { port: number }
       const [admin, ada] = [`weft://administrator@127.0.0.1:${port}`, `weft://ada@127.0.0.1:${port}`]
-      yield* on(admin)(rights.set("ada", { read: ["*"], write: ["*"] }))
+      yield* on(admin)(permissions.set("ada", { read: ["*"], write: ["*"] }))
       const client = yield* busyClient("visits", { url: ada })
 
       for (const flag of ["--force", "--cancel"])

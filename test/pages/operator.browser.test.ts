@@ -13,7 +13,7 @@ import { expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DCounter, DMap, Sessions, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
-import { rights } from "@weft/server/Rights"
+import { permissions } from "@weft/server/Permissions"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis, longLease } from "@weft/domain/test/patience"
 import { customers, invoices, mails } from "../../apps/billing/src/data.ts"
@@ -48,7 +48,7 @@ const start = async () => {
   const settings = [Layer.succeed(Sessions.Owner, "billing on web-1"), longLease] as const
   const service = ManagedRuntime.make(Layer.mergeAll(Store.layer(file()), http, ...settings))
   onTestFinished(() => service.dispose().then(() => rmSync(directory, { recursive: true })))
-  await service.runPromise(Effect.andThen(seed(sizes), rights.set("colleague", { read: ["mails", "customers"] })))
+  await service.runPromise(Effect.andThen(seed(sizes), permissions.set("colleague", { read: ["mails", "customers"] })))
   for (let i = 1; i <= sizes.counters; i++) await service.runPromise(DCounter.make(`visits of ${i}`).add(42))
   service.runFork(leader.lead(() => Effect.never))
   const { address } = await service.runPromise(HttpServer)

@@ -9,7 +9,7 @@ import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import * as Data from "../../apps/demo/examples/conduit/data.ts"
 import { temporaryDirectory } from "../../packages/backends/test/services/kit.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
-import * as Rights from "../../packages/server/src/auth/Rights.ts"
+import * as Permissions from "../../packages/server/src/auth/Permissions.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
@@ -207,7 +207,7 @@ it.live("through a server, with only the right to read", () =>
     const port = yield* serve({ token: Redacted.make("admin"), users })
     const as = (token: string) => `weft://${token}@127.0.0.1:${port}`
     yield* on(as("admin"))(
-      Rights.rights.setMany([
+      Permissions.permissions.setMany([
         ["eve", { read: ["*"], write: [] }],
         ["bob", { read: ["articles"], write: [] }]
       ])

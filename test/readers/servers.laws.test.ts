@@ -16,7 +16,7 @@ import { World } from "@weft/domain/test/readers/World"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
-import { rights } from "@weft/server/Rights"
+import { permissions } from "@weft/server/Permissions"
 import * as ServerQuery from "@weft/server/ServerQuery"
 import { listen, protocol } from "../../packages/server/test/support/connection.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
@@ -66,7 +66,7 @@ const asUser = Effect.fnUntraced(function* (granted: ReadonlyArray<Subject>) {
     subjects
   )
   const grant = (to: ReadonlyArray<Subject>) =>
-    world.inOther(rights.set("ada", { read: [...new Set([plainMap, ...to])].map(({ name }) => name), write: [] }))
+    world.inOther(permissions.set("ada", { read: [...new Set([plainMap, ...to])].map(({ name }) => name), write: [] }))
   yield* grant(granted)
   return { world, grant }
 })

@@ -74,7 +74,13 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("domain/src/work/jobs/inbox/*.ts", "../worker/observeRun.ts"),
     ...imports("domain/src/work/workflows/*.ts", "../../admin/Catalog.ts", "../../effect/WeftCluster.ts"),
     ...imports("server/src/protocol/*.ts", "../client/calls/retry.ts", "../serve/listen.ts", "../StoreServer.ts"),
-    ...imports("server/src/client/*.ts", "../serve/listen.ts", "../auth/Rights.ts", "../admin/load.ts", "../Tcp.ts"),
+    ...imports(
+      "server/src/client/*.ts",
+      "../serve/listen.ts",
+      "../auth/Permissions.ts",
+      "../admin/load.ts",
+      "../Tcp.ts"
+    ),
     ...imports("server/src/client/*.ts", "../collections/map.ts", "@weft/server/StoreServer"),
     ...imports("server/src/client/calls/*.ts", "../../serve/listen.ts", "../../Tcp.ts"),
     ...imports("server/src/protocol/calls/*.ts", "../../client/Remote.ts"),

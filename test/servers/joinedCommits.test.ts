@@ -16,7 +16,7 @@ import { Sim } from "@weft/domain/testing/Sim"
 import { BatchMaker, comparable } from "../../packages/domain/testing/backend/Histories.ts"
 import { add, Client, contents, set } from "../../packages/domain/testing/backend/Law.ts"
 import { Model } from "../../packages/domain/testing/backend/Model.ts"
-import { rights } from "../../packages/server/src/auth/Rights.ts"
+import { permissions } from "../../packages/server/src/auth/Permissions.ts"
 import * as RemoteStore from "../../packages/server/src/RemoteStore.ts"
 import { withJoinedCommits } from "../../packages/server/src/serve/store/withJoinedCommits.ts"
 import { run, serve } from "../../packages/server/test/support/served.ts"
@@ -180,7 +180,9 @@ it("users of a server share calls, and keep their own rights", () =>
       const { calls, store } = slowStore((call) => Effect.delay(call, 20))
       const users = Object.fromEntries(names.map((name) => [name, Redacted.make(name)]))
       const backend = Layer.succeed(Backend, store)
-      const grants = rights.setMany(names.map((name, i) => [name, { read: [], write: i % 2 === 0 ? ["total"] : [] }]))
+      const grants = permissions.setMany(
+        names.map((name, i) => [name, { read: [], write: i % 2 === 0 ? ["total"] : [] }])
+      )
       yield* Effect.provide(grants, Store.layer(backend))
       const url = `weft://127.0.0.1:${yield* serve({ token: Redacted.make("admin"), users }, backend)}`
       const remotes = yield* Effect.forEach(names, (name) =>

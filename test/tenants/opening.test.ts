@@ -21,7 +21,7 @@ const place = ServerFunction.make("place", {
   run: ({ id }) => Effect.asVoid(mails.add(id))
 })
 const list = ServerQuery.make("list", { payload: {}, success: Schema.Array(Schema.String), run: () => orders.values() })
-const login = Login.make({ authenticate: () => Effect.undefined, rights: {} })
+const login = Login.make({ authenticate: () => Effect.undefined, permissions: {} })
 
 const Shipping = Workflow.make("Shipping", {
   payload: { id: Schema.String },

@@ -12,7 +12,7 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import { apart } from "../../packages/backends/test/postgres/operations/support.ts"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
-import { rights } from "../../packages/server/src/auth/Rights.ts"
+import { permissions } from "../../packages/server/src/auth/Permissions.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
 type Open = () => Layer.Layer<Backend, unknown>
@@ -103,7 +103,7 @@ describe("a server", () => {
   const withUser = Effect.gen(function* () {
     const port = yield* serve({ token, users: { ada } })
     const admin = yield* openProcess(at(port, token))
-    yield* admin.run(rights.set("ada", { read: ["prices"], write: ["numbers"] }))
+    yield* admin.run(permissions.set("ada", { read: ["prices"], write: ["numbers"] }))
     return { admin, user: yield* openProcess(at(port, ada)) }
   })
 
@@ -117,7 +117,7 @@ describe("a server", () => {
         )
       const own = keyOf("numbers", 0)
       assert.isTrue(yield* hasTurn(own))
-      const others = [keyOf("prices", 0), keyOf("secrets", 0), encode([rights.name, true, "ada"])]
+      const others = [keyOf("prices", 0), keyOf("secrets", 0), encode([permissions.name, true, "ada"])]
       for (const key of [...others, shared.priority + encode(["ada"])]) assert.isFalse(yield* hasTurn(own, key))
     })
   )

@@ -38,7 +38,7 @@ export const login = Login.make({
     const { payload } = verified.value
     return { user: payload.sub, expiresAtMillis: payload.exp * 1000, customerId: Number(payload.sub) }
   }),
-  rights: { default: { functions: ["account", "myInvoices", "pay"] } }
+  permissions: { default: { functions: ["account", "myInvoices", "pay"] } }
 })
 
 const sendLink = Effect.gen(function* () {

@@ -6,7 +6,7 @@
  * const login = Login.make({
  *   // `findSession` returns `{ user, expiresAtMillis }`, or `undefined`.
  *   authenticate: ({ cookies }) => Effect.tryPromise(() => findSession(cookies["session"])),
- *   rights: { default: { functions: ["myNotes", "addNote"] } }
+ *   permissions: { default: { functions: ["myNotes", "addNote"] } }
  * })
  * // in a function or a query: const { user } = yield* login.identity
  * ```
@@ -17,7 +17,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { Caller, endUserOf } from "./auth/Caller.ts"
 import { disconnect } from "./auth/disconnects.ts"
 import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
-import { allOf, type Rights } from "./auth/needs.ts"
+import { allOf, type Permissions } from "./auth/needs.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export type { Identity, Request } from "./auth/identity.ts"
@@ -29,13 +29,13 @@ export interface Options<I extends Identity, R> {
    */
   readonly authenticate: (request: Request) => Effect.Effect<I | undefined, unknown, R>
   /** A user has all rights that apply to it. Nothing is stored for each user. */
-  readonly rights: {
+  readonly permissions: {
     /** The rights of every caller, also without a login. If you leave this out, such callers can't connect. */
-    readonly nobody?: Rights | undefined
+    readonly nobody?: Permissions | undefined
     /** The rights of every user who has logged in. */
-    readonly default?: Rights | undefined
+    readonly default?: Permissions | undefined
     /** The rights of users who have a role. They last until the user's connection ends. */
-    readonly roles?: Readonly<Record<string, Rights>> | undefined
+    readonly roles?: Readonly<Record<string, Permissions>> | undefined
   }
 }
 
@@ -71,18 +71,18 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
  *
  * - Cost: one run of `authenticate` for each connection. The rights that it gives cost no read of the store.
  */
-export const make = <I extends Identity, R = never>({ authenticate, rights }: Options<I, R>): Login<I, R> => {
+export const make = <I extends Identity, R = never>({ authenticate, permissions }: Options<I, R>): Login<I, R> => {
   // A `Map` is used because role names come from the login. In a plain object, a role named `constructor` would find an
   // inherited property.
-  const roles = new Map(Object.entries(rights.roles ?? {}))
+  const roles = new Map(Object.entries(permissions.roles ?? {}))
   const login: Implementation<R> = {
     authenticate,
-    admitsNobody: rights.nobody !== undefined,
-    rightsOf: (identity) =>
+    admitsNobody: permissions.nobody !== undefined,
+    permissionsOf: (identity) =>
       allOf(
         identity === undefined
-          ? [rights.nobody]
-          : [rights.nobody, rights.default, ...(identity.roles ?? []).map((role) => roles.get(role))]
+          ? [permissions.nobody]
+          : [permissions.nobody, permissions.default, ...(identity.roles ?? []).map((role) => roles.get(role))]
       )
   }
   return {

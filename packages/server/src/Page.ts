@@ -5,7 +5,7 @@
  * const page = Page.routes({ path: "/weft", token, collections: [customers] }) // needs the store's `Backend`
  * ```
  *
- * With tokens, the page first asks for one, and a user sees and changes only what `Rights.rights` allows. Otherwise,
+ * With tokens, the page first asks for one, and a user sees and changes only what `Permissions.permissions` allows. Otherwise,
  * whoever connects from this machine can use the page. Requests that other web sites make in somebody's browser are refused.
  */
 import * as ByteSize from "effect/ByteSize"
@@ -34,7 +34,7 @@ import { duplicateProblem, refuseFor } from "./auth/safety.ts"
 import type * as Tokens from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
-import { withRights } from "./auth/withRights.ts"
+import { withPermissions } from "./auth/withPermissions.ts"
 import { AdminRpcs } from "./protocol/operators/AdminRpcs.ts"
 import { openCredentials } from "./serve/net/credentials.ts"
 import { keepOpen } from "./serve/net/httpLimits.ts"
@@ -44,7 +44,7 @@ export interface Options extends LoginOptions {
   readonly path?: `/${string}` | undefined
   /** The tokens of administrators, who may do everything. An empty token lets nobody in. */
   readonly token?: Tokens.Accepted | undefined
-  /** The tokens of each user. Users may do what `Rights.rights` says, at first nothing. */
+  /** The tokens of each user. Users may do what `Permissions.permissions` says, at first nothing. */
   readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
   /** Replaces `token` and `users` while the server runs. Logins with a token that is gone end. */
   readonly updates?: Stream.Stream<Pick<Options, "token" | "users">> | undefined
@@ -57,7 +57,7 @@ export interface Options extends LoginOptions {
   readonly collections?: Iterable<object> | undefined
   /** The file of the store, if it is on this machine. Then the page warns when its disk is nearly full. */
   readonly file?: string | undefined
-  /** Records what people change here in `Rights.audit`, as a server with `audit` does for its clients. */
+  /** Records what people change here in `Permissions.audit`, as a server with `audit` does for its clients. */
   readonly audit?: boolean | undefined
 }
 
@@ -88,7 +88,7 @@ const serversOf = Effect.fnUntraced(function* (
   const lookup = Effect.fnUntraced(function* (identity: Identity) {
     const recorded = schemaNumber === undefined ? backend : withAuditLog(backend, identity, schemaNumber)
     const store = yield* storeOn(
-      identity === undefined ? recorded : withRights(withOwnIds(recorded, identity), own, identity)
+      identity === undefined ? recorded : withPermissions(withOwnIds(recorded, identity), own, identity)
     )
     // The application's handles may ask for this store under another service name (`Store.named`), so it is provided
     // under those names, too.

@@ -26,8 +26,8 @@ withRedis("Redis Sentinel", () => {
     Effect.gen(function* () {
       const primary = yield* serverOf({ user: "ada on >data ~* +@all" })
       const sentinel = yield* sentinelOf(primary)
-      const rights = ["+sentinel|master", "+sentinel|get-master-addr-by-name", "+ping"]
-      yield* ask(sentinel, "ACL", "SETUSER", "watcher", "on", ">s3+cret@", ...rights)
+      const permissions = ["+sentinel|master", "+sentinel|get-master-addr-by-name", "+ping"]
+      yield* ask(sentinel, "ACL", "SETUSER", "watcher", "on", ">s3+cret@", ...permissions)
       yield* ask(sentinel, "ACL", "SETUSER", "default", "off")
       const ports = [yield* Effect.promise(freePort), sentinel.port]
       const address = (ports: ReadonlyArray<number>, password: string) =>

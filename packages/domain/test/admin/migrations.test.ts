@@ -207,8 +207,8 @@ it.live("a drop removes a cell that a cleanup writes behind it", () =>
 
 it.live("a reset keeps a server's own collections", () =>
   Effect.gen(function* () {
-    const rights = DMap.make("weft.rights", { key, value: key })
-    yield* rights.set("ada", "all")
-    yield* Effect.andThen(Migrations.reset(), gives(rights.values(), ["all"]))
+    const permissions = DMap.make("weft.rights", { key, value: key })
+    yield* permissions.set("ada", "all")
+    yield* Effect.andThen(Migrations.reset(), gives(permissions.values(), ["all"]))
   }).pipe(inMemory)
 )

@@ -8,21 +8,21 @@ import * as Catalog from "@weft/domain/Catalog"
 import type { Store } from "@weft/domain/Store"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { covers, missingRight, type Need, type Rights } from "../auth/needs.ts"
+import { covers, missingPermission, type Need, type Permissions } from "../auth/needs.ts"
 import { asShown } from "./secrets.ts"
 
 export type Read<A> = Effect.Effect<A, StoreError, Store>
 
 export interface Viewer {
   /** `undefined` for an administrator. */
-  readonly user: { readonly name: string; readonly rights: Rights } | undefined
+  readonly user: { readonly name: string; readonly permissions: Permissions } | undefined
   /** Whether it may change nothing, whatever its rights. */
   readonly isReadOnly: boolean
 }
 
 export const administrator: Viewer = { user: undefined, isReadOnly: false }
 
-export const may = ({ user }: Viewer, need: Need): boolean => user === undefined || covers(user.rights, need)
+export const may = ({ user }: Viewer, need: Need): boolean => user === undefined || covers(user.permissions, need)
 
 export const mayRead = (viewer: Viewer, name: string): boolean =>
   may(viewer, { kind: "collection", name, isWrite: false })
@@ -41,7 +41,7 @@ export type EntryOf<K extends Catalog.Entry["kind"]> = Extract<Catalog.Entry, { 
 /** Opens a collection. The rights come first, so the error does not tell a user whether it exists. */
 export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
   const need: Need = { kind: "collection", name, isWrite: access === "write" }
-  if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingRight(viewer.user.name, need))
+  if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingPermission(viewer.user.name, need))
   if (need.isWrite && viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
   const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))
   if (entry === undefined) return yield* invalidInput(`The store has no collection ${JSON.stringify(name)}`)

@@ -13,14 +13,14 @@ import * as Catalog from "@weft/domain/Catalog"
 import { Store } from "@weft/domain/Store"
 import { covers } from "../auth/needs.ts"
 import { currentCaller } from "../auth/Caller.ts"
-import { rights } from "../auth/Rights.ts"
+import { permissions } from "../auth/Permissions.ts"
 import { CatalogRpcs } from "../protocol/CatalogRpcs.ts"
 import { guards } from "../serve/calls/middleware.ts"
 
 const readableNames = Effect.gen(function* () {
   const caller = yield* currentCaller
   if (caller._tag === "Administrator") return yield* Catalog.names
-  const entry = yield* rights.get(caller.user)
+  const entry = yield* permissions.get(caller.user)
   if (Option.isNone(entry)) return []
   return (yield* Catalog.names).filter((name) => covers(entry.value, { kind: "collection", name, isWrite: false }))
 })

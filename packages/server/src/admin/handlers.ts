@@ -15,8 +15,8 @@ import { InspectCollections } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
-import { noRights } from "../auth/needs.ts"
-import { rights } from "../auth/Rights.ts"
+import { noPermissions } from "../auth/needs.ts"
+import { permissions } from "../auth/Permissions.ts"
 import { healthOf } from "../monitoring/health.ts"
 import { AdminRpcs, maxRows, pageRows } from "../protocol/operators/AdminRpcs.ts"
 import { sectionsOf } from "./contents.ts"
@@ -150,8 +150,8 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
   const viewer: Read<Viewer> =
     identity === undefined
       ? Effect.succeed({ user: undefined, isReadOnly })
-      : Effect.map(asServer(rights.get(identity)), (found) => ({
-          user: { name: identity, rights: Option.getOrElse(found, () => noRights) },
+      : Effect.map(asServer(permissions.get(identity)), (found) => ({
+          user: { name: identity, permissions: Option.getOrElse(found, () => noPermissions) },
           isReadOnly
         }))
   const any = (name: string, access: "read" | "write" = "read") => Effect.flatMap(viewer, (v) => open(v, name, access))

@@ -35,7 +35,7 @@ import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import type { Value } from "@weft/domain/core/values/Value"
 import { checkAction } from "@weft/domain/internal"
 import { collectionRanges, isCovered, latchRanges, ticketRanges } from "./keyRanges.ts"
-import { mayHaveSessions, type Rights } from "./needs.ts"
+import { mayHaveSessions, type Permissions } from "./needs.ts"
 import * as StoreIdentity from "@weft/domain/core/StoreIdentity"
 
 const { cleanup, exists, heartbeat } = Cells.prefixes
@@ -97,20 +97,20 @@ export class Access {
   private readonly mayDrop: boolean
   private readonly reports: Key
 
-  constructor(user: string, rights: Rights) {
-    const collections = collectionRanges(rights.write ?? [])
-    const tickets = ticketRanges(rights)
+  constructor(user: string, permissions: Permissions) {
+    const collections = collectionRanges(permissions.write ?? [])
+    const tickets = ticketRanges(permissions)
     const own = [keysWithin(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
-    this.mayOpenSessions = mayHaveSessions(rights)
+    this.mayOpenSessions = mayHaveSessions(permissions)
     this.mayDrop = collections.length > 0
     this.reports = newReportsOf(user)
     this.writable = [...collections, ...(this.mayOpenSessions ? own : [])]
     this.sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
     this.tickets = tickets.writable
-    this.latches = latchRanges(rights)
+    this.latches = latchRanges(permissions)
     this.readable = [
       ...collections,
-      ...collectionRanges(rights.read ?? []),
+      ...collectionRanges(permissions.read ?? []),
       ...own,
       ...this.sessions,
       ...tickets.readable,

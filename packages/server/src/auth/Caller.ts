@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { invariant } from "@weft/domain/core/invariant"
 import type { Identity, Implementation } from "./identity.ts"
-import { covers, nameOfEndUser, type Need, nobody, type Rights } from "./needs.ts"
+import { covers, nameOfEndUser, type Need, nobody, type Permissions } from "./needs.ts"
 
 /** Needs no right. It has the administrator's token or certificate, or the server has no users. */
 interface Administrator {
@@ -29,7 +29,7 @@ interface EndUser {
   /** `undefined` for nobody: a caller who has not logged in. */
   readonly identity: Identity | undefined
   /** What the login gives it. Its entry in the store may add more. */
-  readonly rights: Rights
+  readonly permissions: Permissions
   /** Tells whether its login still holds, if `login.disconnect` could end it (`confirmation.ts`). */
   readonly confirm?: Effect.Effect<boolean> | undefined
 }
@@ -56,7 +56,7 @@ export const endUserOf = (
   user: identity === undefined ? nobody : nameOfEndUser(identity.user),
   login,
   identity,
-  rights: login.rightsOf(identity),
+  permissions: login.permissionsOf(identity),
   confirm
 })
 
@@ -72,4 +72,4 @@ export const currentCaller: Effect.Effect<Caller> = Effect.withFiber((fiber) => 
 
 /** Whether the caller's login covers all needs. Such rights last as long as the connection, so nothing watches them. */
 export const isGranted = (caller: Restricted, needs: ReadonlyArray<Need>): boolean =>
-  caller._tag === "EndUser" && needs.every((need) => covers(caller.rights, need))
+  caller._tag === "EndUser" && needs.every((need) => covers(caller.permissions, need))

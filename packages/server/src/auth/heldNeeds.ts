@@ -9,7 +9,7 @@ import { S } from "@weft/domain/core/locks/LockRules"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import type { Value } from "@weft/domain/core/values/Value"
 import { checkAction } from "@weft/domain/internal"
-import { covers, type Need, type Rights } from "./needs.ts"
+import { covers, type Need, type Permissions } from "./needs.ts"
 
 const { barriers, modeLocks } = SystemKeys.shared
 
@@ -28,7 +28,7 @@ const needsOfNode = (tree: string, node: string): ReadonlyArray<Need> => {
 }
 
 /** Whether the rights cover what an action gives back. A server must have written the action. */
-export const mayHold = (rights: Rights, value: Value): boolean => {
+export const mayHold = (permissions: Permissions, value: Value): boolean => {
   const checked = checkAction(value)
   if (checked === undefined) return true
   const { action, prefixes } = checked
@@ -39,5 +39,5 @@ export const mayHold = (rights: Rights, value: Value): boolean => {
           mode < S ? [] : [needsOfNode(String(decode(action.tree)[2]), node)]
         )
       : prefixes.map(needsOfCell)
-  return held.every((needs) => needs.length === 0 || needs.some((need) => covers(rights, need)))
+  return held.every((needs) => needs.length === 0 || needs.some((need) => covers(permissions, need)))
 }

@@ -3,7 +3,7 @@
  * that into rights. `logIn.ts` runs it.
  */
 import type * as Effect from "effect/Effect"
-import type { Rights } from "./needs.ts"
+import type { Permissions } from "./needs.ts"
 
 /** What a server needs to know of an end user. Add any fields of your own. */
 export interface Identity {
@@ -11,7 +11,7 @@ export interface Identity {
   readonly user: string
   /** When the server closes the connection, in milliseconds since 1970. `Infinity`: never. */
   readonly expiresAtMillis: number
-  /** Names in `rights.roles`. Other names give no right. */
+  /** Names in `permissions.roles`. Other names give no right. */
   readonly roles?: ReadonlyArray<string> | undefined
 }
 
@@ -31,7 +31,7 @@ export interface Implementation<out R> {
   readonly authenticate: (request: Request) => Effect.Effect<Identity | undefined, unknown, R>
   /** Whether clients without a login may connect. */
   readonly admitsNobody: boolean
-  readonly rightsOf: (identity: Identity | undefined) => Rights
+  readonly permissionsOf: (identity: Identity | undefined) => Permissions
 }
 
 /** A login, as a server takes it. */

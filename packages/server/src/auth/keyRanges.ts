@@ -9,7 +9,7 @@ import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/Coordin
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { IS, IX, type Mode, S, X } from "@weft/domain/core/locks/LockRules"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
-import { defaultTree, reserved, type Rights, stepsOf } from "./needs.ts"
+import { defaultTree, reserved, type Permissions, stepsOf } from "./needs.ts"
 
 /** Whether both ends of a range lie in one of the ranges. */
 export const isCovered = (ranges: ReadonlyArray<KeySpan>, { end, start }: KeySpan): boolean =>
@@ -50,7 +50,7 @@ const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeySpan> => {
 export const collectionRanges = (names: ReadonlyArray<string>): ReadonlyArray<KeySpan> =>
   prefixesOf(names).flatMap((prefix) => collectionRoots.flatMap((root) => unreserved(root, prefix)))
 
-export const latchRanges = ({ coordination = [] }: Rights): ReadonlyArray<KeySpan> =>
+export const latchRanges = ({ coordination = [] }: Permissions): ReadonlyArray<KeySpan> =>
   prefixesOf(coordination).map((prefix) => keysWithin(SystemKeys.shared.latches + prefix))
 
 /** Where a user may queue tickets, and which tickets it sees. */
@@ -79,7 +79,7 @@ const subtree = (name: string, above: ReadonlyArray<Key>, node: Key): ReadonlyAr
 }
 
 /** The tickets of locks on paths, mutexes, semaphores and locks with modes. */
-export const ticketRanges = ({ coordination = [], locks = [] }: Rights): TicketRanges => {
+export const ticketRanges = ({ coordination = [], locks = [] }: Permissions): TicketRanges => {
   const ofPaths = locks.flatMap(({ path, tree = defaultTree }) => {
     const steps = stepsOf(path)
     if (steps.length === 0) return prefixesOf([tree]).map((prefix) => whole(LockCells.root + prefix))

@@ -30,7 +30,7 @@ export const Entry = Schema.Struct({
   functions: Schema.optionalKey(Names)
 })
 
-export type Rights = typeof Entry.Type
+export type Permissions = typeof Entry.Type
 
 /** A right that a call needs. */
 export type Need =
@@ -48,15 +48,15 @@ export type Need =
   | { readonly kind: "coordination"; readonly name: string }
   | { readonly kind: "function"; readonly name: string }
 
-export const noRights: Rights = {}
+export const noPermissions: Permissions = {}
 
 /** Returns the sum of some rights. */
-export const allOf = (rights: ReadonlyArray<Rights | undefined>): Rights => ({
-  read: rights.flatMap((each) => each?.read ?? []),
-  write: rights.flatMap((each) => each?.write ?? []),
-  locks: rights.flatMap((each) => each?.locks ?? []),
-  coordination: rights.flatMap((each) => each?.coordination ?? []),
-  functions: rights.flatMap((each) => each?.functions ?? [])
+export const allOf = (permissions: ReadonlyArray<Permissions | undefined>): Permissions => ({
+  read: permissions.flatMap((each) => each?.read ?? []),
+  write: permissions.flatMap((each) => each?.write ?? []),
+  locks: permissions.flatMap((each) => each?.locks ?? []),
+  coordination: permissions.flatMap((each) => each?.coordination ?? []),
+  functions: permissions.flatMap((each) => each?.functions ?? [])
 })
 
 /** The names of users who come by the application's login begin with this. */
@@ -71,8 +71,8 @@ export const nobody: string = nameOfEndUser("")
 
 export const defaultTree = "default"
 
-const matches = (right: string, name: string): boolean =>
-  right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
+const matches = (permission: string, name: string): boolean =>
+  permission.endsWith("*") ? name.startsWith(permission.slice(0, -1)) : name === permission
 
 /**
  * Splits the path of a right. An application may build that path from a name that a user has chosen. So `.` and `..`
@@ -81,24 +81,24 @@ const matches = (right: string, name: string): boolean =>
 export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
 
 /** Whether the rights cover what a call needs. */
-export const covers = (rights: Rights, need: Need): boolean => {
-  const { coordination = [], functions = [], locks = [], read = [], write = [] } = rights
+export const covers = (permissions: Permissions, need: Need): boolean => {
+  const { coordination = [], functions = [], locks = [], read = [], write = [] } = permissions
   if (need.kind === "lock") {
     return locks.some(
       ({ path, tree = defaultTree }) =>
         matches(tree, need.tree) && stepsOf(path).every((step, i) => step === need.path[i])
     )
   }
-  const isNamedIn = (names: ReadonlyArray<string>) => names.some((right) => matches(right, need.name))
+  const isNamedIn = (names: ReadonlyArray<string>) => names.some((permission) => matches(permission, need.name))
   if (need.kind !== "collection") return isNamedIn(need.kind === "function" ? functions : coordination)
   return !need.name.startsWith(reserved) && (isNamedIn(write) || (!need.isWrite && isNamedIn(read)))
 }
 
 /**
- * Words a need for an error: what the user may not do, and which field of `Rights` would allow it. It does not reveal
+ * Words a need for an error: what the user may not do, and which field of `Permissions` would allow it. It does not reveal
  * the name of a collection, unless the client has sent that name itself.
  */
-const describe = (need: Need): readonly [what: string, field: keyof Rights] => {
+const describe = (need: Need): readonly [what: string, field: keyof Permissions] => {
   if (need.kind === "lock") {
     const path = `/${need.path.map(String).join("/")}`
     return [`lock ${JSON.stringify(path)} in the tree ${JSON.stringify(need.tree)}`, "locks"]
@@ -106,12 +106,15 @@ const describe = (need: Need): readonly [what: string, field: keyof Rights] => {
   const name = JSON.stringify(need.name)
   if (need.kind !== "collection")
     return need.kind === "function" ? [`call ${name}`, "functions"] : [`use ${name}`, "coordination"]
-  const right = need.isWrite ? "write" : "read"
-  return [`${right} ${need.call === undefined ? name : `the collection of ${JSON.stringify(need.call)}`}`, right]
+  const permission = need.isWrite ? "write" : "read"
+  return [
+    `${permission} ${need.call === undefined ? name : `the collection of ${JSON.stringify(need.call)}`}`,
+    permission
+  ]
 }
 
 /** Tells a user which right is missing. */
-export const missingRight = (user: string, need: Need): string => {
+export const missingPermission = (user: string, need: Need): string => {
   const [what, field] = describe(need)
   if (user === nobody)
     return `A caller without a login may not ${what}. Nothing was read or written. Log in, and connect again`
@@ -119,5 +122,5 @@ export const missingRight = (user: string, need: Need): string => {
 }
 
 /** Whether a user may open sessions. Only writes and locks need one, so a user who may only read gets none. */
-export const mayHaveSessions = ({ coordination = [], locks = [], write = [] }: Rights): boolean =>
+export const mayHaveSessions = ({ coordination = [], locks = [], write = [] }: Permissions): boolean =>
   write.length + locks.length + coordination.length > 0

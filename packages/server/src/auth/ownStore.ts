@@ -5,7 +5,7 @@ import type { StoreShape } from "@weft/domain/Store"
 import { attemptOf, Description } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { rights } from "./Rights.ts"
+import { permissions } from "./Permissions.ts"
 
 /** The server's own store, while a server runs this fiber's function in a partition. */
 export const OwnStore = Context.Reference<StoreShape | undefined>("@weft/server/OwnStore", {
@@ -23,11 +23,11 @@ export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
       : Effect.void
   )
 
-const { items } = Description.of(rights)!.base
+const { items } = Description.of(permissions)!.base
 
 /** Ends the body of a function in a partition. Servers read no rights there, so a change of them would have no effect. */
-export const refuseRights: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
+export const refusePermissions: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
   attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items))
-    ? onlyOnOwnStore("Rights.rights")
+    ? onlyOnOwnStore("Permissions.permissions")
     : Effect.void
 )

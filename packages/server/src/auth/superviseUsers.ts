@@ -19,8 +19,8 @@ import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import { Access } from "./Access.ts"
 import { mayHold } from "./heldNeeds.ts"
-import { isEndUser, noRights, type Rights } from "./needs.ts"
-import { rights } from "./Rights.ts"
+import { isEndUser, noPermissions, type Permissions } from "./needs.ts"
+import { permissions } from "./Permissions.ts"
 
 /** Cleanup actions to read at once. */
 const pageSize = 256
@@ -36,23 +36,23 @@ const setTokenOrigin = Effect.gen(function* () {
 })
 
 /** Ends the sessions with an action that their user could not store now. */
-const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Rights>) {
+const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permissions>) {
   const { cleanup } = Cells.prefixes
   const known = new Map<string, Access>()
   const end = prefixEnd(cleanup)
   for (let start = cleanup; ;) {
-    const page = yield* Operation.make(Store, "rights.actions", (tx) => tx.peek({ start, end, limit: pageSize }))
+    const page = yield* Operation.make(Store, "permissions.actions", (tx) => tx.peek({ start, end, limit: pageSize }))
     for (const { key, value } of page) {
       const sid = Cells.trySidOf(key, cleanup) ?? ""
       const user = Cells.userOf(sid) ?? Cells.clientUserOf(sid)
       // Only the connection of an end user knows its roles. Each renewal of its session checks them.
       if (user === undefined || isEndUser(Cells.clientUserOf(sid))) continue
-      const entry = all.get(user) ?? noRights
+      const entry = all.get(user) ?? noPermissions
       if (!known.has(user)) known.set(user, new Access(user, entry))
       // A user of the raw store writes its actions itself. For a client of typed calls, the server has written them.
       if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
-      // The user may have got the right since `all` was read. Then `enforceRights` starts over.
-      if (!Equal.equals(yield* rightsOfAll, all)) return
+      // The user may have got the right since `all` was read. Then `enforcePermissions` starts over.
+      if (!Equal.equals(yield* permissionsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
         Effect.logWarning(`User ${JSON.stringify(user)} has lost a right, but what it held can't be given back`, cause)
       )
@@ -62,13 +62,13 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Right
   }
 })
 
-const rightsOfAll = Effect.map(rights.entries(), (entries) => new Map(entries))
+const permissionsOfAll = Effect.map(permissions.entries(), (entries) => new Map(entries))
 
 /** Ends the forbidden sessions, and then waits until any right changes. */
-const enforceRights = Effect.flatMap(rightsOfAll, (all) =>
+const enforcePermissions = Effect.flatMap(permissionsOfAll, (all) =>
   Effect.andThen(
     endForbidden(all),
-    Tx.transact(Effect.flatMap(rightsOfAll, (now) => (Equal.equals(now, all) ? Tx.retry : Effect.void)))
+    Tx.transact(Effect.flatMap(permissionsOfAll, (now) => (Equal.equals(now, all) ? Tx.retry : Effect.void)))
   )
 )
 
@@ -77,6 +77,6 @@ const always = <A, E>(work: Effect.Effect<A, E, Store>) =>
 
 /** Runs until the scope ends. */
 export const superviseUsers: Effect.Effect<void, never, Store | Scope.Scope> = Effect.all(
-  [always(onCall(Store)), always(setTokenOrigin), always(enforceRights)],
+  [always(onCall(Store)), always(setTokenOrigin), always(enforcePermissions)],
   { discard: true }
 )

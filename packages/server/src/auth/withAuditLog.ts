@@ -24,7 +24,7 @@ import { type Attempt, Description, IsAudited, type Participant, storeMillis } f
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller } from "./Caller.ts"
-import { audit, type Commit } from "./Rights.ts"
+import { audit, type Commit } from "./Permissions.ts"
 import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 const { base } = Description.of(audit)!

@@ -20,7 +20,7 @@ export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonl
 export const requeueCall = (how?: Requeuing) =>
   rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id, how), {
     runs: "standalone",
-    right: "own",
+    permission: "own",
     isUpkeep: true
   })
 

@@ -57,7 +57,7 @@ export const Dropped = Schema.Null.pipe(
  * The options of the call that waits for a lease. It needs no stored result, because a retry finds the same item by the
  * id of the lease.
  */
-export const leasing = { runs: "standalone", right: "write" } as const
+export const leasing = { runs: "standalone", permission: "write" } as const
 
 /**
  * The call that ends a lease. Giving an item back needs no right. Reporting a success or a failure does. Its mode is
@@ -73,7 +73,7 @@ export const endCall = <B>(
   success: Schema.Boolean,
   run: ({ end: how, id }, { permit }) =>
     how._tag === "Succeeded" || how._tag === "Failed" ? permit(end(id, toExit(how))) : end(id, toExit(how)),
-  right: "own",
+  permission: "own",
   isUpkeep: true
 })
 

@@ -12,7 +12,7 @@ type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 
 /** The server checks the right to each query, and counts each like a call that waits. */
 const liveTable = () => ({
-  open: feed(Opening.fields, Frame, (opening, server) => server.openLive(opening), { right: "own" }),
+  open: feed(Opening.fields, Frame, (opening, server) => server.openLive(opening), { permission: "own" }),
   change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), upkeep)
 })
 

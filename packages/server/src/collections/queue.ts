@@ -95,7 +95,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     lease: rpc("wait", { id: omittable(RequestId) }, Schema.Option(delivery), (p) => lease(p.id), leasing),
     end: endCall((id, exit) => h.forClients.end(id, exit), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.forClients.acknowledge(id, given), wire<unknown>(Dropped)),
-    requeue: requeueCall({ needsRight: false }),
+    requeue: requeueCall({ needsPermission: false }),
     changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
   }
 }

@@ -31,7 +31,7 @@ export interface Partition<P, Set = any, Provided = any> {
   readonly of: Context.Key<Set, Partitions<any, Provided>> & { readonly count: number }
   /**
    * The partition key: a function of the payload, or an Effect if the key follows from the user alone. Only then can a
-   * function be a page's mutation. Both may use `login.identity` and `Rights.User`. A retried call must get the same key,
+   * function be a page's mutation. Both may use `login.identity` and `Permissions.User`. A retried call must get the same key,
    * on each server, or it could take effect in two partitions.
    */
   readonly by: KeyOfUser | ((payload: P) => PartitionKey | KeyOfUser)
@@ -61,7 +61,7 @@ export interface Options<
    * calls keep no order among each other, unless they are mutations.
    */
   readonly partition?: Partition<NoInfer<Schema.Struct.Type<F>>, Set, Provided> | undefined
-  /** The body of the transaction. It may run several times. `login.identity` and `Rights.User` name the caller. */
+  /** The body of the transaction. It may run several times. `login.identity` and `Permissions.User` name the caller. */
   readonly run: (
     payload: NoInfer<Schema.Struct.Type<F>>
   ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"] | E> | StoreError, R>

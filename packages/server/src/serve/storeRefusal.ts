@@ -8,7 +8,7 @@ import type { Headers } from "effect/http/Headers"
 import type { StoreKey } from "@weft/domain/unstable"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { LostStore } from "./outages/knownRights.ts"
+import { LostStore } from "./outages/knownPermissions.ts"
 import { StoreCheck } from "./store/StoreCheck.ts"
 
 /**

@@ -6,7 +6,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { withLongLease } from "@weft/domain/test/patience"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
@@ -31,7 +31,7 @@ it("the command line says what is wrong, finds entries, and names the process of
       const backend = Layer.succeed(Backend, MemoryBackend.make())
       const users = { billing: Redacted.make("billing"), reader: Redacted.make("reader") }
       const url = `weft://127.0.0.1:${yield* serve({ token: Redacted.make("root"), users }, backend)}`
-      const allow = rights.setMany([
+      const allow = permissions.setMany([
         ["billing", { write: ["*"], locks: [{ path: "/" }] }],
         ["reader", { read: ["people", "news"] }]
       ])

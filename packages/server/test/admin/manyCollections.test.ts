@@ -263,7 +263,7 @@ simulate("very many collections are a warning, and no call reads them all", func
   expect(Math.max(...sizes)).toBe(4_000)
 })
 
-const reader: Viewer = { user: { name: "ada", rights: { read: ["*"] } }, isReadOnly: false }
+const reader: Viewer = { user: { name: "ada", permissions: { read: ["*"] } }, isReadOnly: false }
 
 simulate("a queue's refused jobs are found behind very many other inboxes", function* (server) {
   const addRow = (name: string, state: InboxCells.State) =>

@@ -17,7 +17,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { audit } from "../../src/auth/Rights.ts"
+import { audit } from "../../src/auth/Permissions.ts"
 import { serveHere } from "../support/serveHere.ts"
 import { ask, client, served, socketClient } from "./servedPage.ts"
 

@@ -36,7 +36,7 @@ import { statsOf, statsOfQueue, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
@@ -66,7 +66,7 @@ const problemsFor = (viewer: Viewer) =>
   )
 
 const problems = problemsFor(administrator)
-const stranger: Viewer = { user: { name: "eve", rights: {} }, isReadOnly: false }
+const stranger: Viewer = { user: { name: "eve", permissions: {} }, isReadOnly: false }
 const afterReport = Effect.andThen(TestClock.adjust("10 seconds"), problems)
 
 it.effect("snapshots of a second or more are listed by their holders, and so are lost ones", () =>
@@ -288,7 +288,11 @@ it.live("a process whose clock is off is a problem", () =>
 it.live("a server reports the calls that it refuses, and takes the reports of users under their names", () =>
   Effect.gen(function* () {
     const [admin, backend] = [yield* client, Layer.succeed(Backend, yield* Backend)]
-    yield* Effect.all([rights.set("ada", { write: ["mails"] }), rights.set("bob", { read: ["mails"] }), mails.add(1)])
+    yield* Effect.all([
+      permissions.set("ada", { write: ["mails"] }),
+      permissions.set("bob", { read: ["mails"] }),
+      mails.add(1)
+    ])
     const users = { ada: Redacted.make("ada"), bob: Redacted.make("bob") }
     yield* Effect.gen(function* () {
       const url = `weft://127.0.0.1:${yield* serve({ token: Redacted.make("root"), users }, backend)}`

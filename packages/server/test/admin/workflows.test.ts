@@ -5,7 +5,7 @@ import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import { jobGauges } from "../../src/admin/jobGauges.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
@@ -122,7 +122,7 @@ it("through a server, a user with the right interrupts, and resumes all failed e
         WEFT_TOKEN: "ada"
       })
       expect(yield* json("workflow show Order large")).toEqual([1])
-      yield* call(rights.set("ada", { read: ["workflow/*"] }))
+      yield* call(permissions.set("ada", { read: ["workflow/*"] }))
       expect(yield* json("workflow show Order large")).toMatchObject([0, { state: "suspended" }])
       for (const line of [
         "interrupt Order large",
@@ -132,7 +132,7 @@ it("through a server, a user with the right interrupts, and resumes all failed e
       ])
         expect((yield* text(`workflow ${line}`)).errors).toMatch(/User "ada" may not .* right to write/)
 
-      yield* call(rights.set("ada", { write: ["workflow/*"] }))
+      yield* call(permissions.set("ada", { write: ["workflow/*"] }))
       expect(yield* json("workflow interrupt Order declined small")).toEqual([
         2,
         yield* Order.executionId({ order: "declined" })
@@ -246,9 +246,9 @@ it("the page and the metrics show workflows apart from job queues, with pages an
       const whyNot = <A, E>(call: Effect.Effect<A, E>) => Effect.map(Effect.flip(call), String)
       const show = ada["Admin.execution"]({ queue, id: "declined" })
       expect(yield* ada["Admin.status"]()).toMatchObject({ workflows: [], problems: [] })
-      yield* call(rights.set("ada", { read: [queue] }))
+      yield* call(permissions.set("ada", { read: [queue] }))
       expect(yield* whyNot(show)).toMatch(/Denied.*workflow\/(journal|results)/)
-      yield* call(rights.set("ada", { read: ["workflow/*"] }))
+      yield* call(permissions.set("ada", { read: ["workflow/*"] }))
       expect(yield* ada["Admin.status"]()).toMatchObject({
         queues: [],
         workflows: [{ name: "Order", queue: { mayWrite: false }, counts: { suspended: 51, stalled: 1, failed: 1 } }]

@@ -12,7 +12,7 @@ import { run } from "../support/served.ts"
 
 const login = Login.make({
   authenticate: () => Effect.undefined,
-  rights: { nobody: { write: ["reports"], locks: [{ tree: "locks", path: "/" }] } }
+  permissions: { nobody: { write: ["reports"], locks: [{ tree: "locks", path: "/" }] } }
 })
 const { locks, reports } = Collections.remote(desk)
 

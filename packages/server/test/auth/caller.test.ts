@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
-import { requireAnyRight, requireRights, whileAllowed } from "../../src/auth/permitted.ts"
+import { requireAnyPermission, requirePermissions, whileAllowed } from "../../src/auth/permitted.ts"
 import * as Collections from "../../src/Collections.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { layerTypedHandlers } from "../../src/serve/collectionHandlers.ts"
@@ -17,7 +17,7 @@ import { run } from "../support/served.ts"
 
 it("each check of a right dies without a caller", () => {
   const needs = [{ kind: "function", name: "count" }] as const
-  for (const check of [requireAnyRight, requireRights(needs), whileAllowed(needs, Effect.void)]) {
+  for (const check of [requireAnyPermission, requirePermissions(needs), whileAllowed(needs, Effect.void)]) {
     expect(Exit.hasDies(Effect.runSyncExit(check))).toBe(true)
     Effect.runSync(Effect.provideService(check, Caller, administrator))
   }

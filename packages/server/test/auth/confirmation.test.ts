@@ -20,7 +20,7 @@ const setUp = Effect.gen(function* () {
     state.asked++
     return state.answer
   }
-  const login = Login.make({ authenticate, rights: { default: {} } })["~login"]
+  const login = Login.make({ authenticate, permissions: { default: {} } })["~login"]
   const logIn = logInBy(
     login,
     () => Effect.void,

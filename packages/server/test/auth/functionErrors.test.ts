@@ -12,7 +12,7 @@ import * as Collections from "../../src/Collections.ts"
 import { planOf } from "../../src/collections/plan.ts"
 import { inChunks } from "../../src/protocol/store/readChunks.ts"
 import * as Live from "../../src/Live.ts"
-import { rights } from "../../src/Rights.ts"
+import { permissions } from "../../src/Permissions.ts"
 import { layerHandlers } from "../../src/serve/collectionHandlers.ts"
 import { failForCaller } from "../../src/serve/errors/redactErrors.ts"
 import { ifReadable } from "../../src/serve/errors/visibility.ts"
@@ -67,8 +67,8 @@ const withCollections = { ...functions, accounts, notes }
 const filled = Effect.all([
   accounts.set("SECRET", { hash: "HASH", points: 1 }),
   oldNotes.set("a", "SECRET"),
-  rights.set("partner", { functions: ["*"], read: ["other"] }),
-  rights.set("reader", { functions: ["*"], read: ["accounts", "notes"] })
+  permissions.set("partner", { functions: ["*"], read: ["other"] }),
+  permissions.set("reader", { functions: ["*"], read: ["accounts", "notes"] })
 ])
 
 /** Starts a server, and returns a function that connects a client. */
@@ -119,7 +119,7 @@ it("subscribers share a live query that fails, and each gets its own view of the
     expect(yield* Queue.take(yield* (yield* connect(users.partner))(follow))).not.toContain("SECRET")
     yield* oldNotes.set("a", "SECOND")
     expect(yield* Queue.take(ofReader)).toContain("SECOND")
-    yield* Tx.transact(Effect.andThen(rights.set("reader", { functions: ["*"] }), oldNotes.set("a", "THIRD")))
+    yield* Tx.transact(Effect.andThen(permissions.set("reader", { functions: ["*"] }), oldNotes.set("a", "THIRD")))
     expect(yield* Queue.take(ofReader)).toContain("only the log")
   }).pipe(Effect.scoped, inStore, run))
 

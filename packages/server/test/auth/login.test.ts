@@ -11,7 +11,7 @@ import { WebSocketLink } from "../../src/client/transport/webSocketTransport.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as Login from "../../src/Login.ts"
 import { introduceOver } from "../../src/protocol/connection/introduction.ts"
-import * as Rights from "../../src/Rights.ts"
+import * as Permissions from "../../src/Permissions.ts"
 import { Workload, InFlight } from "../../src/serve/limits/Workload.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { protocol, serve as serveGroup } from "../support/connection.ts"
@@ -23,7 +23,7 @@ import {
   portOf,
   reasonOf,
   remote,
-  rightsOfUsers,
+  permissionsOfUsers,
   sign,
   skippingClock,
   visit
@@ -71,14 +71,14 @@ describe("a login", () => {
         const { on } = yield* visit(port, cookie(yield* sign("ada", ["constructor", "__proto__", "default"])))
         expect([yield* on(remote.count({})), yield* staff.on(remote.notes.size)]).toEqual([0, 0])
         expect((yield* staff.on(reasonOf(remote.notes.clear)))._tag).toBe("Denied")
-        expect(yield* locally(Rights.rights.size)).toBe(0)
+        expect(yield* locally(Permissions.permissions.size)).toBe(0)
         // This entry is that of a user with a token.
-        yield* locally(Rights.rights.set("ada", { read: ["*"] }))
+        yield* locally(Permissions.permissions.set("ada", { read: ["*"] }))
         expect((yield* on(reasonOf(remote.notes.size)))._tag).toBe("Denied")
-        yield* locally(Rights.rights.set("login:ada", { read: ["notes"] }))
+        yield* locally(Permissions.permissions.set("login:ada", { read: ["notes"] }))
         const next = yield* on(Stream.toPull(remote.notes.follow()))
         yield* next
-        yield* locally(Rights.rights.remove("login:ada"))
+        yield* locally(Permissions.permissions.remove("login:ada"))
         expect((yield* reasonOf(Effect.forever(next)))._tag).toBe("Denied")
       })
     ))
@@ -106,7 +106,7 @@ describe("a login", () => {
     run(
       Effect.gen(function* () {
         const [token, shop] = [Redacted.make("administrator"), Redacted.make("shop")]
-        const closed = Login.make({ authenticate: () => Effect.undefined, rights: rightsOfUsers })
+        const closed = Login.make({ authenticate: () => Effect.undefined, permissions: permissionsOfUsers })
         const { port } = yield* start({ login: closed, token, users: { shop } })
         expect(yield* (yield* visit(port)).on(reasonOf(remote.count({})))).toMatchObject(needsLogin)
         const as = (token: Redacted.Redacted) => Effect.provide(Client.layer(app, `ws://127.0.0.1:${port}`, { token }))
@@ -155,7 +155,7 @@ describe("a login", () => {
       Effect.gen(function* () {
         const other = Login.make({
           authenticate: () => Effect.succeed({ user: "ada", expiresAtMillis: Number.POSITIVE_INFINITY }),
-          rights: rightsOfUsers
+          permissions: permissionsOfUsers
         })
         const { on } = yield* visit((yield* start({ login: other })).port)
         expect(yield* on(reasonOf(remote.me({})))).toMatchObject(needsLogin)
@@ -176,7 +176,10 @@ describe("a login", () => {
           Effect.succeed({ ...ada, roles: "staff" as never }),
           Effect.as(notes.size, ada)
         ]
-        const shaky = Login.make({ authenticate: () => results.shift()!, rights: { nobody: { functions: ["name"] } } })
+        const shaky = Login.make({
+          authenticate: () => results.shift()!,
+          permissions: { nobody: { functions: ["name"] } }
+        })
         const { on } = yield* visit((yield* start({ login: shaky })).port)
         expect([yield* on(remote.name({})), results.length]).toEqual(["login:ada", 0])
       })
@@ -202,7 +205,7 @@ describe("a login", () => {
         const token = Redacted.make("shop")
         const { locally, port } = yield* start({ audit: true, users: { shop: token } })
         const { on } = yield* visit(port, cookie(yield* sign("ada")))
-        yield* locally(Rights.rights.set("shop", { locks: [{ path: "/" }] }))
+        yield* locally(Permissions.permissions.set("shop", { locks: [{ path: "/" }] }))
         const shop = Effect.provideContext(yield* Layer.build(Client.layer(app, `weft://127.0.0.1:${port}`, { token })))
         yield* on(remote.tree.write("/carts/ada").scoped)
         expect((yield* on(reasonOf(remote.tree.write("/shop").scoped)))._tag).toBe("Denied")
@@ -210,10 +213,10 @@ describe("a login", () => {
         yield* Effect.forkScoped(shop(remote.tree.write("/shop").withLock(Effect.never)))
         const held = locally(Effect.map(app.tree.status, (all) => all.map(({ path }) => path.join("/"))))
         yield* until(held, (paths) => paths.includes("shop"))
-        yield* locally(Rights.rights.remove("shop"))
+        yield* locally(Permissions.permissions.remove("shop"))
         expect(yield* until(held, (paths) => !paths.includes("shop"))).toContain("carts/ada")
         yield* on(remote.myNote({ text: "" }))
-        expect((yield* locally(Rights.audit.values({ limit: 100 }))).at(-1)).toMatchObject({ user: "login:ada" })
+        expect((yield* locally(Permissions.audit.values({ limit: 100 }))).at(-1)).toMatchObject({ user: "login:ada" })
       })
     ))
 })
@@ -340,7 +343,7 @@ describe("the expiry", () => {
         const careless = Login.make({
           authenticate: () =>
             Effect.map(Clock.currentTimeMillis, (now) => ({ user: "ada", expiresAtMillis: (now + hour) / 1000 })),
-          rights: rightsOfUsers
+          permissions: permissionsOfUsers
         })
         const { on } = yield* visit((yield* start({ login: careless })).port)
         expect(yield* on(reasonOf(remote.inbox.size))).toMatchObject(needsLogin)

@@ -60,7 +60,7 @@ it("the error of a function or a query tells an end user its reason, and only th
       const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
       const locally = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
       const token = Redacted.make("administrator")
-      const login = Login.make({ authenticate: () => Effect.undefined, rights: { nobody: { functions: ["*"] } } })
+      const login = Login.make({ authenticate: () => Effect.undefined, permissions: { nobody: { functions: ["*"] } } })
       const server = yield* Layer.build(
         Layer.provide(StoreServer.layerWith(app, { port: 0, login, token }), Store.layer(backend))
       )

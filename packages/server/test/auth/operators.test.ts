@@ -20,7 +20,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { until } from "@weft/domain/test/until"
 import { checkSafety } from "../../src/auth/safety.ts"
-import { audit, rights } from "../../src/auth/Rights.ts"
+import { audit, permissions } from "../../src/auth/Permissions.ts"
 import * as Tokens from "../../src/auth/Tokens.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -42,7 +42,7 @@ const served = Effect.gen(function* () {
   const here = yield* serveHere({ WEFT_TOKEN: Redacted.value(admin) }, "--users", users, "--audit", "--traces")
   const backendOf = (token: Redacted.Redacted) => RemoteStore.layer({ url: here.url, token })
   const as = (token: Redacted.Redacted) => Effect.provide(Store.layer(backendOf(token)))
-  yield* rights.set("shop", { read: ["prices"], write: ["shop-*"] }).pipe(as(admin))
+  yield* permissions.set("shop", { read: ["prices"], write: ["shop-*"] }).pipe(as(admin))
   const weft = (token: Redacted.Redacted, line: string, isTerminal = false) =>
     Effect.promise(() =>
       runWeft({ WEFT_STORE: here.url, WEFT_TOKEN: Redacted.value(token) }, undefined, isTerminal)(...line.split(" "))
@@ -226,7 +226,7 @@ it("the audit log has what the server changes when a user's session ends", () =>
       const value = Cells.cleanupValue({ kind: "remove", keys: [encode(["shop-stock", true, "tea"])] })
       const writes = [{ _tag: "Set", key: Cells.cleanupPrefix("shop/x") + encode([0]), value }] as const
       expect(yield* commit([{ ...request(), writes }])).toMatchObject([{ _tag: "Committed" }])
-      yield* rights.remove("shop").pipe(as(admin))
+      yield* permissions.remove("shop").pipe(as(admin))
       yield* until(Effect.map(mapOf("shop-stock").has("tea"), (has) => !has)).pipe(as(admin))
       // The cleanup may come before the removal of the rights, or after it.
       expect(yield* audit.values({ limit: 1_000 }).pipe(as(admin))).toContainEqual(

@@ -28,9 +28,9 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { until } from "@weft/domain/test/until"
-import type { Rights } from "../../src/auth/needs.ts"
+import type { Permissions } from "../../src/auth/needs.ts"
 import { maxSessions } from "../../src/auth/ownCells.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { run, serve } from "../support/served.ts"
 
@@ -41,8 +41,8 @@ const orders = DQueue.make("orders", { value: Schema.String, redeliverAfter: 0 }
 const jobs = DJobs.make("jobs", { value: Schema.String })
 const tasks = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 
-const reader: Rights = { read: ["prices"], write: [] }
-const worker: Rights = {
+const reader: Permissions = { read: ["prices"], write: [] }
+const worker: Permissions = {
   read: [],
   write: ["orders", "jobs", "tasks"],
   locks: [{ path: "/shop" }],
@@ -53,7 +53,7 @@ const worker: Rights = {
 const serverLease = "2 seconds"
 
 /** A server, and a process for the administrator and for each user. */
-const served = Effect.fnUntraced(function* (ofAda: Rights, ofBob: Rights = reader) {
+const served = Effect.fnUntraced(function* (ofAda: Permissions, ofBob: Permissions = reader) {
   const store = MemoryBackend.make()
   const { admin: token, ...users } = tokens
   const port = yield* Effect.provideService(
@@ -90,7 +90,7 @@ const served = Effect.fnUntraced(function* (ofAda: Rights, ofBob: Rights = reade
   })
   const admin = yield* start("admin")
   yield* admin.does(
-    rights.setMany([
+    permissions.setMany([
       ["ada", ofAda],
       ["bob", ofBob]
     ])
@@ -379,7 +379,7 @@ describe("what a user held comes back", () => {
         const { ada, admin, bob } = yield* served(worker, worker)
         yield* bob.does(fill)
         yield* ada.holds((hold) => Effect.provideService(holdAll(hold), Sessions.Lease, "1 day"))
-        yield* admin.does(rights.set("ada", { read: [], write: ["prices"] }))
+        yield* admin.does(permissions.set("ada", { read: [], write: ["prices"] }))
         yield* bob.holds(holdAll)
       })
     ))

@@ -17,7 +17,7 @@ import { DJobs, DMap, Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
-import * as Rights from "../../src/auth/Rights.ts"
+import * as Permissions from "../../src/auth/Permissions.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { CatalogRpcs } from "../../src/protocol/CatalogRpcs.ts"
@@ -57,7 +57,10 @@ const serve = Effect.fnUntraced(function* (
   const { address } = Context.get(server, SocketServer)
   const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
   yield* local(
-    Effect.andThen(passwords.set("ada", "her hash"), Rights.rights.set("ada", { write: ["*"], functions: ["*"] }))
+    Effect.andThen(
+      passwords.set("ada", "her hash"),
+      Permissions.permissions.set("ada", { write: ["*"], functions: ["*"] })
+    )
   )
   return { local, at: `localhost:${"port" in address ? address.port : 0}` }
 })

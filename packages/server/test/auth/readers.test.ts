@@ -9,7 +9,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { Operation } from "@weft/domain/unstable"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Collections from "../../src/Collections.ts"
 import { run } from "../support/served.ts"
 import { twoServers } from "../support/twoServers.ts"
@@ -25,11 +25,11 @@ it("only the templates of a user who may write add indexes to a tuple space", ()
     Effect.gen(function* () {
       const { client, local } = yield* twoServers(all, { users: { ada: token } })
       const { use } = yield* client({ token })
-      yield* local(Effect.andThen(all.space.out([1, 2]), rights.set("ada", { read: ["space"], write: [] })))
+      yield* local(Effect.andThen(all.space.out([1, 2]), permissions.set("ada", { read: ["space"], write: [] })))
       const before = yield* local(cells)
       expect(yield* use(Effect.all([space.count([any, 2]), space.read([1, any])]))).toEqual([1, [1, 2]])
       expect(yield* local(cells)).toBe(before)
-      yield* local(rights.set("ada", { read: [], write: ["space"] }))
+      yield* local(permissions.set("ada", { read: [], write: ["space"] }))
       yield* use(space.count([any, 2]))
       const withOne = yield* local(cells)
       expect(withOne).toBeGreaterThan(before)

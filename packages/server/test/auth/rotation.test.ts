@@ -40,8 +40,8 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const users = join(yield* directory, "users")
         const old = yield* create("shop", users)
         const { afterChange, get, url } = yield* serveHere({ WEFT_TOKEN: admin }, "--users", users)
-        const rights = '{ "read": [], "write": ["*"] }'
-        yield* weft({ WEFT_STORE: url, WEFT_TOKEN: admin }, "set", "--create", "weft.rights", "shop", rights)
+        const permissions = '{ "read": [], "write": ["*"] }'
+        yield* weft({ WEFT_STORE: url, WEFT_TOKEN: admin }, "set", "--create", "weft.rights", "shop", permissions)
         const first = yield* busyClient("first", { url, token: old })
         let token = old
         yield* afterChange(Effect.map(create("shop", users), (made) => (token = made)))

@@ -10,7 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as Login from "../../src/Login.ts"
-import { rights } from "../../src/Rights.ts"
+import { permissions } from "../../src/Permissions.ts"
 import { redactErrors } from "../../src/serve/errors/redactErrors.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
@@ -33,7 +33,7 @@ const remote = Collections.remote(app)
 
 const login = Login.make({
   authenticate: () => Effect.succeed({ user: "ada", expiresAtMillis: Number.POSITIVE_INFINITY }),
-  rights: {
+  permissions: {
     default: {
       functions: ["add", "open"],
       write: ["notes", "total", "inbox", "reports", "tasks"],
@@ -46,13 +46,13 @@ const login = Login.make({
 /** Starts a server whose store fails once there is a fault. */
 const served = Effect.gen(function* () {
   const memory = MemoryBackend.make()
-  const faults: { ofAll?: StoreError; ofRights?: StoreError } = {}
+  const faults: { ofAll?: StoreError; ofPermissions?: StoreError } = {}
   const failing: Backend["Service"] = {
     capabilities: { ...memory.capabilities, reach: "network" },
     outcome: (id) => memory.outcome(id),
     read: (request) => {
-      const fault = request.keys.some((key) => key.includes(rights.name))
-        ? (faults.ofRights ?? faults.ofAll)
+      const fault = request.keys.some((key) => key.includes(permissions.name))
+        ? (faults.ofPermissions ?? faults.ofAll)
         : faults.ofAll
       return fault ? Effect.fail(fault) : memory.read(request)
     },
@@ -121,10 +121,10 @@ it("a live query hides why its right can't be read, at its start and later", () 
   run(
     Effect.gen(function* () {
       const { asEndUser, faults, locally } = yield* served
-      yield* locally(rights.set("login:ada", { functions: ["closed"] }))
+      yield* locally(permissions.set("login:ada", { functions: ["closed"] }))
       const results = yield* asEndUser(Stream.toPull(remote.closed.live({})))
       yield* results
-      faults.ofRights = Errors.denied(secret)
+      faults.ofPermissions = Errors.denied(secret)
       yield* locally(desk.total.add(1))
       expectHidden(yield* reasonOf(results))
       expectHidden(yield* asEndUser(reasonOf(Stream.runDrain(remote.closed.live({})))))

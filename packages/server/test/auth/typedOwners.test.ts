@@ -24,7 +24,7 @@ import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { toData } from "@weft/tuplespace/internal/client"
 import { Caller, userNamed } from "../../src/auth/Caller.ts"
 import { maxSessions } from "../../src/auth/ownCells.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Collections from "../../src/Collections.ts"
 import { toHeaders } from "../../src/protocol/calls/callId.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -80,7 +80,7 @@ describe("a user of typed RPCs", () => {
     run(
       Effect.gen(function* () {
         const { direct, raw, typed } = yield* served()
-        yield* direct(rights.set("bob", { read: [], write: ["*"] }))
+        yield* direct(permissions.set("bob", { read: [], write: ["*"] }))
         yield* direct(Effect.andThen(secrets.set("a", "secret"), space.out(["secret"])))
         const [ada, bob] = [yield* typed("ada"), yield* typed("bob")]
         const headers = toHeaders({ series: "same", sequence: 1 })
@@ -118,7 +118,7 @@ describe("a user of typed RPCs", () => {
           outcome: (id) => store.outcome(id)
         })
         yield* direct(
-          Effect.andThen(secrets.set("a", ""), rights.set("ada", { read: [], write: [], functions: ["both"] }))
+          Effect.andThen(secrets.set("a", ""), permissions.set("ada", { read: [], write: [], functions: ["both"] }))
         )
         const wouldWriterWait = () => {
           const writer = { startNumber: 0, isWriter: true, heldKeys: [] }
@@ -162,9 +162,9 @@ describe("a user of typed RPCs", () => {
               userNamed("ada")
             )
           )
-        yield* direct(rights.set("ada", { read: ["*"], write: [] }))
+        yield* direct(permissions.set("ada", { read: ["*"], write: [] }))
         expect(yield* refusal(open("first"))).toContain("Denied")
-        yield* direct(rights.set("ada", { read: [], write: ["orders"] }))
+        yield* direct(permissions.set("ada", { read: [], write: ["orders"] }))
         yield* open("first")
         const others = Operation.make(Store, "test", (tx) => {
           for (let i = 1; i < maxSessions; i++) sessionOps.open(tx, Cells.heldFor("ada", `${i}`), 60_000)
@@ -178,7 +178,7 @@ describe("a user of typed RPCs", () => {
     run(
       Effect.gen(function* () {
         const { direct, typed } = yield* served()
-        yield* direct(rights.set("ada", { read: [], write: [], locks: [{ path: "/" }] }))
+        yield* direct(permissions.set("ada", { read: [], write: [], locks: [{ path: "/" }] }))
         const request = {
           read: [],
           write: [""],
@@ -196,7 +196,7 @@ describe("a user of typed RPCs", () => {
       Effect.gen(function* () {
         const { direct } = yield* served()
         const may = (...paths: ReadonlyArray<string>) =>
-          direct(rights.set("ada", { read: [], write: [], locks: paths.map((path) => ({ path })) }))
+          direct(permissions.set("ada", { read: [], write: [], locks: paths.map((path) => ({ path })) }))
         yield* may("/a", "/b")
         for (const name of ["a", "b"]) {
           const id = Cells.heldFor("ada", name)
@@ -215,7 +215,7 @@ it("a malformed Schema of one collection hides no other collection", () =>
   run(
     Effect.gen(function* () {
       const { direct, raw } = yield* served()
-      yield* direct(Effect.andThen(secrets.set("a", ""), rights.set("ada", { read: [], write: ["own"] })))
+      yield* direct(Effect.andThen(secrets.set("a", ""), permissions.set("ada", { read: [], write: ["own"] })))
       const history = encode([null, "schema", "own", "history"])
       yield* raw("ada")(Operation.make(Store, "test", (tx) => tx.set(history, new Value(new Uint8Array(5)))))
       expect(yield* direct(Catalog.names)).toContain("hidden name")

@@ -18,8 +18,8 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Transaction } from "@weft/domain/Tx"
 import { Access } from "../../src/auth/Access.ts"
 import { covers } from "../../src/auth/needs.ts"
-import { withRights } from "../../src/auth/withRights.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { withPermissions } from "../../src/auth/withPermissions.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import { run } from "../support/served.ts"
 
 const value = new Value(new Uint8Array(3))
@@ -45,9 +45,9 @@ const served = Effect.gen(function* () {
   return {
     backend,
     /** The store, with other methods if the server gets something else from it. */
-    adaOn: (methods: Partial<Backend["Service"]>) => withRights({ ...backend, ...methods }, store, "ada"),
+    adaOn: (methods: Partial<Backend["Service"]>) => withPermissions({ ...backend, ...methods }, store, "ada"),
     mayRead: (...read: ReadonlyArray<string>) =>
-      Effect.orDie(Effect.provideService(rights.set("ada", { read, write: [] }), Store, store)),
+      Effect.orDie(Effect.provideService(permissions.set("ada", { read, write: [] }), Store, store)),
     set: (key: Key) =>
       backend.commit([
         request({ id: { client: "admin", sequence: ++sequence }, writes: [{ _tag: "Set", key, value }] })
@@ -67,7 +67,7 @@ describe("a user of a store", () => {
         const [mine, theirs] = [mapOf("mine"), mapOf("theirs")]
         const open = (store: Backend["Service"]) => Layer.build(Store.layer(Layer.succeed(Backend, store)))
         const asAdmin = Effect.provide(yield* open(backend))
-        yield* asAdmin(rights.set("ada", { read: ["theirs"], write: ["mine"] }))
+        yield* asAdmin(permissions.set("ada", { read: ["theirs"], write: ["mine"] }))
         for (const map of [mine, theirs]) yield* asAdmin(map.set(1, 1, { timeToLive: 0 }))
         const asAda = Effect.provide(yield* open(adaOn({})))
         const write = (map: typeof mine) => asAda(Tx.transact(Effect.all([theirs.has(1), mine.has(1), map.set(2, 2)])))
@@ -142,7 +142,7 @@ describe("a user of a store", () => {
         for (const change of changes) {
           expect((yield* Effect.flip(change).pipe(on(ada))).reason._tag).toBe("Denied")
         }
-        yield* rights.set("ada", { read: [], write: ["prices"] }).pipe(on(backend))
+        yield* permissions.set("ada", { read: [], write: ["prices"] }).pipe(on(backend))
         yield* Effect.all(changes).pipe(on(ada))
         expect(yield* prices.size.pipe(on(backend))).toBe(0)
       })
@@ -247,15 +247,15 @@ describe("a user of a store", () => {
         const { adaOn, mayRead } = yield* served
         yield* mayRead("prices")
         // The last range of each request has the user's rights.
-        for (const hasRights of [false, true]) {
+        for (const hasPermissions of [false, true]) {
           const ada = adaOn({
             changes: ({ ranges = [] }) => {
-              const collections = [collectionOf(hasRights ? ranges.at(-1)!.start : price)]
+              const collections = [collectionOf(hasPermissions ? ranges.at(-1)!.start : price)]
               return Stream.succeed({ _tag: "Gap", from: 0, to: 1, reason: "overrun", collections })
             }
           })
           const [gap] = yield* Stream.runCollect(Stream.take(ada.changes({ from: 0, values: "before" }), 1))
-          expect(gap).toMatchObject({ collections: hasRights ? undefined : [encode(["prices"])] })
+          expect(gap).toMatchObject({ collections: hasPermissions ? undefined : [encode(["prices"])] })
         }
       })
     ))

@@ -41,7 +41,7 @@ const login = Login.make({
     const [user, expiry = Infinity] = token.split(" ")
     return Effect.succeed(user ? { user, expiresAtMillis: Number(expiry) } : undefined)
   },
-  rights: { default: { functions: ["*"] } }
+  permissions: { default: { functions: ["*"] } }
 })
 const served = Api.implement(api, {
   likes: ServerQuery.make("likes", {

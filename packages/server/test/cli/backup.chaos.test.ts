@@ -8,7 +8,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { Backup, DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import * as Rights from "../../src/auth/Rights.ts"
+import * as Permissions from "../../src/auth/Permissions.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -98,7 +98,7 @@ withBackup("only an administrator can back up and restore a server, and its audi
     const as = <A, E>(url: string, self: Effect.Effect<A, E, Store>) =>
       Effect.provide(self, Store.layer(RemoteStore.layer({ url })))
     expect(yield* weft(admin, "restore", backup)).toMatchObject({ exitCode: 0, errors: "" })
-    yield* as(admin, Rights.rights.set("eve", { read: ["*"], write: ["*"] }))
+    yield* as(admin, Permissions.permissions.set("eve", { read: ["*"], write: ["*"] }))
     yield* as(eve, users.set("eve", 3))
     expect(yield* weft(eve, "backup", `${file}.eve`)).toMatchObject(failsWith("may not use the whole store"))
     expect(fs.readdirSync(path.dirname(file)).join()).not.toContain(".eve")
@@ -112,6 +112,6 @@ withBackup("only an administrator can back up and restore a server, and its audi
     expect(yield* weft(admin, "restore", backup)).toMatchObject(failsWith("add --replace"))
     expect(yield* weft(admin, "restore", backup, "--replace")).toMatchObject({ exitCode: 0 })
     expect(yield* as(admin, users.keys())).toEqual(["ada", "bob"])
-    expect((yield* as(admin, Rights.audit.values({ limit: 1_000 }))).map(({ user }) => user)).toContain("eve")
+    expect((yield* as(admin, Permissions.audit.values({ limit: 1_000 }))).map(({ user }) => user)).toContain("eve")
   })
 )

@@ -9,7 +9,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DJobs, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import * as Rights from "../../src/auth/Rights.ts"
+import * as Permissions from "../../src/auth/Permissions.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -32,7 +32,7 @@ it("a client adds and runs a flow, but not with children that it may not write",
         SocketServer
       )
       const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-      const grant = Rights.rights.set("ada", { read: ["parts"], write: ["sums"] })
+      const grant = Permissions.permissions.set("ada", { read: ["parts"], write: ["sums"] })
       yield* Effect.provide(grant, Store.layer(RemoteStore.layer({ url, token })))
       yield* Effect.gen(function* () {
         const children = (yield* Effect.forEach([1, 2], (n) => parts.add(n, { group: "g" }))).map(parts.ref)

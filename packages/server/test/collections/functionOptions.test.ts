@@ -114,7 +114,7 @@ describe.each(["weft", "ws"])("over %s", (scheme) => {
 it("an end user does not get the keys of a conflict", () => {
   const login = Login.make({
     authenticate: () => Effect.succeed({ user: "ada", expiresAtMillis: Date.now() + 3_600_000 }),
-    rights: { default: { functions: ["raise"] } }
+    permissions: { default: { functions: ["raise"] } }
   })
   return Effect.gen(function* () {
     const error = yield* Effect.flip(remote.raise({}))

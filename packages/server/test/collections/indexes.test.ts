@@ -13,7 +13,7 @@ import { DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Api from "../../src/Api.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -87,9 +87,9 @@ it("a user who may only read can count and find by an index, but not remove by i
 
     yield* direct(collections.sales.set(1, sale("a", monday, 1)))
     for (const read of reads) expect(String(yield* asAda(Effect.flip<unknown, unknown, any>(read)))).toContain("Denied")
-    yield* direct(rights.set("ada", { read: ["sales"], write: [] }))
+    yield* direct(permissions.set("ada", { read: ["sales"], write: [] }))
     expect(yield* asAda(Effect.all(reads))).toMatchObject([1, [1], { _tag: "Some" }])
     expect((yield* asAda(Effect.flip(remove))).reason._tag).toBe("Denied")
-    yield* direct(rights.set("ada", { read: [], write: ["sales"] }))
+    yield* direct(permissions.set("ada", { read: [], write: ["sales"] }))
     expect(yield* asAda(remove)).toBe(1)
   }).pipe(run))

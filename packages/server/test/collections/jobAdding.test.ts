@@ -11,7 +11,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DJobs, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import * as Rights from "../../src/auth/Rights.ts"
+import * as Permissions from "../../src/auth/Permissions.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -33,7 +33,7 @@ const serve = Effect.gen(function* () {
     SocketServer
   )
   const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
-  const grant = Rights.rights.set("ada", { read: ["plain"], write: ["jobs"] })
+  const grant = Permissions.permissions.set("ada", { read: ["plain"], write: ["jobs"] })
   yield* Effect.provide(grant, Store.layer(RemoteStore.layer({ url, token })))
   return { user: Client.layer(collections, url, { token: ada }), admin: Client.layer(collections, url, { token }) }
 })

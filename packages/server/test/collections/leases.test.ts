@@ -12,7 +12,7 @@ import { DCounter, DJobs, DQueue } from "@weft/domain"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { until } from "@weft/domain/test/until"
-import * as Rights from "../../src/auth/Rights.ts"
+import * as Permissions from "../../src/auth/Permissions.ts"
 import { Remote } from "../../src/client/Remote.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -96,7 +96,7 @@ describe("a tuple space in a store", () => {
         const token = Redacted.make("ada")
         const { client, local } = yield* twoServers(all, { users: { ada: token } })
         const { use } = yield* client({ token })
-        yield* local(Rights.rights.set("ada", { read: ["other"], write: ["space"] }))
+        yield* local(Permissions.permissions.set("ada", { read: ["other"], write: ["space"] }))
         yield* local(all.other.out(["n", 1]))
         const refused = [other.take([any, any]), other.takeLeased([any, any]), space.collect([any, any], other)]
         for (const call of [...refused, queue.takeLeased, chores.process(() => Effect.void)])

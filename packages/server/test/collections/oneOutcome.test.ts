@@ -18,7 +18,7 @@ import { hasRedacted } from "@weft/domain/internal"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { until } from "@weft/domain/test/until"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Collections from "../../src/Collections.ts"
 import { toHeaders } from "../../src/protocol/calls/callId.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -246,12 +246,12 @@ it("an idempotency key belongs to its user, holds on every server, and needs the
       const { client, local } = yield* twoServers(shop, { token: Redacted.make("the token of the admin"), users })
       const [ada, bob] = [yield* client({ token: users.ada }), yield* client({ token: users.bob })]
       const order = told(remote.pay({ cents: 5 }, { idempotencyKey: "order 1" }))
-      yield* local(rights.set("ada", { functions: ["pay"] }))
+      yield* local(permissions.set("ada", { functions: ["pay"] }))
       expect([yield* ada.use(order), yield* bob.use(order)]).toEqual([5, "Denied"])
-      yield* local(rights.set("bob", { functions: ["pay"] }))
+      yield* local(permissions.set("bob", { functions: ["pay"] }))
       yield* ada.failOver
       expect([yield* ada.use(order), yield* bob.use(order)]).toEqual([5, 10])
-      yield* local(rights.remove("ada"))
+      yield* local(permissions.remove("ada"))
       expect(yield* ada.use(order)).toBe("Denied")
     })
   ))

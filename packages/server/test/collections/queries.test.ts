@@ -15,7 +15,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { nextOf } from "@weft/domain/test/collections/liveLaws"
 import { until } from "@weft/domain/test/until"
 import { administrator, Caller, userNamed } from "../../src/auth/Caller.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { protocol, proxy, serve } from "../support/connection.ts"
@@ -115,16 +115,16 @@ it.live("a slow client gets the newest result, and no backlog", () =>
 it.live("a query needs the right to its name before it runs, and shows nothing of after its loss", () =>
   connected(
     Effect.gen(function* () {
-      yield* rights.set("ada", { read: ["*"], write: ["*"] })
+      yield* permissions.set("ada", { read: ["*"], write: ["*"] })
       const before = runs
       for (const call of [remote.above({ points: 0 }), Stream.runDrain(remote.above.live({ points: 0 }))])
         assert.include((yield* Effect.flip(Effect.asVoid(call))).message, 'may not call "above"')
       assert.strictEqual(runs, before)
 
-      yield* rights.set("ada", { read: [], write: [], functions: ["above"] })
+      yield* permissions.set("ada", { read: [], write: [], functions: ["above"] })
       const next = yield* nextOf(remote.above.live({ points: 0 }))
       assert.deepStrictEqual(yield* next, [])
-      yield* Tx.transact(Effect.andThen(scores.set("secret", 1), rights.remove("ada")))
+      yield* Tx.transact(Effect.andThen(scores.set("secret", 1), permissions.remove("ada")))
       assert.include(String(yield* Effect.flip(next)), "Denied")
       // Rights are checked outside of a run, so that commit may have caused one more. No later one does.
       const denied = runs

@@ -24,7 +24,7 @@ const members = DMap.make("members", { key: Schema.String, value: Schema.Boolean
 const edits = DCounter.make("edits")
 const login = Login.make({
   authenticate: ({ token }) => Effect.succeed({ user: token!, expiresAtMillis: Infinity }),
-  rights: { default: { functions: ["*"] } }
+  permissions: { default: { functions: ["*"] } }
 })
 
 /** One commit changes both a membership and the result. */

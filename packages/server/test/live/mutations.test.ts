@@ -10,7 +10,7 @@ import { withoutReports } from "@weft/domain/test/withoutReports"
 import type * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { maxSentMutations, maxWaitingMutations, mutationExpiryMillis } from "../../src/protocol/live/mutations.ts"
-import { rights } from "../../src/Rights.ts"
+import { permissions } from "../../src/Permissions.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { run } from "../support/served.ts"
@@ -66,7 +66,7 @@ const start = Effect.fnUntraced(function* (servers: Parameters<typeof world>[1] 
     Clock.Clock,
     clockOf("servers")
   )
-  yield* local(rights.set("ada", { functions: ["log", "one"] }))
+  yield* local(permissions.set("ada", { functions: ["log", "one"] }))
   const page = yield* Effect.provideService(client(options), Clock.Clock, clockOf("page"))
   const { live, use, valueOf } = page
   live.subscribe(log)

@@ -16,7 +16,7 @@ import { currentRemote } from "../../src/client/Remote.ts"
 import * as Collections from "../../src/Collections.ts"
 import { maxPushes } from "../../src/protocol/connection/pushes.ts"
 import { liveTag, maxLiveQueries } from "../../src/protocol/live/liveFrames.ts"
-import { rights, User } from "../../src/Rights.ts"
+import { permissions, User } from "../../src/Permissions.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { listen, protocol } from "../support/connection.ts"
@@ -67,7 +67,7 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     })
   }
   const made = yield* world(all, options)
-  yield* made.local(rights.setMany(Object.keys(users).map((user) => [user, { functions: ["*"] }] as const)))
+  yield* made.local(permissions.setMany(Object.keys(users).map((user) => [user, { functions: ["*"] }] as const)))
   yield* made.local(Effect.forEach(Array.from({ length: 50 }), (_, n) => say("hall", n)))
   const remote = Collections.remote(all)
   return { ...made, counts, remote, hall: remote.latest.with({ room: "hall" }) }
@@ -133,7 +133,7 @@ it("a query whose payload Schema reads the identity runs for each subscriber", (
       const { client, local } = yield* world(all, { users })
       const mine = Collections.remote(all).whose.with({ owner: "me" })
       for (const [user, token] of Object.entries(users)) {
-        yield* local(rights.set(user, { functions: ["*"] }))
+        yield* local(permissions.set(user, { functions: ["*"] }))
         const { follow, valueOf } = yield* client({ token })
         yield* follow(mine)
         expect(valueOf(mine)).toBe(user)
@@ -180,7 +180,7 @@ it("each subscriber of a shared query needs the right, and gets nothing of the c
       yield* Effect.andThen(bob.follow(hall), ada.follow(hall))
       const seen: Array<unknown> = []
       bob.live.onSnapshot(() => seen.push(bob.valueOf(hall)?.[0]?.n))
-      yield* local(Tx.transact(Effect.andThen(say("hall", 50), rights.remove("bob"))))
+      yield* local(Tx.transact(Effect.andThen(say("hall", 50), permissions.remove("bob"))))
       const late = yield* client({ token: users.bob })
       yield* late.follow(hall)
       yield* until(() => seen.length > 0 && ada.valueOf(hall)?.[0]?.n === 50)

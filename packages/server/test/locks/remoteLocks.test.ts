@@ -29,7 +29,7 @@ import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/test/until"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { longLease } from "@weft/domain/test/patience"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import { sessionId } from "../../src/serve/locks/sessionHandlers.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -382,8 +382,12 @@ describe("a user", () => {
       (port) =>
         Effect.gen(function* () {
           const none = { read: [], write: [] }
-          yield* rights.set("ada", { ...none, locks: [{ tree: "desk", path: "/a" }], coordination: ["ada*", "slots"] })
-          yield* rights.set("bob", { ...none, locks: [{ tree: "desk", path: "/b" }] })
+          yield* permissions.set("ada", {
+            ...none,
+            locks: [{ tree: "desk", path: "/a" }],
+            coordination: ["ada*", "slots"]
+          })
+          yield* permissions.set("bob", { ...none, locks: [{ tree: "desk", path: "/b" }] })
           return yield* test(port)
         }),
       { token, users }

@@ -10,7 +10,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { until } from "@weft/domain/test/until"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import * as Rights from "../../src/Rights.ts"
+import * as Permissions from "../../src/Permissions.ts"
 import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -148,7 +148,7 @@ describe("a function with a partition", () => {
       Effect.gen(function* () {
         const { client, local } = yield* world({ ...tokens, audit: true }, { isOwnStoreApart: isApart })
         const { use } = yield* client({ token: tokens.users.shop })
-        const grant = Rights.rights.set("shop", { functions: ["deposit", "balance"] })
+        const grant = Permissions.permissions.set("shop", { functions: ["deposit", "balance"] })
         yield* local(Effect.provide(grant, Bank.get(ada)))
         const deposit = (account: string) => use(remote.deposit({ account, amount: 1 }))
         expect((yield* reasonOf(deposit(ada)))._tag).toBe("Denied")
@@ -156,7 +156,7 @@ describe("a function with a partition", () => {
         yield* local(grant)
         for (const account of [nameIn(0), ada, bob]) expect(yield* deposit(account)).toBe(1)
         expect(yield* use(remote.balance({ account: bob }))).toBe(1)
-        const logs = yield* local(Bank.all(Rights.audit.values({ limit: 100 })))
+        const logs = yield* local(Bank.all(Permissions.audit.values({ limit: 100 })))
         const users = logs.map((log) =>
           log.flatMap(({ collections, user }) => (collections.includes("balances") ? [user] : []))
         )
@@ -170,12 +170,12 @@ describe("a function with a partition", () => {
       Effect.gen(function* () {
         const { client, local } = yield* world({ ...tokens, audit: true })
         const { use } = yield* client({ token: tokens.users.shop })
-        yield* local(Rights.rights.set("shop", { functions: ["deposit", "credit"] }))
+        yield* local(Permissions.permissions.set("shop", { functions: ["deposit", "credit"] }))
         // The first call in a partition opens its log.
         yield* use(remote.deposit({ account: bob, amount: 1 }))
         yield* use(remote.credit({ account: ada, to: bob }))
         yield* until(local(Effect.provide(credits.counts, Bank.get(bob))), ({ waiting }) => waiting === 1)
-        const logs = yield* local(Bank.all(Rights.audit.values({ limit: 100 })))
+        const logs = yield* local(Bank.all(Permissions.audit.values({ limit: 100 })))
         const users = logs.map((log) =>
           log.flatMap(({ collections, user }) => (collections.includes("credits") ? [user] : []))
         )
@@ -188,13 +188,13 @@ describe("a function with a partition", () => {
       Effect.gen(function* () {
         const { client, local } = yield* world(tokens, { isOwnStoreApart: isApart })
         const { use } = yield* client({ token: tokens.users.shop })
-        yield* local(Rights.rights.set("shop", { functions: ["balance", "whenRich"] }))
+        yield* local(Permissions.permissions.set("shop", { functions: ["balance", "whenRich"] }))
         const waiting = yield* Effect.forkChild(reasonOf(use(remote.whenRich({ account: bob }))))
         const seen: Array<number> = []
         const follow = Stream.runForEach(remote.balance.live({ account: bob }), (n) => Effect.sync(() => seen.push(n)))
         const live = yield* Effect.forkChild(reasonOf(use(follow)))
         yield* until(() => seen.length > 0)
-        yield* local(Rights.rights.remove("shop"))
+        yield* local(Permissions.permissions.remove("shop"))
         expect((yield* Fiber.join(live))._tag).toBe("Denied")
         yield* local(bank.deposit({ account: bob, amount: 1 }))
         expect((yield* Fiber.join(waiting))._tag).toBe("Denied")
@@ -213,7 +213,7 @@ describe("a function with a partition", () => {
           expect((yield* reasonOf(use(lock.withLock(deposit)))).message).toContain("Call it outside withLock")
           expect(yield* stored(account)).toBe(0)
           expect(yield* use(Effect.scoped(Effect.andThen(lock.scoped, deposit)))).toBe(1)
-          for (const what of ["rights", "disconnect", "job"] as const) {
+          for (const what of ["permissions", "disconnect", "job"] as const) {
             const { message } = yield* reasonOf(use(remote.onOwnStore({ account, what })))
             expect(message).toContain("needs the server's own store")
           }

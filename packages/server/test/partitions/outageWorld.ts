@@ -109,7 +109,7 @@ const bankOf = Effect.fnUntraced(function* (sim: Sim, own: number, options: Stor
   const revoked = new Set<string>()
   const login = Login.make({
     authenticate: ({ token }) => Effect.sync(() => (revoked.has(token!) ? undefined : forEver(token!))),
-    rights: {
+    permissions: {
       default: { read: ["filed"], functions: ["deposit", "balance", "myDeposit", "visit", "visits", "file", "files"] }
     }
   })

@@ -2,7 +2,7 @@
 import { Duration, Effect, Exit, Fiber, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import type { StoreError } from "@weft/domain/StoreError"
-import * as Rights from "../../src/Rights.ts"
+import * as Permissions from "../../src/Permissions.ts"
 import { apart, archived, count, type Fault, inBank, nameIn } from "./outageWorld.ts"
 
 const faults: ReadonlyArray<Fault> = ["hangs", "fails"]
@@ -120,7 +120,7 @@ describe.each(faults)("a store that %s", (fault) => {
 
   it("lets no call through on rights that the server can't know", () =>
     inBank(apart, function* ({ local, page, remote, revoked, stores }) {
-      yield* local(Rights.rights.set("login:ada", { functions: ["audit"] }))
+      yield* local(Permissions.permissions.set("login:ada", { functions: ["audit"] }))
       const [ada, bob] = [yield* page("ada", { timeout: 3000 }), yield* page("bob", { timeout: 3000 })]
       const [balance, audit] = [remote.balance.with(at(1)), remote.audit.with(at(1))]
       for (const query of [balance, audit]) ada.live.subscribe(query)
@@ -282,7 +282,7 @@ it("sends no result of a named store to a user whose login has ended, also on a 
 
 it.each(["is followed", "is new"])("a query that %s, and whose right hangs in its store, holds up no other", (when) =>
   inBank(apart, function* ({ api, local, page, remote, stores }) {
-    yield* local(Rights.rights.set("login:ada", { functions: ["audit"] }))
+    yield* local(Permissions.permissions.set("login:ada", { functions: ["audit"] }))
     const { live, valueOf } = yield* page("ada")
     const [balance, audit] = [remote.balance.with(at(1)), remote.audit.with(at(1))]
     live.subscribe(balance)

@@ -8,7 +8,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { Sim } from "@weft/domain/testing/Sim"
 import { administrator, Caller, userNamed } from "../../src/auth/Caller.ts"
 import type { Place } from "../../src/collections/Kind.ts"
-import { LostStore, requireKnownRights } from "../../src/serve/outages/knownRights.ts"
+import { LostStore, requireKnownPermissions } from "../../src/serve/outages/knownPermissions.ts"
 import { PartitionWatches } from "../../src/serve/outages/PartitionWatch.ts"
 import { presentOf } from "../../src/serve/outages/presentOf.ts"
 
@@ -166,7 +166,7 @@ it("without its own store, a server lets only those go on whose rights it knows"
   const endUser = (functions: Array<string>, confirm?: boolean) =>
     ({
       _tag: "EndUser",
-      rights: { functions },
+      permissions: { functions },
       confirm: confirm === undefined ? undefined : Effect.succeed(confirm)
     }) as never
   const callers = [
@@ -180,7 +180,9 @@ it("without its own store, a server lets only those go on whose rights it knows"
   const mayGoOn = (lost: StoreError | undefined) =>
     callers.map((caller) => {
       const context = Context.add(Context.make(Caller, caller), LostStore, () => lost)
-      return Exit.isSuccess(Effect.runSyncExitWith(context)(requireKnownRights([{ kind: "function", name: "pay" }])))
+      return Exit.isSuccess(
+        Effect.runSyncExitWith(context)(requireKnownPermissions([{ kind: "function", name: "pay" }]))
+      )
     })
   expect(mayGoOn(gone)).toEqual([true, true, true, false, false, false])
   expect(mayGoOn(undefined)).not.toContain(false)

@@ -6,7 +6,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import * as Rights from "../../src/Rights.ts"
+import * as Permissions from "../../src/Permissions.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -83,13 +83,13 @@ export const bank = {
     run: ({ to }) => Effect.andThen(Bank.send(credits, to, to), Branch)
   }),
   onOwnStore: ServerFunction.make("onOwnStore", {
-    payload: { account: Schema.String, what: Schema.Literals(["rights", "disconnect", "job"]) },
+    payload: { account: Schema.String, what: Schema.Literals(["permissions", "disconnect", "job"]) },
     success: Schema.Void,
     error: DJobs.JobLost,
     partition: byAccount,
     run: ({ account, what }) =>
       ({
-        rights: Effect.asVoid(Rights.rights.remove(account)),
+        permissions: Effect.asVoid(Permissions.permissions.remove(account)),
         disconnect: login.disconnect(account),
         job: ServerFunction.completeJob(credits, { id: { series: "a", sequence: 1 }, job: "b", session: "c" })
       })[what]

@@ -13,14 +13,14 @@ import { Account, Memory } from "../../src/serve/limits/Memory.ts"
 import { ConnectionPermits } from "../../src/serve/net/ConnectionPermits.ts"
 import { visitorAddress } from "../../src/serve/net/visitorAddress.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { blog, fill, posts, remote, rights } from "../support/blog.ts"
+import { blog, fill, posts, remote, permissions } from "../support/blog.ts"
 import { blogPage } from "../support/blogPage.ts"
 import { portOf, reasonOf } from "../support/endUsers.ts"
 import { greeds, visitGreedily } from "../support/greedy.ts"
 import { patient } from "../support/patient.ts"
 import { run } from "../support/served.ts"
 
-const login = Login.make({ authenticate: () => Effect.undefined, rights })
+const login = Login.make({ authenticate: () => Effect.undefined, permissions })
 
 const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections) {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))

@@ -21,7 +21,7 @@ import { toData } from "@weft/tuplespace/internal/client"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Tcp from "../../src/Tcp.ts"
 import { protocol, serve as listenTo } from "../support/connection.ts"
 import { run, serve } from "../support/served.ts"
@@ -102,7 +102,7 @@ describe("a user of served collections", () => {
         ])
         expect(yield* connect(refused, users.ada)).toEqual(["Denied", "Denied", "Denied"])
 
-        yield* rights.set("ada", { read: ["note*"], write: ["inbox"] })
+        yield* permissions.set("ada", { read: ["note*"], write: ["inbox"] })
         const allowed = Effect.gen(function* () {
           expect(yield* client.notes.entries()).toEqual([["a", "1"]])
           expect(yield* reasonOf(client.notes.set("a", "2"))).toBe("Denied")
@@ -113,7 +113,7 @@ describe("a user of served collections", () => {
           const waits = yield* Effect.forkChild(reasonOf(client.inbox.take))
           const listens = yield* Effect.forkChild(reasonOf(Stream.runDrain(client.notes.changes())))
           yield* Effect.sleep("50 millis")
-          yield* Effect.provide(rights.remove("ada"), shared)
+          yield* Effect.provide(permissions.remove("ada"), shared)
           expect(yield* Fiber.join(waits)).toBe("Denied")
           expect(yield* Fiber.join(listens)).toBe("Denied")
         })
@@ -126,12 +126,12 @@ describe("a user of served collections", () => {
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
-        yield* rights.set("ada", { read: [], write: ["tasks"] })
+        yield* permissions.set("ada", { read: [], write: ["tasks"] })
         const take = client.tasks.take(["job", any])
         const waits = yield* Effect.forkChild(connect(Effect.all([take, reasonOf(take)]), users.ada))
         yield* collections.tasks.out(["job", 1])
         while ((yield* collections.tasks.interests).length !== 1) yield* Effect.sleep("1 millis")
-        yield* rights.remove("ada")
+        yield* permissions.remove("ada")
         expect(yield* Fiber.join(waits)).toEqual([["job", 1], "Denied"])
       })
     ))
@@ -143,13 +143,13 @@ describe("a user of served collections", () => {
         // With what the call took, its result is too long for one value.
         const long = "\u{1f600}".repeat(900)
         yield* notes.set("a", long)
-        yield* rights.set("ada", { read: [], write: ["notes"] })
+        yield* permissions.set("ada", { read: [], write: ["notes"] })
         const shared = yield* Effect.context<Store>()
         const repeated = Effect.gen(function* () {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
           const removed = raw["notes.remove"]({ key: "a" }, { headers: { "weft-call": "me:1" } })
           expect(yield* removed).toMatchObject({ value: long })
-          yield* Effect.provide(rights.remove("ada"), shared)
+          yield* Effect.provide(permissions.remove("ada"), shared)
           expect(yield* removed).toMatchObject({ value: long })
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
           const id = { series: "me", sequence: 1 }
@@ -157,7 +157,7 @@ describe("a user of served collections", () => {
           // A queue takes its own items back without the right.
           expect(yield* Effect.flip(raw["inbox.requeue"](id))).toMatchObject({ reason: { _tag: "InvalidInput" } })
           expect(yield* Effect.provide(notes.size, shared)).toBe(0)
-          yield* Effect.provide(rights.set("ada", { write: ["notes"] }), shared)
+          yield* Effect.provide(permissions.set("ada", { write: ["notes"] }), shared)
           yield* raw["notes.requeue"](id)
         })
         yield* connect(Effect.scoped(repeated), users.ada)
@@ -170,7 +170,7 @@ describe("a user of served collections", () => {
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
-        yield* rights.set("ada", { read: [], write: ["tasks"] })
+        yield* permissions.set("ada", { read: [], write: ["tasks"] })
         const shared = yield* Effect.context<Store>()
         const repeated = Effect.gen(function* () {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
@@ -179,7 +179,7 @@ describe("a user of served collections", () => {
           const take = raw["tasks.take"]({ template, which: "oldest" }, { headers: { "weft-call": "take:1" } })
           yield* out
           expect(yield* take).toEqual([["job", 1]])
-          yield* Effect.provide(rights.remove("ada"), shared)
+          yield* Effect.provide(permissions.remove("ada"), shared)
           yield* out
           expect(yield* take).toEqual([["job", 1]])
           expect(yield* reasonOf(client.tasks.out(["job", 2]))).toBe("Denied")

@@ -18,7 +18,7 @@ import { describe, expect, it } from "vitest"
 import { DMap, DQueue, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Api from "../../src/Api.ts"
-import * as Rights from "../../src/auth/Rights.ts"
+import * as Permissions from "../../src/auth/Permissions.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
 import { loadModule } from "../../src/cli/servers/userModule.ts"
 import * as Client from "../../src/Client.ts"
@@ -126,15 +126,15 @@ it("a function needs its own right and no other, and the audit log names its cal
         yield* Layer.build(rawStore(port)),
         yield* Layer.build(clients.WebSockets([port], { token: ada }))
       ]
-      const allow = (rights: object) =>
-        Effect.provideContext(Rights.rights.set("ada", { read: [], write: [], ...rights }), admin)
+      const allow = (permissions: object) =>
+        Effect.provideContext(Permissions.permissions.set("ada", { read: [], write: [], ...permissions }), admin)
       const book = Effect.provideContext(remote.book({ account: "ada", amount: 1n }), user)
       yield* allow({ write: ["*"] })
       expect(yield* Effect.flip(book)).toMatchObject({ reason: { _tag: "Denied" } })
       yield* allow({ functions: ["book"] })
       expect(yield* book).toBe(1n)
       expect((yield* Effect.flip(Effect.provideContext(remote.accounts.size, user))).reason._tag).toBe("Denied")
-      const records = yield* Effect.provideContext(Rights.audit.values({ limit: 1_000 }), admin)
+      const records = yield* Effect.provideContext(Permissions.audit.values({ limit: 1_000 }), admin)
       expect(JSON.stringify(records.filter(({ user }) => user === "ada"))).toContain("accounts")
     })
   ))
@@ -160,7 +160,7 @@ it("a user whose rights name only a function may call it, and is told which righ
   run(
     Effect.gen(function* () {
       const port = yield* serve({ token, users: { ada } })
-      yield* Effect.provide(Rights.rights.set("ada", { functions: ["book"] }), rawStore(port))
+      yield* Effect.provide(Permissions.permissions.set("ada", { functions: ["book"] }), rawStore(port))
       yield* Effect.gen(function* () {
         expect(yield* remote.book({ account: "ada", amount: 5n })).toBe(5n)
         const { message } = yield* Effect.flip(remote.accounts.get("ada"))

@@ -37,6 +37,6 @@ export const blog = {
   })
 }
 
-export const rights = { nobody: { functions: ["*"] } }
+export const permissions = { nobody: { functions: ["*"] } }
 
 export const remote: Collections.Client<typeof blog> = Collections.remote(blog)

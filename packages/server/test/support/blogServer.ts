@@ -6,7 +6,7 @@ import { Store } from "@weft/domain"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as Login from "../../src/Login.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { blog, fill, rights } from "./blog.ts"
+import { blog, fill, permissions } from "./blog.ts"
 
 /** The response to its one message. `heapBytes`: the most that a full garbage collection has left. */
 export interface Figures {
@@ -26,7 +26,7 @@ const lookUp = async (user: string) => {
 
 const login = Login.make({
   authenticate: ({ token }) => (token === undefined ? Effect.undefined : Effect.tryPromise(() => lookUp(token))),
-  rights
+  permissions
 })
 
 const profiler = new GCProfiler()

@@ -11,7 +11,7 @@ import { layerProtocol } from "../../src/client/transport/failover.ts"
 import { webSocketTransport } from "../../src/client/transport/webSocketTransport.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as Login from "../../src/Login.ts"
-import * as Rights from "../../src/Rights.ts"
+import * as Permissions from "../../src/Permissions.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 
@@ -48,14 +48,14 @@ const authenticate = Effect.fnUntraced(function* ({ cookies, headers, token }: L
   }
 })
 
-export const rightsOfUsers = {
+export const permissionsOfUsers = {
   default: { functions: ["me", "my*"], write: ["inbox"], locks: [{ path: "/carts" }] },
   roles: { staff: { read: ["notes"] } }
 }
 
 export const login = Login.make({
   authenticate,
-  rights: { ...rightsOfUsers, nobody: { functions: ["count", "name"] } }
+  permissions: { ...permissionsOfUsers, nobody: { functions: ["count", "name"] } }
 })
 
 export const notes = DMap.make("notes", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Schema.String })
@@ -65,7 +65,7 @@ export const app = {
   inbox: DQueue.make("inbox", { value: Schema.String }),
   tree: Lock.make("default"),
   count: ServerQuery.make("count", { payload: {}, success: Schema.Int, run: () => notes.size }),
-  name: ServerQuery.make("name", { payload: {}, success: Schema.String, run: () => Rights.User }),
+  name: ServerQuery.make("name", { payload: {}, success: Schema.String, run: () => Permissions.User }),
   me: ServerQuery.make("me", {
     payload: {},
     success: Schema.Struct({ email: Schema.String, expiresAtMillis: Schema.Finite }),

@@ -16,7 +16,7 @@ import { OpenPort } from "../../src/serve/net/listen.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
-import { blog, rights } from "./blog.ts"
+import { blog, permissions } from "./blog.ts"
 
 export interface PageOptions extends RemoteOptions {
   readonly servers?: ReadonlyArray<string>
@@ -74,7 +74,7 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
   const world = new World(sim, new Prng(1), yield* Effect.context<never>())
   const network = new Network(world, { delay: 0, loss: 0 })
   const backend = Layer.succeed(Backend, MemoryBackend.make())
-  const login = Login.make({ authenticate: ({ token }) => authenticate(token!), rights })
+  const login = Login.make({ authenticate: ({ token }) => authenticate(token!), permissions })
   const serve = Effect.fnUntraced(function* (name: string, options: StoreServer.OptionsWithCollections = {}) {
     const host = world.addHost(name)
     const server = Layer.provide(StoreServer.layerWith(api, { login, ...options }), Store.layer(backend))

@@ -9,7 +9,7 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
-import { Entry, rights } from "../../Rights.ts"
+import { Entry, permissions } from "../../Permissions.ts"
 import { fromText, name, open, toJson, writable } from "../collections.ts"
 import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
 import { duration, reveal, toggle } from "../flags.ts"
@@ -19,7 +19,7 @@ const key = Argument.String("key").pipe(Argument.withDescription("A string, or J
 
 /** The map that the option --create makes: one for strings and JSON, or that of the rights of a server's users. */
 const newMap = (name: string) => {
-  if (name === rights.name) return { handle: rights, key: Schema.String, value: Entry }
+  if (name === permissions.name) return { handle: permissions, key: Schema.String, value: Entry }
   const [key, value] = [Schema.String, Schema.Json]
   return { handle: DMap.make(name, { key, value }), key, value }
 }

@@ -5,7 +5,7 @@
 import * as Schema from "effect/Schema"
 import type { CoordinationDescription } from "@weft/domain/internal/client"
 import { rpc } from "../Kind.ts"
-import { Grant, requestFields, requesting, withOwnRights } from "./fields.ts"
+import { Grant, requestFields, requesting, withOwnPermissions } from "./fields.ts"
 import { Answer, Question } from "./modeAnswers.ts"
 import { handlersIn, releaseCall } from "./sessionTable.ts"
 
@@ -39,20 +39,20 @@ export const coordinationTable = (d: CoordinationDescription) => {
   return {
     lock: rpc("wait", { name, isShared: Schema.Boolean, ...requestFields }, Granted, by("lock"), requesting),
     take: rpc("wait", { ...semaphore, weight: Schema.Number, ...requestFields }, Granted, by("take"), requesting),
-    available: rpc("read", semaphore, Schema.Int, by("available"), withOwnRights),
+    available: rpc("read", semaphore, Schema.Int, by("available"), withOwnPermissions),
     lockMode: rpc("wait", { ...modes, ...modeRequest }, Schema.Result(Granted, Question), by("lockMode"), requesting),
-    modeStatus: rpc("read", modes, Schema.Array(ModeStatus), by("modeStatus"), withOwnRights),
+    modeStatus: rpc("read", modes, Schema.Array(ModeStatus), by("modeStatus"), withOwnPermissions),
     release: releaseCall(),
-    countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), { right: "own" }),
-    resetLatch: rpc("write", latch, Schema.Void, by("resetLatch"), { right: "own" }),
-    count: rpc("read", latch, Schema.Int, by("count"), withOwnRights),
-    awaitLatch: rpc("wait", latch, Schema.Void, by("awaitLatch"), withOwnRights),
+    countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), { permission: "own" }),
+    resetLatch: rpc("write", latch, Schema.Void, by("resetLatch"), { permission: "own" }),
+    count: rpc("read", latch, Schema.Int, by("count"), withOwnPermissions),
+    awaitLatch: rpc("wait", latch, Schema.Void, by("awaitLatch"), withOwnPermissions),
     arrive: rpc("wait", { ...barrier, id: requestFields.id }, Passage, by("arrive"), requesting),
-    waiting: rpc("read", barrier, Schema.Int, by("waiting"), withOwnRights),
+    waiting: rpc("read", barrier, Schema.Int, by("waiting"), withOwnPermissions),
     lead: rpc("wait", { name, ...requestFields }, Elected, by("lead"), requesting),
-    leader: rpc("read", { name }, Schema.Option(Term), by("leader"), withOwnRights),
+    leader: rpc("read", { name }, Schema.Option(Term), by("leader"), withOwnPermissions),
     /** Waits until the term is another one than `last`: a number, 0 for no leader, or -1. */
-    nextTerm: rpc("wait", { name, last: Schema.Int }, Schema.Option(Term), by("nextTerm"), withOwnRights)
+    nextTerm: rpc("wait", { name, last: Schema.Int }, Schema.Option(Term), by("nextTerm"), withOwnPermissions)
   }
 }
 

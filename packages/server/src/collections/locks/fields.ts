@@ -24,7 +24,7 @@ export const Grant = Schema.Struct({ stamp: RequestStamp, token: Schema.Int })
 export type Grant = typeof Grant.Type
 
 /** The options of a call that checks rights by itself, because they depend on its payload. */
-export const withOwnRights = { runs: "standalone", right: "own" } as const
+export const withOwnPermissions = { runs: "standalone", permission: "own" } as const
 
 /** The options of a request. */
-export const requesting = { ...withOwnRights, error: LockError } as const
+export const requesting = { ...withOwnPermissions, error: LockError } as const

@@ -7,7 +7,7 @@ import { type Member, rpc, type ServerCall } from "../Kind.ts"
 import { RequestId } from "./fields.ts"
 
 /** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
-export const upkeep = { runs: "standalone", right: "own", isUpkeep: true } as const
+export const upkeep = { runs: "standalone", permission: "own", isUpkeep: true } as const
 
 const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite })
 const State = Schema.Literals(["open", "gone", "outdated"])

@@ -29,7 +29,7 @@ import type { CallId } from "../../protocol/calls/callId.ts"
 import { RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
 import { omittable } from "../../protocol/Wire.ts"
 import { type Stub, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
-import { Grant, requestFields, RequestId, requesting, withOwnRights } from "./fields.ts"
+import { Grant, requestFields, RequestId, requesting, withOwnPermissions } from "./fields.ts"
 import {
   afterReleases,
   asLockLost,
@@ -63,7 +63,7 @@ const treeTable = (d: TreeDescription) => {
     upgrade: rpc("wait", { ...changeFields, holding: requestFields.holding }, Schema.Int, by("upgrade"), requesting),
     downgrade: rpc("read", downgrade, Schema.Void, by("downgrade"), { ...upkeep, error: LockError }),
     release: releaseCall(),
-    status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnRights)
+    status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnPermissions)
   }
 }
 

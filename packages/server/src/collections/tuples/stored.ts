@@ -67,7 +67,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
     ),
     done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0)),
     release: rpc("read", { ...id, how }, Schema.Void, (p) => h.end(p.id, p.how), upkeep),
-    requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsRight: false })
+    requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsPermission: false })
   }
 }
 
@@ -157,7 +157,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     readAll: templates.rpc("read", {}, tuples, (template): Read => h.space.readAll(template)),
     count: templates.rpc("read", {}, Schema.Int, (template) => h.space.count(template)),
     collect: templates.rpc("write", into, Schema.Int, moving("collect")),
-    copyCollect: templates.rpc("write", into, Schema.Int, moving("copyCollect"), { right: "read" }),
+    copyCollect: templates.rpc("write", into, Schema.Int, moving("copyCollect"), { permission: "read" }),
     interests: rpc("read", {}, Schema.Array(Interest), () =>
       Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
     ),

@@ -21,7 +21,7 @@ import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
 import type { PartitionWatch } from "../outages/PartitionWatch.ts"
-import { requireKnownRights } from "../outages/knownRights.ts"
+import { requireKnownPermissions } from "../outages/knownPermissions.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { Pipelines } from "./Pipelines.ts"
 
@@ -105,7 +105,7 @@ export interface Guards {
 const permitOf = (caller: Caller, target: GuardedTarget | undefined) => (run: Effect.Effect<any, StoreError, any>) => {
   if (target === undefined) return run
   const checked = permitted(caller, target, run)
-  return target.isApart === true ? Effect.andThen(requireKnownRights(needsOf(target)), checked) : checked
+  return target.isApart === true ? Effect.andThen(requireKnownPermissions(needsOf(target)), checked) : checked
 }
 
 const streamPermitOf =
@@ -114,7 +114,7 @@ const streamPermitOf =
     const checked = permittedStream(caller, target, run)
     // A stream reads a stored right for each chunk anyway, but nothing in it would notice that a login has ended.
     if (target.isApart !== true || caller._tag !== "EndUser") return checked
-    const known = requireKnownRights(needsOf(target))
+    const known = requireKnownPermissions(needsOf(target))
     return Stream.mapArrayEffect(checked, (elements) => Effect.as(known, elements))
   }
 

@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import { isDenial } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { Caller, currentCaller } from "../../auth/Caller.ts"
-import { requireRights } from "../../auth/permitted.ts"
+import { requirePermissions } from "../../auth/permitted.ts"
 import { ReachesRawStore } from "../../auth/rawStore.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 
@@ -58,6 +58,6 @@ export const ifReadable = (offers: (collection: string) => Effect.Effect<boolean
     if (!mayQuoteData(error) || (yield* seesDefects)) return true
     const name = StoreError.is(error) && "collection" in error.reason ? error.reason.collection : undefined
     if (name === undefined || !(yield* offers(name))) return false
-    const allowed = Effect.as(requireRights([{ kind: "collection", name, isWrite: false }]), true)
+    const allowed = Effect.as(requirePermissions([{ kind: "collection", name, isWrite: false }]), true)
     return yield* Effect.catchIf(allowed, isDenial, () => Effect.succeed(false))
   })

@@ -11,7 +11,7 @@ import { hasCode } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
-import { requireRights } from "../../auth/permitted.ts"
+import { requirePermissions } from "../../auth/permitted.ts"
 import type { Member, Place } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { outdated } from "../../protocol/calls/signatures.ts"
@@ -36,7 +36,7 @@ import { Upgraded } from "../net/Upgraded.ts"
 import { servicesOf } from "../partitions/partitionOf.ts"
 import type { PartitionWatch, PartitionWatches } from "../outages/PartitionWatch.ts"
 import { presentOf } from "../outages/presentOf.ts"
-import { LostStore, requireKnownRights } from "../outages/knownRights.ts"
+import { LostStore, requireKnownPermissions } from "../outages/knownPermissions.ts"
 import { JointRuns } from "./agreement.ts"
 import { Subscriber, type Surroundings } from "./Subscriber.ts"
 import { type Open, ServedQuery } from "./ServedQuery.ts"
@@ -280,9 +280,9 @@ export class LiveQueries {
     if (caller._tag === "Administrator" || this.ofProgress.has(served)) return undefined
     const needs = [{ kind: "function", name: served.name }] as const
     const lost = isApart ? Context.get(own, LostStore)() : undefined
-    if (isGranted(caller, needs)) return lost && requireKnownRights(needs)
+    if (isGranted(caller, needs)) return lost && requireKnownPermissions(needs)
     if (lost !== undefined) return Effect.fail(lost)
-    return Effect.catch(watch?.read(requireRights(needs)) ?? requireRights(needs), this.failForCaller)
+    return Effect.catch(watch?.read(requirePermissions(needs)) ?? requirePermissions(needs), this.failForCaller)
   }
 
   /**

@@ -12,7 +12,7 @@ import { type CoordinationDescription, type Tool } from "@weft/domain/internal/c
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
-import { requireRights, whileAllowed } from "../../auth/permitted.ts"
+import { requirePermissions, whileAllowed } from "../../auth/permitted.ts"
 import type { Latch, LockHandlers, Named, Served, SynchronizerHandlers } from "../../collections/locks/handlerTypes.ts"
 import { modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
 import { grantOf } from "./requestHandlers.ts"
@@ -56,7 +56,7 @@ const callsOf =
       }
     })
     const needs = [{ kind: "coordination", name }] as const
-    return waits ? whileAllowed(needs, call) : Effect.andThen(outsideTransactions(requireRights(needs)), call)
+    return waits ? whileAllowed(needs, call) : Effect.andThen(outsideTransactions(requirePermissions(needs)), call)
   }
 
 const lockHandlers = (description: Described, all: Coordination.Coordination<any>): LockHandlers => {

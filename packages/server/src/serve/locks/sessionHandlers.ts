@@ -18,9 +18,9 @@ import { invalidInput, storeError } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { callerOf, currentCaller } from "../../auth/Caller.ts"
 import { mayHold } from "../../auth/heldNeeds.ts"
-import { noRights } from "../../auth/needs.ts"
+import { noPermissions } from "../../auth/needs.ts"
 import { maxSessions, tooManySessions } from "../../auth/ownCells.ts"
-import { requireAnyRight, rightsOf } from "../../auth/permitted.ts"
+import { requireAnyPermission, permissionsOf } from "../../auth/permitted.ts"
 import type { Sessions } from "../../collections/locks/handlerTypes.ts"
 import * as Header from "../../protocol/calls/sessionHeaders.ts"
 import { FenceLost } from "../../protocol/protocolError.ts"
@@ -68,8 +68,8 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
     const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
     const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
     // Read the rights after the actions. Older rights could lack one that the user has just got and used.
-    const rights = Option.getOrElse(yield* rightsOf(caller), () => noRights)
-    if (!page.every(({ value }) => mayHold(rights, value))) return yield* ClientSessions.close(store, id)
+    const permissions = Option.getOrElse(yield* permissionsOf(caller), () => noPermissions)
+    if (!page.every(({ value }) => mayHold(permissions, value))) return yield* ClientSessions.close(store, id)
     if (page.length < actionsPerRead) return
     start = successor(page.at(-1)!.key)
   }
@@ -84,11 +84,11 @@ export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => 
   ),
   open: (name, leaseMillis) =>
     withId(name, (id) =>
-      ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))
+      ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyPermission, belowMaxSessions(store, id)))
     ),
   renew: (name, version) =>
     withId(name, (id) =>
-      requireAnyRight.pipe(
+      requireAnyPermission.pipe(
         Effect.andThen(closeIfForbidden(store, id)),
         Effect.andThen(ClientSessions.renew(store, id, version))
       )

@@ -12,8 +12,8 @@ import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
 import { denied, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
-import { covers, missingRight, type Need, stepsOf } from "../../auth/needs.ts"
-import { rightsOf, whileAllowed } from "../../auth/permitted.ts"
+import { covers, missingPermission, type Need, stepsOf } from "../../auth/needs.ts"
+import { permissionsOf, whileAllowed } from "../../auth/permitted.ts"
 import { currentCaller } from "../../auth/Caller.ts"
 import type { Claims, Served, TreeHandlers } from "../../collections/locks/handlerTypes.ts"
 import { grantOf } from "./requestHandlers.ts"
@@ -66,10 +66,10 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
   const visibility = Effect.gen(function* () {
     const caller = yield* currentCaller
     if (caller._tag === "Administrator") return () => true
-    const rights = Option.getOrUndefined(yield* rightsOf(caller))
-    const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
-    if (rights?.locks?.some(({ path }) => mayLock(stepsOf(path)))) return mayLock
-    return yield* denied(missingRight(caller.user, needOf([])), { code: "MissingRight" })
+    const permissions = Option.getOrUndefined(yield* permissionsOf(caller))
+    const mayLock = (path: ReadonlyArray<Part>) => permissions !== undefined && covers(permissions, needOf(path))
+    if (permissions?.locks?.some(({ path }) => mayLock(stepsOf(path)))) return mayLock
+    return yield* denied(missingPermission(caller.user, needOf([])), { code: "MissingRight" })
   })
 
   return {

@@ -12,7 +12,7 @@ import { type ServerCertificates, TlsTerminator } from "./tls.ts"
 export interface Credentials {
   /** Clients with one of these tokens may do everything. */
   readonly token?: Tokens.Accepted | undefined
-  /** The tokens of each user. Users may do what `Rights.rights` says, at first nothing. An empty list needs `token`. */
+  /** The tokens of each user. Users may do what `Permissions.permissions` says, at first nothing. An empty list needs `token`. */
   readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
   /** PEM strings. With `ca`, clients need a certificate that this authority has signed. */
   readonly tls?: ServerCertificates | undefined

@@ -51,7 +51,10 @@ export const login = Login.make({
     if (isLoginDown) return yield* Effect.tryPromise(() => Promise.reject(new TypeError("fetch failed")))
     return { user: cookies["user"]!, expiresAtMillis: (yield* Clock.currentTimeMillis) + loginMillis }
   }),
-  rights: { nobody: {}, default: { functions: [...Model.functionNames, ...Model.queryNames, "longRead", "longWrite"] } }
+  permissions: {
+    nobody: {},
+    default: { functions: [...Model.functionNames, ...Model.queryNames, "longRead", "longWrite"] }
+  }
 })
 
 const member = Effect.fnUntraced(function* (team: string, op = "") {

@@ -17,10 +17,10 @@ import * as Sessions from "@weft/domain/Sessions"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
-import { rights } from "../../../src/auth/Rights.ts"
+import { permissions } from "../../../src/auth/Permissions.ts"
 import { RandomNames } from "../../../src/client/calls/CallIds.ts"
 import * as Collections from "../../../src/Collections.ts"
-import { account, allRights, bank } from "./bank.ts"
+import { account, allPermissions, bank } from "./bank.ts"
 import { checkCalls, checkStreams } from "./check.ts"
 import { Cluster, serverNames } from "./Cluster.ts"
 import { layerConnection, sendAgain } from "./connection.ts"
@@ -125,7 +125,7 @@ class History implements Stage {
 
   private readonly setUp = Effect.gen({ self: this }, function* () {
     const { cluster, world } = this
-    yield* rights.setMany(this.users.map(({ host }) => [host.name, allRights] as const))
+    yield* permissions.setMany(this.users.map(({ host }) => [host.name, allPermissions] as const))
     for (const [cell, ref] of Object.entries({ note: bank.note, guarded: bank.guarded, account })) {
       const record = Stream.runForEach(ref.changes({ from: cluster.machine.version }), (change) => {
         if (!("value" in change)) return Effect.sync(() => world.violate(`the store has reported ${change._tag}`))

@@ -53,7 +53,7 @@ export class User {
   followsAgain = true
   /** Whether it has lost its token or its rights at some time, and when it last got its rights back. */
   wasRefused = false
-  rightsMillis = Number.NEGATIVE_INFINITY
+  permissionsMillis = Number.NEGATIVE_INFINITY
   private readonly world: World
   private readonly ledger: Ledger
   private readonly version: () => number
@@ -197,7 +197,7 @@ export class User {
   /** A holder may still run beside the next one only if it has stood still, or if the server has ended its session. */
   private mayOverlap(): boolean {
     const since = this.world.sim.elapsedMillis - leaseMillis
-    return !this.host.isRunning || this.host.wokeMillis > since || this.rightsMillis > since
+    return !this.host.isRunning || this.host.wokeMillis > since || this.permissionsMillis > since
   }
 
   private holding(of: string, rank: number, work: (hold: Hold) => Work): Work {

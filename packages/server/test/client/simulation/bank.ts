@@ -44,4 +44,4 @@ export const bank = {
 
 export const remote = Collections.remote(bank)
 
-export const allRights = { write: ["*"], functions: ["*"], locks: [{ tree: "locks", path: "/" }] }
+export const allPermissions = { write: ["*"], functions: ["*"], locks: [{ tree: "locks", path: "/" }] }

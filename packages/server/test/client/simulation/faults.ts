@@ -1,8 +1,8 @@
 /** The faults that last for a time. Each begins, waits, and heals. `Network.ts` has those of single messages. */
 import * as Effect from "effect/Effect"
 import type { Store } from "@weft/domain"
-import { rights } from "../../../src/auth/Rights.ts"
-import { allRights } from "./bank.ts"
+import { permissions } from "../../../src/auth/Permissions.ts"
+import { allPermissions } from "./bank.ts"
 import { type Cluster, serverNames } from "./Cluster.ts"
 import type { Hold } from "./Ledger.ts"
 import type { Network } from "./Network.ts"
@@ -106,11 +106,11 @@ const ofUsers: Record<string, Fault> = {
     }),
   "rights withdrawn": Effect.fnUntraced(function* ({ world }, { lasts, user }) {
     user.wasRefused = true
-    user.rightsMillis = Number.POSITIVE_INFINITY
-    yield* rights.set(user.host.name, {})
+    user.permissionsMillis = Number.POSITIVE_INFINITY
+    yield* permissions.set(user.host.name, {})
     yield* lasts
-    yield* rights.set(user.host.name, allRights)
-    user.rightsMillis = world.sim.elapsedMillis
+    yield* permissions.set(user.host.name, allPermissions)
+    user.permissionsMillis = world.sim.elapsedMillis
   })
 }
 

@@ -28,39 +28,43 @@ import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
 import { Access } from "./Access.ts"
 import { partsWithin } from "./keyRanges.ts"
-import { noRights } from "./needs.ts"
+import { noPermissions } from "./needs.ts"
 import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict } from "./ownCells.ts"
-import { rights } from "./Rights.ts"
+import { permissions } from "./Permissions.ts"
 import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 /**
  * The rights of a user, as the server has last read them. `version` is that of the cell with the rights: 0 if there is
  * no such cell, and -1 if the server has yet to read it.
  */
-interface KnownRights {
+interface KnownPermissions {
   readonly version: Version
   readonly access: Access
   /** The rights are known to be the same up to this version of the store. */
   sameUpTo: Version
 }
 
-const unknownRights = (user: string): KnownRights => ({ version: -1, access: new Access(user, noRights), sameUpTo: -1 })
+const unknownPermissions = (user: string): KnownPermissions => ({
+  version: -1,
+  access: new Access(user, noPermissions),
+  sameUpTo: -1
+})
 
 /**
  * Returns `backend` as `user` may use it. `store` is opened on the same backend, and is used to read the user's rights.
  */
-export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): ServedWrapper => {
+export const withPermissions = (backend: Backend["Service"], store: Store.Shape, user: string): ServedWrapper => {
   /** The key of the user's rights in the store. */
-  const rightsKey = encode([rights.name, true, user])
-  let known = unknownRights(user)
+  const permissionsKey = encode([permissions.name, true, user])
+  let known = unknownPermissions(user)
 
   // Reads the present rights. The web page calls this store from within transactions, which this read must not join.
-  const latest = Effect.map(rights.getVersioned(user), (found) => {
+  const latest = Effect.map(permissions.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
       known = {
         version,
-        access: new Access(user, Option.isSome(found) ? found.value.value : noRights),
+        access: new Access(user, Option.isSome(found) ? found.value.value : noPermissions),
         sameUpTo: version
       }
     }
@@ -76,7 +80,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       // A turn makes other writers wait, so check it against the present rights. A user without the right gets no turn,
       // but still gets its read.
       const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
-      const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, rightsKey] })
+      const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, permissionsKey] })
       const cells = reply.cells.slice(0, -1)
       // The read has also fetched the cell with the rights. If that is unchanged, `known` is still right. A read of an
       // older version (`at`) proves nothing about the present rights, so then they are always read again.
@@ -101,7 +105,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       const checked = verdicts.map((verdict, i) => {
         if (verdict._tag !== "Allowed") return withoutEffect(requests[i]!)
         const { request } = verdict
-        return request.seal ? request : { ...request, reads: [...request.reads, { key: rightsKey, version }] }
+        return request.seal ? request : { ...request, reads: [...request.reads, { key: permissionsKey, version }] }
       })
       const replies = yield* backend.commit(checked)
       return replies.map((reply, i) => answer(requests[i]!, reply, verdicts[i]!))
@@ -121,8 +125,8 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       return { _tag: "Refused", reason: "Denied", key, message: deniedWrite(user, key, known.access.mayRead(key)) }
     }
     if (reply._tag !== "Conflict") return reply
-    const keys = reply.keys.filter(({ key }) => key !== rightsKey)
-    if (keys.length < reply.keys.length) known = unknownRights(user)
+    const keys = reply.keys.filter(({ key }) => key !== permissionsKey)
+    if (keys.length < reply.keys.length) known = unknownPermissions(user)
     return { ...reply, keys }
   }
 
@@ -130,8 +134,8 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
     capabilities: { ...backend.capabilities, user },
     read,
     commit,
-    changes: readableChanges(backend, user, rightsKey, latest),
-    recentKeys: (from, to, channels) => readableKeys(backend, rightsKey, known, from, to, channels),
+    changes: readableChanges(backend, user, permissionsKey, latest),
+    recentKeys: (from, to, channels) => readableKeys(backend, permissionsKey, known, from, to, channels),
     // Only an administrator may begin an epoch.
     raiseEpoch: undefined,
     outcome: (id) => backend.outcome(id)
@@ -180,8 +184,8 @@ const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => (
  */
 const readableKeys = (
   backend: Backend["Service"],
-  rightsKey: Key,
-  known: KnownRights,
+  permissionsKey: Key,
+  known: KnownPermissions,
   from: Version,
   to: Version,
   channels: ReadonlyArray<Channel> | undefined
@@ -191,8 +195,8 @@ const readableKeys = (
   // `known` is only certain up to `sameUpTo`, and the client may ask for a later `from`. So also look at the commits in
   // between, for a change of the rights.
   const first = Math.min(from, sameUpTo)
-  const commits = recentKeysOf(backend)(first, to, channels && [...channels, prefixOf(rightsKey)])
-  if (commits.length === 0 || commits.some((keys) => keys.includes(rightsKey))) return []
+  const commits = recentKeysOf(backend)(first, to, channels && [...channels, prefixOf(permissionsKey)])
+  if (commits.length === 0 || commits.some((keys) => keys.includes(permissionsKey))) return []
   known.sameUpTo = Math.max(sameUpTo, to)
   return commits.slice(from - first).map((keys) => keys.filter((key) => access.mayRead(key)))
 }
@@ -204,8 +208,8 @@ const readableKeys = (
 const readableChanges = (
   backend: Backend["Service"],
   user: string,
-  rightsKey: Key,
-  latest: Effect.Effect<KnownRights, StoreError.StoreError>
+  permissionsKey: Key,
+  latest: Effect.Effect<KnownPermissions, StoreError.StoreError>
 ): Backend["Service"]["changes"] => {
   /**
    * `changedAt` is the version of the last change of the rights that this stream has seen. It is needed if the rights
@@ -221,13 +225,13 @@ const readableChanges = (
         let from = request.from
         const ranges = [
           ...(asked.length > 0 ? asked.flatMap((range) => partsWithin(access.readable, range)) : access.readable),
-          { start: rightsKey, end: prefixEnd(rightsKey) }
+          { start: permissionsKey, end: prefixEnd(permissionsKey) }
         ]
         let met = changedAt
         const isUpToDate = (change: Change): boolean => {
-          const isOfRights = change._tag === "Commit" && change.changes.some(({ key }) => key === rightsKey)
-          if (isOfRights) met = change.version
-          return !isOfRights || change.version <= version
+          const isOfPermissions = change._tag === "Commit" && change.changes.some(({ key }) => key === permissionsKey)
+          if (isOfPermissions) met = change.version
+          return !isOfPermissions || change.version <= version
         }
         // Earlier rights may have hidden changes since `from`. A client that keeps a snapshot or follows the queue of a
         // lock by this stream would conclude that nothing has changed. So the stream begins with a gap.
@@ -239,7 +243,7 @@ const readableChanges = (
           // The rights may have changed during a gap, so subscribe again after one.
           Stream.takeUntil((change) => change._tag === "Gap"),
           Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
-          Stream.map((change) => withoutKey(change, rightsKey)),
+          Stream.map((change) => withoutKey(change, permissionsKey)),
           Stream.prepend(gaps),
           Stream.concat(Stream.suspend(() => changes({ ...request, from }, met)))
         )
@@ -313,9 +317,12 @@ const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
   [SystemKeys.perCollection.inbox, ["the inboxes of all queues at once", "Name a queue that you may read"]]
 ])
 
-const denied = (user: string, key: Key, right = "the right"): StoreError.Denied => {
+const denied = (user: string, key: Key, permission = "the right"): StoreError.Denied => {
   const [, ofSystem] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
-  const [what, advice] = wholeRanges.get(key) ?? [formatEntry(key), ofSystem ?? `Ask an administrator for ${right}`]
+  const [what, advice] = wholeRanges.get(key) ?? [
+    formatEntry(key),
+    ofSystem ?? `Ask an administrator for ${permission}`
+  ]
   return new StoreError.Denied({
     message: `User ${JSON.stringify(user)} may not use ${what}. Nothing was read or written. ${advice}`,
     key

@@ -15,7 +15,7 @@ export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/
  * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that store
  * that the caller has these rights. It can't for stored rights, and must ask whether a login still holds.
  */
-export const requireKnownRights = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+export const requireKnownPermissions = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.withFiber((fiber) => {
     const [caller, lost] = [callerOf(fiber), fiber.getRef(LostStore)()]
     if (lost === undefined || caller._tag === "Administrator") return Effect.void

@@ -1,5 +1,5 @@
 /**
- * Defines the two collections in which a server keeps the rights of its users and its audit log. `../Rights.ts` exports
+ * Defines the two collections in which a server keeps the rights of its users and its audit log. `../Permissions.ts` exports
  * the public part.
  */
 import * as Schema from "effect/Schema"
@@ -9,7 +9,7 @@ import * as DTopic from "@weft/domain/DTopic"
 import { Entry, reserved } from "./needs.ts"
 
 /** The rights of each user, by name. A user without an entry may do nothing. */
-export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
+export const permissions: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
   partitionBy: "local",
   key: Schema.String,
   value: Entry

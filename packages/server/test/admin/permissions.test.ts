@@ -11,7 +11,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreError } from "@weft/domain/StoreError"
 import { type LoginOptions, makeLogin } from "../../src/admin/login.ts"
 import { Authenticator } from "../../src/auth/Authenticator.ts"
-import { audit, rights } from "../../src/auth/Rights.ts"
+import { audit, permissions } from "../../src/auth/Permissions.ts"
 import * as Page from "../../src/Page.ts"
 import { loggedIn, served } from "./servedPage.ts"
 
@@ -50,7 +50,7 @@ const note = (admin: Admin) => Effect.map(admin["Admin.entry"]({ collection: "no
 
 it.live("a user sees and changes on the page only what its rights allow", () =>
   Effect.gen(function* () {
-    yield* Effect.andThen(fill, rights.set("ada", { read: ["mails", "notes"] }))
+    yield* Effect.andThen(fill, permissions.set("ada", { read: ["mails", "notes"] }))
     const reporting = Store.layer(Layer.effect(Backend, Backend), { reportMillis: 10_000 })
     const other = DJobs.make("secret runs", { value: Schema.String })
     yield* Effect.provide(
@@ -79,10 +79,10 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
     assert.isDefined(readOnly)
     yield* assertDenied([
       ...changes(ada, version),
-      ...["secret items", "missing", rights.name].map((collection) =>
+      ...["secret items", "missing", permissions.name].map((collection) =>
         ada["Admin.rows"]({ collection, section: "waiting" })
       ),
-      ada["Admin.searchEntries"]({ collection: rights.name, text: "ada" }),
+      ada["Admin.searchEntries"]({ collection: permissions.name, text: "ada" }),
       ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),
       ada["Admin.jobs"]({ queue: "secret jobs", list: "waiting" }),
       ada["Admin.history"]({ afterMillis: 0 }),
@@ -91,7 +91,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
       Stream.runHead(ada["Admin.overview"]({ past: 1 }))
     ])
 
-    yield* rights.set("ada", { write: ["mails", "notes"], locks: [{ path: "/secret" }] })
+    yield* permissions.set("ada", { write: ["mails", "notes"], locks: [{ path: "/secret" }] })
     yield* Effect.all(changes(ada, version))
     assert.strictEqual((yield* ada["Admin.locks"]()).total, 1)
     assert.deepStrictEqual(
@@ -100,7 +100,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
     )
     const { session } = (yield* root["Admin.locks"]()).requests[0]!
     yield* assertDenied([ada["Admin.endSession"]({ session: session! })])
-    yield* rights.remove("ada")
+    yield* permissions.remove("ada")
     yield* assertDenied([note(ada)])
   }).pipe(Effect.scoped, Effect.provide(served({ token, users, audit: true })))
 )

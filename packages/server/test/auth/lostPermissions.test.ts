@@ -16,7 +16,7 @@ import * as Sessions from "@weft/domain/Sessions"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { until } from "@weft/domain/test/until"
-import { rights } from "../../src/auth/Rights.ts"
+import { permissions } from "../../src/auth/Permissions.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as Tcp from "../../src/Tcp.ts"
@@ -64,14 +64,14 @@ describe("a user who loses its right while it waits", () => {
       Effect.gen(function* () {
         const servers = yield* twoServers(local, { token, users: { ada } })
         const { use } = yield* servers.client({ token: ada })
-        yield* servers.local(rights.set("ada", { read: [], write: ["*"] }))
+        yield* servers.local(permissions.set("ada", { read: [], write: ["*"] }))
         const seen: Array<unknown> = []
         const received = Effect.forever(receive((item) => Effect.sync(() => void seen.push(item))))
         const fiber = yield* Effect.forkChild(use(Effect.flip(received)))
         yield* until(Effect.delay(servers.local(put("public")), 20), () => seen.length > 0)
         // The last wait is likely to have begun then. The result is the same if it has not.
         yield* Effect.sleep(50)
-        const narrowed = rights.set("ada", { read: [], write: ["other"] })
+        const narrowed = permissions.set("ada", { read: [], write: ["other"] })
         yield* servers.local(Tx.transact(Effect.andThen(put("classified"), narrowed)))
         expect(String(yield* Fiber.join(fiber))).toMatch(/Denied|the lease is over/)
         expect(JSON.stringify(seen)).not.toContain("classified")
@@ -92,8 +92,8 @@ const ownServer = Effect.fnUntraced(function* (leaseMillis: number) {
   const connection = Tcp.layerClient({ port: "port" in address ? address.port : 0, token: ada })
   const client = Layer.provide(Collections.layerRemote(local), [connection, Layer.succeed(Sessions.Lease, leaseMillis)])
   const direct = Effect.provideContext(store)
-  yield* direct(rights.set("ada", { read: [], write: ["*"], locks: [{ path: "/" }], functions: ["*"] }))
-  const narrow = direct(rights.set("ada", { read: [], write: ["other"] }))
+  yield* direct(permissions.set("ada", { read: [], write: ["*"], locks: [{ path: "/" }], functions: ["*"] }))
+  const narrow = direct(permissions.set("ada", { read: [], write: ["other"] }))
   return { direct, narrow, use: Effect.provideContext(yield* Layer.build(client)) }
 })
 
@@ -129,7 +129,7 @@ describe("a user who loses its right while it holds something", () => {
         const servers = yield* twoServers(local, { token, users })
         const hold = Effect.fnUntraced(function* (user: keyof typeof users, count: number) {
           const { use } = yield* servers.client({ token: users[user], leaseMillis: 600_000 })
-          yield* servers.local(rights.set(user, { read: [], write: ["*"] }))
+          yield* servers.local(permissions.set(user, { read: [], write: ["*"] }))
           yield* servers.local(local.queue.offerAll(Array.from({ length: count }, () => user)))
           let held = 0
           const keep = queue.process(() =>
@@ -142,7 +142,7 @@ describe("a user who loses its right while it holds something", () => {
           yield* until(() => held === count)
         })
         yield* Effect.andThen(hold("ada", 260), hold("zoe", 1))
-        yield* servers.local(rights.remove("zoe"))
+        yield* servers.local(permissions.remove("zoe"))
         expect(yield* servers.local(local.queue.take)).toBe("zoe")
       })
     ))

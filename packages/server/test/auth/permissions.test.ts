@@ -18,7 +18,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Access } from "../../src/auth/Access.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import { audit, rights } from "../../src/auth/Rights.ts"
+import { audit, permissions } from "../../src/auth/Permissions.ts"
 import { run, serve } from "../support/served.ts"
 
 const token = Redacted.make("administrator")
@@ -68,7 +68,7 @@ describe("a user", () => {
         const find = indexed.by.price.get(3)
         const errorOf = (program: Effect.Effect<unknown, StoreError, Store>) =>
           Effect.map(Effect.flip(as("ada", program)), ({ reason }) => `${reason._tag}: ${reason.message}`)
-        yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
+        yield* as("admin", permissions.set("ada", { read: ["prices"], write: [] }))
         yield* as("admin", prices.set("tea", 3))
         expect(yield* as("ada", indexed.size)).toBe(1)
         expect(yield* errorOf(find)).toMatch(/^Denied: An index of "prices" is not up to date/)
@@ -77,7 +77,7 @@ describe("a user", () => {
         yield* as("admin", Effect.all([prices.set("tea", 4), prices.set("coffee", 3)]))
         for (const read of [find, Tx.transact(find)]) expect(yield* as("ada", read)).toEqual([["coffee", 3]])
         expect(yield* errorOf(indexed.set("tea", 5))).toMatch(/may not use "prices" \(key "tea"\).*right to write$/)
-        yield* as("admin", rights.remove("ada"))
+        yield* as("admin", permissions.remove("ada"))
         expect(yield* errorOf(find)).toContain("may not use")
       })
     ))
@@ -88,14 +88,14 @@ describe("a user", () => {
         const { as } = yield* served()
         const totals = { all: { key: Schema.Null, of: () => [null], sum: (price: number) => price } }
         const { all } = DMap.indexed("prices", { key: Schema.String, value: Schema.Int, totals }).totals
-        yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
+        yield* as("admin", permissions.set("ada", { read: ["prices"], write: [] }))
         yield* as("admin", prices.set("tea", 3))
         yield* denied(as("ada", all.get(null)))
         yield* as("admin", Effect.andThen(all.get(null), prices.set("coffee", 4)))
         expect(yield* as("ada", all.get(null))).toEqual({ count: 2, sum: 7 })
         yield* as("admin", prices.removeMany(["coffee", "tea"]))
         expect(yield* as("ada", all.entries())).toEqual([])
-        yield* as("admin", rights.remove("ada"))
+        yield* as("admin", permissions.remove("ada"))
         yield* denied(as("ada", all.get(null)))
       })
     ))
@@ -108,7 +108,7 @@ describe("a user", () => {
         yield* as("ada", Effect.all([denied(prices.get("tea")), denied(orders.take), denied(total.increment)]))
         yield* as("ada", denied(Lock.write("/desk").withLock(Effect.void)))
 
-        yield* as("admin", rights.set("ada", { read: ["price*"], write: ["orders"] }))
+        yield* as("admin", permissions.set("ada", { read: ["price*"], write: ["orders"] }))
         yield* as(
           "ada",
           Effect.gen(function* () {
@@ -131,14 +131,14 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
-        yield* as("admin", rights.set("ada", { read: ["*"], write: ["*", "weft.rights", "weft.*"] }))
+        yield* as("admin", permissions.set("ada", { read: ["*"], write: ["*", "weft.rights", "weft.*"] }))
         yield* as(
           "ada",
           Effect.gen(function* () {
             yield* secret.set("43")
-            yield* denied(rights.get("ada"))
-            yield* denied(rights.set("ada", { read: [], write: [] }))
-            yield* denied(rights.clear)
+            yield* denied(permissions.get("ada"))
+            yield* denied(permissions.set("ada", { read: [], write: [] }))
+            yield* denied(permissions.clear)
           })
         )
       })
@@ -148,7 +148,7 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as, backend } = yield* served()
-        yield* as("admin", rights.set("ada", { read: [], write: ["orders"] }))
+        yield* as("admin", permissions.set("ada", { read: [], write: ["orders"] }))
         const victim = encode(["secret", true])
         const order = (keys: ReadonlyArray<string>) => {
           const key = cleanupPrefix("ada/a session that has ended") + encode(["x"])
@@ -164,7 +164,7 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as, backend } = yield* served()
-        yield* as("admin", rights.set("ada", { read: ["total"], write: [] }))
+        yield* as("admin", permissions.set("ada", { read: ["total"], write: [] }))
         yield* as(
           "admin",
           Effect.gen(function* () {
@@ -194,7 +194,10 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
-        yield* as("admin", Effect.andThen(rights.set("ada", { read: [], write: ["prices"] }), prices.set("tea", 3)))
+        yield* as(
+          "admin",
+          Effect.andThen(permissions.set("ada", { read: [], write: ["prices"] }), prices.set("tea", 3))
+        )
         const seen = yield* as(
           "ada",
           Effect.andThen(prices.set("tea", 4), Stream.runCollect(Stream.take(prices.changes({ from: 0 }), 2)))
@@ -207,7 +210,7 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
-        yield* as("admin", rights.set("ada", { read: [], write: ["orders", "jobs"], locks: [{ path: "/desk" }] }))
+        yield* as("admin", permissions.set("ada", { read: [], write: ["orders", "jobs"], locks: [{ path: "/desk" }] }))
         const jobs = DJobs.make("jobs", { value: Schema.String })
         const done = as(
           "ada",
@@ -233,12 +236,12 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
-        yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
+        yield* as("admin", permissions.set("ada", { read: ["prices"], write: [] }))
         const seen = yield* as("ada", Stream.runCollect(Stream.take(prices.changes({ from: 0 }), 2))).pipe(
           Effect.forkChild
         )
         yield* as("admin", Effect.all([secret.set("44"), prices.set("tea", 3)]))
-        yield* as("admin", rights.set("ada", { read: ["prices", "orders"], write: [] }))
+        yield* as("admin", permissions.set("ada", { read: ["prices", "orders"], write: [] }))
         yield* as("admin", prices.set("tea", 4))
         expect((yield* Fiber.join(seen)).map(({ _tag }) => _tag)).toEqual(["Added", "Updated"])
         yield* as("ada", denied(Stream.runDrain(Store.changes({ ranges: [{ start: "", end: "\xff" }] }))))
@@ -250,7 +253,7 @@ it("no commit counts after the one that took the right away", () =>
   run(
     Effect.gen(function* () {
       const { as } = yield* served()
-      const mayCount = rights.set("ada", { read: [], write: ["total"] })
+      const mayCount = permissions.set("ada", { read: [], write: ["total"] })
       for (let round = 0; round < (isFullScale ? 50 : 3); round++) {
         yield* as("admin", mayCount)
         let acknowledged = yield* as("admin", total.get)
@@ -263,7 +266,7 @@ it("no commit counts after the one that took the right away", () =>
         const work = yield* Effect.forkChild(Effect.exit(as("ada", four)))
         yield* Effect.sleep(10 + round)
         // The number at the moment at which the right ends.
-        const last = yield* as("admin", Tx.transact(Effect.andThen(rights.remove("ada"), total.get)))
+        const last = yield* as("admin", Tx.transact(Effect.andThen(permissions.remove("ada"), total.get)))
         const end = yield* Fiber.join(work)
         expect(String(end)).toContain("Denied")
         expect(yield* as("admin", total.get)).toBe(last)
@@ -276,11 +279,11 @@ it("a commit that reads nothing is refused, too, if its right has ended since th
   run(
     Effect.gen(function* () {
       const { as, backend } = yield* served()
-      yield* as("admin", Effect.andThen(total.increment, rights.set("ada", { read: [], write: ["total"] })))
+      yield* as("admin", Effect.andThen(total.increment, permissions.set("ada", { read: [], write: ["total"] })))
       yield* Effect.gen(function* () {
         const write = { _tag: "Add", key: encode(["total", true]), delta: 1 } as const
         expect(yield* commit(1, write)).toMatchObject({ _tag: "Committed" })
-        yield* as("admin", rights.remove("ada"))
+        yield* as("admin", permissions.remove("ada"))
         expect(yield* commit(2, write)).toMatchObject({ _tag: "Conflict" })
         expect(yield* commit(3, write)).toMatchObject({ _tag: "Refused", reason: "Denied" })
         // A copy of the commit that took effect.
@@ -294,7 +297,7 @@ it("the audit has every change of a collection, with the user who made it", () =
   run(
     Effect.gen(function* () {
       const { as } = yield* served({ audit: true })
-      yield* as("admin", rights.set("ada", { read: [], write: ["orders"] }))
+      yield* as("admin", permissions.set("ada", { read: [], write: ["orders"] }))
       yield* as("ada", Effect.andThen(orders.offer("one"), orders.take))
       yield* as("admin", Tx.transact(Effect.andThen(prices.set("tea", 3), total.increment)))
       const found = yield* as("admin", audit.values({ limit: 1_000 }))
@@ -312,7 +315,7 @@ it("the audit also tells of a range that begins or ends in another collection", 
   run(
     Effect.gen(function* () {
       const { as, backend } = yield* served({ audit: true })
-      yield* as("admin", rights.set("ada", { read: [], write: ["stock-*"] }))
+      yield* as("admin", permissions.set("ada", { read: [], write: ["stock-*"] }))
       const [a, b] = [encode(["stock-a"]), encode(["stock-b"])]
       const ranges = [
         [a, prefixEnd(a)],

@@ -3,7 +3,7 @@
  * store, which only administrators can use.
  *
  * ```ts
- * yield* Rights.rights.set("shop", { read: ["prices"], write: ["orders", "stock*"] })
+ * yield* Permissions.permissions.set("shop", { read: ["prices"], write: ["orders", "stock*"] })
  * ```
  *
  * The server checks the rights within each commit. So a right that was taken away ends with the next commit. The end
@@ -15,10 +15,10 @@ import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 import { nobody } from "./auth/needs.ts"
 
 export { Entry } from "./auth/needs.ts"
-export { audit, Commit, rights } from "./auth/Rights.ts"
+export { audit, Commit, permissions } from "./auth/Permissions.ts"
 
 /**
- * The name of the user who calls a function or a query, as in `rights`. That of an end user begins with `login:`. Fails
+ * The name of the user who calls a function or a query, as in `permissions`. That of an end user begins with `login:`. Fails
  * with `Unauthenticated` if no user calls: a visitor without a login, a client of a server without users, or an administrator.
  *
  * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
