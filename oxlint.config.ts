@@ -52,7 +52,7 @@ const dependenciesOf = (home: string, more: ReadonlyArray<string> = []): Ban =>
   )
 
 const otherPackage: Ban = {
-  regex: "^(\\.\\./)+((packages|apps)/)?(domain|raft|backends|tuplespace|server|demo)/(src|testing|test|page)/",
+  regex: "^(\\.\\./)+((packages|apps)/)?(domain|raft|backends|tuplespace|server|demo)/(src|testing|test|dashboard)/",
   message: "Import another package by one of its exports."
 }
 const tests: Ban = { regex: "^((\\.\\./)+|@weft/\\w+/)test/", message: "Published code must not import test/." }
@@ -91,7 +91,7 @@ const packageRules = (home: string): Array<OxlintOverride> => [
     [`${home}/testing/**`],
     [dependenciesOf(home, ["node:", "vitest", "@effect/vitest"]), otherPackage, tests]
   ),
-  banImports([`${home}/page/**`], [dependenciesOf(home, ["preact", "rolldown", "uplot"]), otherPackage, tests]),
+  banImports([`${home}/dashboard/**`], [dependenciesOf(home, ["preact", "rolldown", "uplot"]), otherPackage, tests]),
   ...coreRules(home)
 ]
 

@@ -17,7 +17,7 @@ const published = /^packages\/\w+\/src\//
 
 /** The code that stores times, or compares them with stored ones. */
 const usesStoredTimes =
-  /^packages\/(domain\/src\/(admin|effect|partitions|work|data\/(?!sessions)\w+|stm\/(client|commits|contention|engine|kernel|memory|reads|sql|waiting))|server\/(page|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
+  /^packages\/(domain\/src\/(admin|effect|partitions|work|data\/(?!sessions)\w+|stm\/(client|commits|contention|engine|kernel|memory|reads|sql|waiting))|server\/(dashboard|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
 
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =

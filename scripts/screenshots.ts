@@ -140,13 +140,13 @@ const photograph = async (browser: Browser, url: string): Promise<ReadonlyArray<
       await sleep(300)
       if (await page.evaluate("document.documentElement.scrollWidth > innerWidth"))
         wrong.push(`${name}: ${view} is too wide`)
-      await page.screenshot({ path: join(folder, `page-${name}-${view}.png`) })
+      await page.screenshot({ path: join(folder, `dashboard-${name}-${view}.png`) })
     }
   }
   return wrong
 }
 
-const directory = mkdtempSync(join(tmpdir(), "weft-page-"))
+const directory = mkdtempSync(join(tmpdir(), "weft-dashboard-"))
 mkdirSync(folder, { recursive: true })
 const servers = await startServers(directory)
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] })

@@ -9,7 +9,7 @@
 import { runProgram } from "./programs.ts"
 
 /** The code of web pages has other options and libraries. */
-const webProjects = ["packages/server/page", "apps/billing/web", "test/board/web"]
+const webProjects = ["packages/server/dashboard", "apps/billing/web", "test/board/web"]
 
 const passes = (compiler: string, project: string): boolean =>
   runProgram(compiler, ["-p", project, "--checkers", "1"], { stdio: "inherit" }).status === 0

@@ -5,7 +5,7 @@
 import { readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { build } from "esbuild"
-import { bundle } from "../../packages/server/page/bundle.ts"
+import { bundle } from "../../packages/server/dashboard/bundle.ts"
 import { root } from "../files.ts"
 
 /** Each has a module `NAMECode.ts` beside it, which exports `workerCode`. */
@@ -44,7 +44,11 @@ export const embed = async (staged: string): Promise<void> => {
     const script = await scriptOf(join(root, "packages", name, `${path}.ts`))
     replace(name, `${path}Code`, `export const workerCode = ${JSON.stringify(script)}`)
   }
-  replace("server", "src/admin/builtPage", `export const builtPage = async () => (${JSON.stringify(await bundle())})`)
+  replace(
+    "server",
+    "src/admin/builtDashboard",
+    `export const builtDashboard = async () => (${JSON.stringify(await bundle())})`
+  )
   for (const [name, contained] of Object.entries(licenses)) {
     const texts = contained.map((each) => `${each}\n\n${readFileSync(join(root, "node_modules", each, "LICENSE"))}`)
     writeFileSync(join(staged, name, "dist", "LICENSES"), texts.join("\n\n"))

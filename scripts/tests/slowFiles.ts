@@ -25,7 +25,7 @@ const general = new Set(
 )
 
 /** Subjects that have a second name among the tests. */
-const otherNames: Readonly<Record<string, string>> = { tuplespace: "tuples", stm: "engine", page: "browser" }
+const otherNames: Readonly<Record<string, string>> = { tuplespace: "tuples", stm: "engine", dashboard: "browser" }
 
 const testsOfPath = (path: string, files: ReadonlyArray<string>): ReadonlyArray<string> => {
   if (path.endsWith(".test.ts")) return [path]

@@ -49,7 +49,7 @@ const start = async (project: "half" | "whole", store: string) => {
   const env = {
     ...process.env,
     WEFT_STORE: store,
-    PAGE_TOKEN: undefined,
+    DASHBOARD_TOKEN: undefined,
     API_TOKEN: "staff",
     HOST: "127.0.0.1",
     PORT: "0"

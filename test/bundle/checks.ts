@@ -10,7 +10,7 @@ import { banner, type Expected, Project } from "./Project.ts"
 const ok = /^ok$/
 
 /** The parts of `program.ts`. */
-const parts = ["memory", "file", "integrity", "raft", "served", "page", "worker-threads", "worker-processes"]
+const parts = ["memory", "file", "integrity", "raft", "served", "dashboard", "worker-threads", "worker-processes"]
 
 const formats: Readonly<Record<string, BuildOptions>> = {
   ESM: { format: "esm", banner },

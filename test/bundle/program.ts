@@ -12,7 +12,7 @@ import * as Backends from "@weft/backends/Backends"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as FileMaintenance from "@weft/backends/internal/FileMaintenance"
 import * as Monitoring from "@weft/server/Monitoring"
-import * as Page from "@weft/server/Page"
+import * as Dashboard from "@weft/server/Dashboard"
 import * as StoreServer from "@weft/server/StoreServer"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -70,12 +70,12 @@ const parts: Readonly<Record<string, Effect.Effect<unknown, unknown>>> = {
     const server = Context.get(yield* Layer.build(StoreServer.layer({ port: 0 })), SocketServer)
     yield* workOn(`weft://127.0.0.1:${portOf(server)}`)
   }).pipe(Effect.scoped, Effect.provide(Backends.layer("memory"))),
-  page: Effect.gen(function* () {
-    const server = Context.get(yield* Layer.build(Monitoring.layer({ port: 0 }, Page.routes())), HttpServer)
+  dashboard: Effect.gen(function* () {
+    const server = Context.get(yield* Layer.build(Monitoring.layer({ port: 0 }, Dashboard.routes())), HttpServer)
     const text = (path: string) =>
       Effect.promise(async () => (await fetch(`http://127.0.0.1:${portOf(server)}${path}`)).text())
     assert.match(yield* text("/"), /<style>/)
-    const script = yield* text("/page.js")
+    const script = yield* text("/dashboard.js")
     assert.ok(script.length > 10_000, `the script is: ${script}`)
   }).pipe(Effect.scoped, Effect.provide(Backends.layer("memory"))),
   "worker-threads": workersIn(WorkerPlaces.threads),

@@ -246,7 +246,7 @@ export const features: ReadonlyArray<Feature> = [
 export const others: Record<string, string> = {
   "It is a place in places.ts, or the Layer of one.": "StoreServer Tcp Client Worker Workers",
   "It makes a Layer or a backend, which code does not call.": `
-    Backend BrowserClient RemoteStore Monitoring Page WeftCluster`,
+    Backend BrowserClient RemoteStore Monitoring Dashboard WeftCluster`,
   "It has values, types or settings, and no operation on a store.": `
     Api Key Paging RetryPolicy Sessions StoreError Tokens TupleSpace WorkerPlaces`,
   "It uses no store of its caller.": "FenceVerifier JobThreads LocalLock LocalTupleSpace Members WorkerHost",

@@ -16,7 +16,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { query } from "../../packages/backends/test/services/postgres.ts"
 import { maxRows } from "../../packages/domain/src/work/jobs/inbox/Inbox.ts"
-import { client, served } from "../../packages/server/test/admin/servedPage.ts"
+import { client, served } from "../../packages/server/test/admin/servedDashboard.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })

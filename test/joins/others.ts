@@ -38,7 +38,7 @@ export const others: Record<string, string> = {
     Lock.read Lock.render Lock.request Lock.write Locks.make Locks.table Login.make Members.make
     MemoryLogStorage.layer Migrations.migration Migrations.migrationBack Monitoring.layer Monitoring.layerTraces
     Move.Places Namespaces.Service Objects.counter Objects.dict Objects.list Objects.priorityQueue Objects.queue
-    Objects.set Page.routes Paging.initial Paging.loadMore Paging.page Paging.payload Paging.update Partitions.Service
+    Objects.set Dashboard.routes Paging.initial Paging.loadMore Paging.page Paging.payload Paging.update Partitions.Service
     Partitions.indexOf PostgresBackend.layer PostgresBackend.make RaftBackend.layer RaftBackend.make RaftNode.make
     RedisBackend.layer RedisBackend.make RemoteStore.AddressSettings RemoteStore.layer RemoteStore.layerConnection
     Replicated.define Replicated.inChunks Replicated.layer Replicated.make Replicated.since ReplicatedThread.layer

@@ -14,7 +14,7 @@ import { expect, it, onTestFinished } from "vitest"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import { Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
-import * as Page from "@weft/server/Page"
+import * as Dashboard from "@weft/server/Dashboard"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis } from "@weft/domain/test/patience"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -55,7 +55,7 @@ const runRefunds = (count: number, handler: Effect.Effect<void, string>) =>
 const start = async (failsMillis: number) => {
   const postgres = await startPostgres()
   onTestFinished(() => postgres.remove())
-  const routes = Page.routes({ token: Redacted.make("on call") })
+  const routes = Dashboard.routes({ token: Redacted.make("on call") })
   const http = HttpRouter.serve(routes, { disableLogger: true, disableListenLog: true }).pipe(
     Layer.provideMerge(NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 })),
     Layer.merge(Store.layer(Layer.effect(Backend, Backend))),

@@ -12,7 +12,7 @@ import * as InprocBackend from "@weft/backends/InprocBackend"
 import { Move, Namespaces, Store } from "@weft/domain"
 import { Api, ServerFunction, ServerQuery } from "@weft/server"
 import * as BrowserClient from "@weft/server/BrowserClient"
-import * as Page from "@weft/server/Page"
+import * as Dashboard from "@weft/server/Dashboard"
 import * as StoreServer from "@weft/server/StoreServer"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
@@ -141,7 +141,7 @@ test("the open page of a removed tenant gets a final error, and its server write
     backend,
     layer: Layer.merge(
       StoreServer.layerRoute({ open, list }, { path: "/:tenant/weft", allowAnyone: true }),
-      Page.routes({ path: "/acme/page", token: Redacted.make("a token that is long enough for the page") })
+      Dashboard.routes({ path: "/acme/dashboard", token: Redacted.make("a token that is long enough for the page") })
     ).pipe(Layer.provideMerge(HttpRouter.layer))
   }) {}
   const serve = Effect.flatMap(HttpRouter.params, ({ tenant = "" }) =>
@@ -170,7 +170,7 @@ test("the open page of a removed tenant gets a final error, and its server write
   })
   const visit = Effect.gen(function* () {
     const { port } = (yield* HttpServer.HttpServer).address as { port: number }
-    const rpc = `http://127.0.0.1:${port}/acme/page/rpc`
+    const rpc = `http://127.0.0.1:${port}/acme/dashboard/rpc`
     const status = Effect.promise(async () => (await fetch(rpc, { method: "POST" })).status)
     yield* Tenants.create("acme")
     // The page of the tenant answers, and wants a login.

@@ -9,7 +9,7 @@ import { apiRoutes } from "./api.ts"
 import { charges, customers, invoices, mails, receipts } from "./data.ts"
 import { loginRoutes } from "./login.ts"
 import { Mailer, sendMails } from "./mailer.ts"
-import { pageRoutes } from "./page.ts"
+import { dashboardRoutes } from "./dashboard.ts"
 import { Cards, chargeInvoices, sendReceipts } from "./payments.ts"
 import { portalRoutes } from "./portal.ts"
 import { remind } from "./reminders.ts"
@@ -24,7 +24,7 @@ const httpServer = NodeHttpServer.layerConfig(createServer, {
   gracefulShutdownTimeout: Config.succeed("2 seconds")
 })
 
-const routes = Layer.mergeAll(Layer.provide(apiRoutes, staffOnly), loginRoutes, portalRoutes, pageRoutes)
+const routes = Layer.mergeAll(Layer.provide(apiRoutes, staffOnly), loginRoutes, portalRoutes, dashboardRoutes)
 const serve = Layer.launch(HttpRouter.serve(routes).pipe(Layer.provide(httpServer)))
 
 // If the code does not fit the stored data, the process ends here, before its first request.

@@ -23,7 +23,7 @@ import { plural, type Progress, view, integer } from "./Progress.ts"
 import { Fleet } from "./Fleet.ts"
 import { leaseMillis, Run } from "./Run.ts"
 import { copyOf, fail, newStore, storeFor, type Texts, textsAt } from "./Setup.ts"
-import { openStore, page } from "./stores.ts"
+import { openStore, dashboard } from "./stores.ts"
 import * as Tour from "./Tour.ts"
 import { searched } from "./Words.ts"
 
@@ -107,7 +107,7 @@ interface Asked extends Omit<Flags, "limit" | "seed"> {
 /** Runs the program on the selected store. */
 const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: Environment) {
   const { isTour, json, kill, limit, nodes, rename, search, seed, store, texts, workers } = asked
-  if (asked.page) yield* Layer.build(page)
+  if (asked.dashboard) yield* Layer.build(dashboard)
   const processes = asked.processes > 1 || kill ? asked.processes : 0
   const run = new Run({
     ...texts,
@@ -175,8 +175,8 @@ const showSecondStore = Effect.fnUntraced(function* (asked: Asked, expected: str
 
 /** On a terminal, serves the page and answers searches until the user has had enough. Otherwise says how to open it. */
 const endTour = Effect.fnUntraced(function* (asked: Asked, { isInteractive }: Environment) {
-  if (!isInteractive) return yield* Console.log(`${Tour.pageCommand(asked.store)}\n\n${Tour.nextSteps}`)
-  if (!asked.page) yield* Layer.build(page)
+  if (!isInteractive) return yield* Console.log(`${Tour.dashboardCommand(asked.store)}\n\n${Tour.nextSteps}`)
+  if (!asked.dashboard) yield* Layer.build(dashboard)
   yield* Console.log(`\n${Tour.nextSteps}\n\nSearch for a word. An empty line ends the program.`)
   yield* prompt(asked.limit)
 })

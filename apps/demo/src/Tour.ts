@@ -66,7 +66,7 @@ export const secondStoreStep = (firstStore: string): string =>
 export const sameIndex = (digest: string): string =>
   `  ✓ the same index   its SHA-256 is ${digest.slice(0, 12)}… on both stores\n`
 
-export const pageCommand = (store: string): string =>
+export const dashboardCommand = (store: string): string =>
   `See the store at http://127.0.0.1:7412, after:\n  npx weft serve ${JSON.stringify(store)} --http-port 7412`
 
 export const nextSteps = [

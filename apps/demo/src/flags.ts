@@ -28,7 +28,7 @@ export interface Flags {
   readonly limit: Option.Option<number>
   /** Empty if not given. */
   readonly store: string
-  readonly page: boolean
+  readonly dashboard: boolean
   readonly json: boolean
 }
 
@@ -85,6 +85,6 @@ export const flags = (store: Config.Config<string>) => ({
     ),
     Flag.withFallbackConfig(store)
   ),
-  page: yes("page", "Shows the store on a web page while the program runs"),
+  dashboard: yes("dashboard", "Shows the store on a web page while the program runs"),
   json: yes("json", "Prints one JSON object to stdout")
 })

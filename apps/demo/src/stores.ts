@@ -5,10 +5,10 @@ import * as Backends from "@weft/backends/Backends"
 import { Store } from "@weft/domain/Store"
 
 /** Serves the web page of the open store, and prints its address. */
-export const page = Layer.unwrap(
+export const dashboard = Layer.unwrap(
   Effect.map(
-    Effect.promise(() => import("./page.ts")),
-    ({ page }) => page
+    Effect.promise(() => import("./dashboard.ts")),
+    ({ dashboard }) => dashboard
   )
 )
 

@@ -1,5 +1,5 @@
 /**
- * Implements `AdminRpcs`, the RPCs of the web page. `Page.ts` makes these handlers once for each user.
+ * Implements `AdminRpcs`, the RPCs of the web page. `Dashboard.ts` makes these handlers once for each user.
  *
  * Collections are read and changed in the store of the context, which has only that user's rights. Cells that no user
  * may read, such as locks and reports, come from the server's own store (`asServer`), and are filtered here.

@@ -1,5 +1,5 @@
 /**
- * Lets people into the web page by a token, and keeps other web sites out. `Page.ts` puts the guard of `makeLogin`
+ * Lets people into the web page by a token, and keeps other web sites out. `Dashboard.ts` puts the guard of `makeLogin`
  * before its routes. A person sends the token once, in a form, and gets a signed cookie for the later requests.
  */
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
@@ -74,7 +74,7 @@ const isFromAnotherMachine = ({ peerAddress, remoteAddress }: HttpServerRequest)
  * Whether the request comes from this page. Another site's script can send requests here, and can even let its own name
  * point to this address. But a browser always tells the site in `Origin`, and the name in `Host`.
  */
-const isFromThisPage = ({ headers }: HttpServerRequest, names: ReadonlyArray<string> = []): boolean => {
+const isFromThisDashboard = ({ headers }: HttpServerRequest, names: ReadonlyArray<string> = []): boolean => {
   const host = headers["host"] ?? ""
   if (!URL.canParse(`http://${host}`)) return false
   const { hostname } = new URL(`http://${host}`)
@@ -88,7 +88,8 @@ const isFromThisPage = ({ headers }: HttpServerRequest, names: ReadonlyArray<str
  * Names the cookie by the port. Browsers share cookies between the ports of a host, so with one name, a login here
  * would replace the login at another server.
  */
-const cookieName = ({ headers }: HttpServerRequest): string => `weft-page-${new URL(`http://${headers["host"]}`).port}`
+const cookieName = ({ headers }: HttpServerRequest): string =>
+  `weft-dashboard-${new URL(`http://${headers["host"]}`).port}`
 
 /**
  * The cookie sets no path, so the browser uses the folder of the login URL, whatever prefix a proxy adds. `sameSite` is
@@ -196,10 +197,10 @@ export const makeLogin = (
   const refused = refusals()
   const cookies = cookiesBy((secret && Redacted.value(secret)) || randomBytes(32))
 
-  const fromThisPage =
+  const fromThisDashboard =
     <E, R>(answer: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
     (request: HttpServerRequest): Effect.Effect<Response, E, R> =>
-      isFromThisPage(request, names)
+      isFromThisDashboard(request, names)
         ? answer(request)
         : Effect.as(
             refused({ what: "client", reason: "CrossSite", who: addressOf(request), message: crossSiteMessage }),
@@ -217,7 +218,7 @@ export const makeLogin = (
     status: number,
     answer: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
   ) =>
-    fromThisPage((request) => {
+    fromThisDashboard((request) => {
       if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
         return refuse(request, noTokenMessage)
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
@@ -245,5 +246,5 @@ export const makeLogin = (
     })
   )
 
-  return { guard, login: fromThisPage(loginBy(authenticator, cookies, refused)), logout }
+  return { guard, login: fromThisDashboard(loginBy(authenticator, cookies, refused)), logout }
 }

@@ -56,7 +56,7 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   return { entry: yield* asShown(entry), encode: encoderOf(value), by: map.by ?? {}, indexes }
 })
 
-const advice = "To edit it here, give the page this map: `collections` of `Page.routes`, or `weft serve --module`"
+const advice = "To edit it here, give the page this map: `collections` of `Dashboard.routes`, or `weft serve --module`"
 
 /** Returns why the page may not edit this entry without the application's handle, or `undefined` if it may. */
 const whyReadOnly = Effect.fnUntraced(function* ({ handle, readOnly }: StoredMap, key: unknown) {

@@ -10,7 +10,7 @@ import { valueTest } from "../../src/admin/valueTest.ts"
 import type { JobList, JobSearch } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { serve } from "../support/served.ts"
-import { client, served } from "./servedPage.ts"
+import { client, served } from "./servedDashboard.ts"
 
 const refunds = DJobs.make("refunds", {
   value: Schema.Struct({ order: Schema.Int, shop: Schema.String }),

@@ -21,7 +21,7 @@ import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
 import { type By, maxRows } from "../../src/protocol/operators/AdminAnswers.ts"
-import { client, served } from "./servedPage.ts"
+import { client, served } from "./servedDashboard.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
 const news = DTopic.make("news", { value: Schema.String })

@@ -1,7 +1,7 @@
 /** How the web page writes values in its tables. */
 import { expect, it } from "vitest"
-import { fieldOrder } from "../../page/fieldOrder.ts"
-import { inList, shortIds, summary } from "../../page/format.ts"
+import { fieldOrder } from "../../dashboard/fieldOrder.ts"
+import { inList, shortIds, summary } from "../../dashboard/format.ts"
 
 it("ids are shortened, and words, numbers and addresses are not", () => {
   const ids = {

@@ -10,7 +10,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { By, Row, SearchStep } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
-import { client, served } from "./servedPage.ts"
+import { client, served } from "./servedDashboard.ts"
 
 const Person = Schema.Struct({
   name: Schema.String,

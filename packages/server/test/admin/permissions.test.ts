@@ -12,8 +12,8 @@ import { StoreError } from "@weft/domain/StoreError"
 import { type LoginOptions, makeLogin } from "../../src/admin/login.ts"
 import { Authenticator } from "../../src/auth/Authenticator.ts"
 import { audit, permissions } from "../../src/auth/Permissions.ts"
-import * as Page from "../../src/Page.ts"
-import { loggedIn, served } from "./servedPage.ts"
+import * as Dashboard from "../../src/Dashboard.ts"
+import { loggedIn, served } from "./servedDashboard.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
 const notes = DMap.make("notes", { key: Schema.String, value: Schema.String })
@@ -129,11 +129,11 @@ it.effect("a page without tokens refuses other machines, and two users can't hav
     assert.deepStrictEqual(yield* Effect.forEach(addresses, (each) => statusFor(each)), [200, 200, 200, 403, 403])
     assert.strictEqual(yield* statusFor("192.0.2.1", { allowAnyone: true }), 200)
 
-    const page = Layer.provide(Page.routes({ users: { ...users, bob: users.ada } }), [
+    const dashboard = Layer.provide(Dashboard.routes({ users: { ...users, bob: users.ada } }), [
       HttpRouter.layer,
       MemoryBackend.layer()
     ])
-    assert.include((yield* Effect.flip(Layer.build(page))).message, "the same token")
+    assert.include((yield* Effect.flip(Layer.build(dashboard))).message, "the same token")
   }).pipe(Effect.scoped, Effect.provide(Logger.layer([])))
 )
 
@@ -141,8 +141,13 @@ it("the page works below a path, as a web handler, and in several processes with
   onTestFinished
 }) => {
   const start = (secret: string) => {
-    const page = Page.routes({ path: "/ops/weft", token, secret: Redacted.make(secret), names: ["shop.example"] })
-    const { dispose, handler } = HttpRouter.toWebHandler(Layer.provide(page, MemoryBackend.layer()), {
+    const dashboard = Dashboard.routes({
+      path: "/ops/weft",
+      token,
+      secret: Redacted.make(secret),
+      names: ["shop.example"]
+    })
+    const { dispose, handler } = HttpRouter.toWebHandler(Layer.provide(dashboard, MemoryBackend.layer()), {
       disableLogger: true
     })
     onTestFinished(dispose)
@@ -157,7 +162,7 @@ it("the page works below a path, as a web handler, and in several processes with
   const [first, second, other] = [start("shared"), start("shared"), start("other")]
   assert.strictEqual((await first("/ops/weft")).headers.get("location"), "./weft/")
   assert.include(await (await first("/ops/weft/")).text(), 'action="login"')
-  assert.strictEqual((await first("/page.js")).status, 404)
+  assert.strictEqual((await first("/dashboard.js")).status, 404)
   const entered = await first("/ops/weft/login", "", new URLSearchParams({ token: "root" }))
   const cookie = entered.headers.getSetCookie()[0]!.split(";")[0]!
   const call = JSON.stringify({ _tag: "Request", id: "1", tag: "Admin.status", payload: null, headers: [] })

@@ -45,7 +45,7 @@ import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { serve } from "../support/served.ts"
-import { client, served } from "./servedPage.ts"
+import { client, served } from "./servedDashboard.ts"
 
 const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.forever })
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })

@@ -9,7 +9,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
-import { client, served } from "./servedPage.ts"
+import { client, served } from "./servedDashboard.ts"
 
 const Login = Schema.Struct({ user: Schema.String, token: Schema.Redacted(Schema.String) })
 const login = { user: "ada", token: Redacted.make("SECRET") }

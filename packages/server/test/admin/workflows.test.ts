@@ -10,7 +10,7 @@ import { jobGauges } from "../../src/admin/jobGauges.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
-import { loggedIn, served } from "./servedPage.ts"
+import { loggedIn, served } from "./servedDashboard.ts"
 import { approve, openShop, Order, reaches, Return, stock } from "./shop.ts"
 
 const queue = "workflow/runs/Order"

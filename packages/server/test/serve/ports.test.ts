@@ -9,7 +9,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as Monitoring from "../../src/Monitoring.ts"
-import * as Page from "../../src/Page.ts"
+import * as Dashboard from "../../src/Dashboard.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { ConnectionPermits } from "../../src/serve/net/ConnectionPermits.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -38,7 +38,7 @@ const serveShop = (options: StoreServer.Options, backend = MemoryBackend.layer()
 
 const serveHttp = (options: Monitoring.Options) =>
   Effect.map(
-    Layer.build(Layer.provide(Monitoring.layer({ port: 0, ...options }, Page.routes()), MemoryBackend.layer())),
+    Layer.build(Layer.provide(Monitoring.layer({ port: 0, ...options }, Dashboard.routes()), MemoryBackend.layer())),
     (context) => portOf(Context.get(context, HttpServer))
   )
 

@@ -22,7 +22,7 @@ const serve = (token: string) => {
 }
 
 /** Starts a server, and returns the address of its page. */
-const servePage = async (token: string): Promise<string> => {
+const serveDashboard = async (token: string): Promise<string> => {
   for await (const line of createInterface(serve(token).stdout)) return JSON.parse(line).httpUrl
   throw new Error("the server ended")
 }
@@ -58,7 +58,11 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
   afterAll(() => browser.close())
 
   it("opens with the token, also beside another server, but not for other web sites", async () => {
-    const [first, second, other] = await Promise.all([servePage("secret"), servePage("second"), serveOtherSite()])
+    const [first, second, other] = await Promise.all([
+      serveDashboard("secret"),
+      serveDashboard("second"),
+      serveOtherSite()
+    ])
     const page = await browser.newPage()
     page.setDefaultTimeout(hangMillis)
     // This needs a response of the server.

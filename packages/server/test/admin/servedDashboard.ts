@@ -13,7 +13,7 @@ import * as Socket from "effect/socket/Socket"
 import { Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import * as Page from "../../src/Page.ts"
+import * as Dashboard from "../../src/Dashboard.ts"
 import { AdminRpcs } from "../../src/protocol/operators/AdminRpcs.ts"
 
 /** Closes no idle connection. After a stall, a request could otherwise meet one that is being closed. */
@@ -21,10 +21,10 @@ const patientServer = () => createServer({ keepAliveTimeout: 0 })
 
 /** The `Store` is that of another process: it shares only the backend with the page. */
 export const served = (
-  options?: Page.Options,
+  options?: Dashboard.Options,
   store = MemoryBackend.layer()
 ): Layer.Layer<HttpServer | Backend | Store> =>
-  HttpRouter.serve(Page.routes(options), { disableLogger: true, disableListenLog: true }).pipe(
+  HttpRouter.serve(Dashboard.routes(options), { disableLogger: true, disableListenLog: true }).pipe(
     Layer.provideMerge(NodeHttpServer.layer(patientServer, { host: "127.0.0.1", port: 0 })),
     Layer.merge(Store.layer(Layer.effect(Backend, Backend))),
     Layer.provideMerge(store),

@@ -9,7 +9,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { hangMillis } from "@weft/domain/test/patience"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
-import { served } from "../../packages/server/test/admin/servedPage.ts"
+import { served } from "../../packages/server/test/admin/servedDashboard.ts"
 import { openShop } from "../../packages/server/test/admin/shop.ts"
 
 const orders = {

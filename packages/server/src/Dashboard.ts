@@ -2,7 +2,7 @@
  * Serves the web page for the person on call: what is wrong, jobs, data, locks, clients and the load of a store.
  *
  * ```ts
- * const page = Page.routes({ path: "/weft", token, collections: [customers] }) // needs the store's `Backend`
+ * const dashboard = Dashboard.routes({ path: "/weft", token, collections: [customers] }) // needs the store's `Backend`
  * ```
  *
  * With tokens, the page first asks for one, and a user sees and changes only what `Permissions.permissions` allows. Otherwise,
@@ -27,7 +27,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { handlersFor, makeShared } from "./admin/handlers.ts"
 import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
 import { OwnHandles } from "./admin/maps.ts"
-import { pageFiles } from "./admin/pageFiles.ts"
+import { dashboardFiles } from "./admin/dashboardFiles.ts"
 import type { Identity } from "./auth/Authenticator.ts"
 import { OfferedNames, reachesRawStore } from "./auth/rawStore.ts"
 import { duplicateProblem, refuseFor } from "./auth/safety.ts"
@@ -146,7 +146,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
       yield* here.add("POST", "/logout", logout)
       yield* here.add("POST", "/rpc", call("post"))
       yield* here.add("GET", "/rpc", call("socket"))
-      for (const { contentType, path, text } of yield* pageFiles) {
+      for (const { contentType, path, text } of yield* dashboardFiles) {
         const file = HttpServerResponse.text(text, { contentType, headers })
         const answer = guard(path === "/" ? 200 : 401, () => Effect.succeed(file))
         yield* here.add("GET", path, (request) =>

@@ -12,7 +12,7 @@ import { chromium, type Page as Tab } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DCounter, DMap, Sessions, Store } from "@weft/domain"
-import * as Page from "@weft/server/Page"
+import * as Dashboard from "@weft/server/Dashboard"
 import { permissions } from "@weft/server/Permissions"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis, longLease } from "@weft/domain/test/patience"
@@ -35,7 +35,7 @@ const logins = DMap.make("logins", { key: Schema.String, value: Login })
 const start = async () => {
   const directory = mkdtempSync(join(tmpdir(), "weft-operator-"))
   const file = () => FileBackend.layer({ path: join(directory, "billing.weft") })
-  const routes = Page.routes({
+  const routes = Dashboard.routes({
     path: "/weft",
     token: Redacted.make("on call"),
     users: { colleague: Redacted.make("colleague") },

@@ -4,8 +4,8 @@
  */
 import { existsSync } from "node:fs"
 
-export const builtPage = async (): Promise<{ readonly html: string; readonly script: string }> => {
-  const builder = URL.parse("../../page/bundle.ts", import.meta.url)
+export const builtDashboard = async (): Promise<{ readonly html: string; readonly script: string }> => {
+  const builder = URL.parse("../../dashboard/bundle.ts", import.meta.url)
   if (builder !== null && existsSync(builder)) return (await import(builder.href)).bundle()
   throw new Error("This bundle was made from Weft's sources, so it lacks the web page. Bundle the built packages")
 }

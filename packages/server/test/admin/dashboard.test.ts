@@ -19,7 +19,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
 import { audit } from "../../src/auth/Permissions.ts"
 import { serveHere } from "../support/serveHere.ts"
-import { ask, client, served, socketClient } from "./servedPage.ts"
+import { ask, client, served, socketClient } from "./servedDashboard.ts"
 
 /** A store in which single cells of the queue `inbox` are corrupted. */
 const corrupted = Layer.sync(Backend, () => {
@@ -160,7 +160,7 @@ describe("the page", () => {
   it.live("asks for the token", () =>
     Effect.gen(function* () {
       const login = (token: string) => ask("/login", { method: "POST", body: new URLSearchParams({ token }) })
-      assert.strictEqual((yield* ask("/page.js")).status, 401)
+      assert.strictEqual((yield* ask("/dashboard.js")).status, 401)
       assert.strictEqual((yield* ask("/rpc")).status, 401)
       assert.strictEqual((yield* login("wrong")).status, 401)
       // Unauthenticated clients can't make the server read more than a short form.
@@ -169,7 +169,7 @@ describe("the page", () => {
       const entered = yield* login("right")
       assert.strictEqual(entered.status, 303)
       const cookie = entered.headers.getSetCookie()[0]!.split(";")[0]!
-      assert.strictEqual((yield* ask("/page.js", { headers: { cookie } })).status, 200)
+      assert.strictEqual((yield* ask("/dashboard.js", { headers: { cookie } })).status, 200)
     }).pipe(Effect.scoped, Effect.provide(served({ token: Redacted.make("right") })))
   )
 

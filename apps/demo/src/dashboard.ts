@@ -6,15 +6,15 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as HttpRouter from "effect/http/HttpRouter"
 import { HttpServer } from "effect/http/HttpServer"
-import * as Page from "@weft/server/Page"
+import * as Dashboard from "@weft/server/Dashboard"
 
 const address = Effect.flatMap(HttpServer, ({ address }) =>
   Console.error(`See the store at http://127.0.0.1:${"port" in address ? address.port : 0}`)
 )
 
 /** Serves the page on a free port of this machine, and prints its address. */
-export const page = Layer.merge(
-  HttpRouter.serve(Page.routes(), { disableLogger: true, disableListenLog: true }),
+export const dashboard = Layer.merge(
+  HttpRouter.serve(Dashboard.routes(), { disableLogger: true, disableListenLog: true }),
   Layer.effectDiscard(address)
 ).pipe(
   Layer.provide(NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0, gracefulShutdownTimeout: 0 })),

@@ -18,7 +18,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import { AdminRpcs } from "../src/protocol/operators/AdminRpcs.ts"
 
 class Admin extends Context.Service<Admin, RpcClient.RpcClient<RpcGroup.Rpcs<typeof AdminRpcs>, RpcClientError>>()(
-  "@weft/server/page/Admin"
+  "@weft/server/dashboard/Admin"
 ) {}
 
 export type Call<A> = (admin: Admin["Service"]) => Effect.Effect<A, StoreError | RpcClientError>

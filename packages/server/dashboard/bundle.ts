@@ -17,7 +17,7 @@ const bundleAnew = async (): Promise<{ readonly html: string; readonly script: s
   })
   const { output } = await build.generate({ format: "esm", minify: true, codeSplitting: false })
   await build.close()
-  const styles = [createRequire(import.meta.url).resolve("uplot/dist/uPlot.min.css"), new URL("page.css", folder)]
+  const styles = [createRequire(import.meta.url).resolve("uplot/dist/uPlot.min.css"), new URL("dashboard.css", folder)]
   const [html, ...texts] = await Promise.all(
     [new URL("index.html", folder), ...styles].map((path) => readFile(path, "utf8"))
   )
