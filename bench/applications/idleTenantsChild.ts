@@ -10,24 +10,24 @@ type Open = (tenant: string, handler: () => void) => Promise<() => Promise<unkno
 /** Each tenant is a store of its own. */
 const weft = async ({ port, system }: Address): Promise<Open> => {
   const { Effect, Layer, Logger, ManagedRuntime, Schema } = await import("effect")
-  const { DJobs, Namespaces } = await import("@weft/domain")
+  const { DJobs, Tenants } = await import("@weft/domain")
   const [{ layer }, url] =
     system === "Redis"
       ? [await import("@weft/backends/RedisBackend"), `redis://127.0.0.1:${port}`]
       : [await import("@weft/backends/PostgresBackend"), postgresUrl(port)]
   const mails = DJobs.make("mails", { value: Schema.String })
   const handlers = new Map<string, () => void>()
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
     backend: (namespace: string) => layer({ url, namespace }),
     layer: (tenant: string) =>
       Layer.effectDiscard(Effect.forkScoped(mails.worker(() => Effect.sync(handlers.get(tenant)!)))),
     idleTimeToLive: "1 hour"
   }) {}
-  const { runPromise } = ManagedRuntime.make(Layer.provide(Tenants.layer, Layer.succeed(Logger.LogToStderr, true)))
+  const { runPromise } = ManagedRuntime.make(Layer.provide(Orgs.layer, Layer.succeed(Logger.LogToStderr, true)))
   return async (tenant, handler) => {
     handlers.set(tenant, handler)
-    await runPromise(Effect.provide(Effect.void, Tenants.get(tenant)))
-    return () => runPromise(Effect.provide(mails.add("hello"), Tenants.get(tenant)))
+    await runPromise(Effect.provide(Effect.void, Orgs.get(tenant)))
+    return () => runPromise(Effect.provide(mails.add("hello"), Orgs.get(tenant)))
   }
 }
 

@@ -22,7 +22,7 @@ import {
   DTopic,
   Lock,
   Migrations,
-  Namespaces,
+  Tenants,
   Partitions,
   Store,
   Tx
@@ -54,7 +54,7 @@ export interface Feature {
 }
 
 class Billing extends Store.named<Billing>()("billing") {}
-class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+class Orgs extends Tenants.Service<Orgs>()("Tenants", {
   backend: (_: string) => MemoryBackend.layer(),
   idleTimeToLive: "1 hour"
 }) {}
@@ -92,7 +92,7 @@ const far = { counter: DCounter.make("far") }
 const add = ServerFunction.make("add", { payload: {}, success: Schema.Void, run: () => counts.add("function", 1) })
 const read = ServerQuery.make("read", { payload: {}, success: value, run: () => counts.get("query") })
 
-const inTenant = Effect.provide(Tenants.get("acme"))
+const inTenant = Effect.provide(Orgs.get("acme"))
 const inShard = Effect.provide(Shards.get("acme"))
 const plusOne = (n: number) => n + 1
 const persisted = PersistedQueue.make({ name: "persisted", schema: value })
@@ -206,7 +206,7 @@ export const features: ReadonlyArray<Feature> = [
     Repository.use(({ add }) => add),
     counts.get("service")
   ),
-  row("Namespaces", "isRefused", inTenant(counts.add("tenant", 1)), inTenant(counts.get("tenant"))),
+  row("Tenants", "isRefused", inTenant(counts.add("tenant", 1)), inTenant(counts.get("tenant"))),
   row("Partitions", "isRefused", inShard(counts.add("shard", 1)), inShard(counts.get("shard"))),
   row("Collections", "isRefused", Collections.remote(far).counter.add(1), Collections.remote(far).counter.get),
   row("ServerFunction", "writes", add({}), counts.get("function")),
@@ -278,7 +278,7 @@ export const withoutSockets = Layer.mergeAll(
       Effect.map(Store, (store) => ({ add: Effect.provideService(counts.add("service", 1), Store, store) }))
     ),
     Billing.layer(MemoryBackend.layer()),
-    Tenants.layer,
+    Orgs.layer,
     Shards.layer
   ])
 )

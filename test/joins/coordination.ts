@@ -1,6 +1,6 @@
 /** What each operation of jobs, locks and tuple spaces does inside a transaction. */
 import { Deferred, Effect, FileSystem, Layer, Schema } from "effect"
-import { Coordination, DJobs, Lock, Namespaces, Partitions, Store } from "@weft/domain"
+import { Coordination, DJobs, Lock, Partitions, Store, Tenants } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreTupleSpace, TupleSpace, Worker, Workers } from "@weft/tuplespace"
 import { type Row, rowsOf, subject } from "./rows.ts"
@@ -29,7 +29,7 @@ const run = {
 }
 
 class Parts extends Partitions.Service<Parts>()("parts", { count: 1, backend: () => MemoryBackend.layer() }) {}
-class Tenants extends Namespaces.Service<Tenants>()("tenants", { directory: Store, backend: MemoryBackend.byName() }) {}
+class Orgs extends Tenants.Service<Orgs>()("tenants", { directory: Store, backend: MemoryBackend.byName() }) {}
 
 const plain = <H>(handle: H) => ({ open: Effect.succeed(handle) })
 const latch = subject(
@@ -133,7 +133,7 @@ export const coordinationRows: ReadonlyArray<Row> = [
       }
     }
   ),
-  ...rowsOf("Tenants", plain(Tenants), {
+  ...rowsOf("Tenants", plain(Orgs), {
     isRefused: { create: (h) => h.create("a"), adopt: (h) => h.adopt("a"), remove: (h) => h.remove("a") }
   }),
   ...rowsOf("AnyLock", plain(Coordination.semaphore("semaphore", { permits: 2 }).take()), {

@@ -3,7 +3,7 @@ import { Effect, Layer, Option, Schema, Stream } from "effect"
 import { HttpRouter } from "effect/http"
 import { Activity, DurableClock, Workflow, WorkflowEngine } from "effect/workflow"
 import { expect, it } from "vitest"
-import { DJobs, DMap, Migrations, Namespaces, Tx } from "@weft/domain"
+import { DJobs, DMap, Migrations, Tenants, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -62,18 +62,18 @@ const makeTenants = () => {
       }
     })
   }
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer: application }) {}
-  return { Tenants, calls }
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer: application }) {}
+  return { Orgs, calls }
 }
 
 it("a tenant opens and closes with few reads, and without a commit", async () => {
-  const { calls, Tenants } = makeTenants()
+  const { calls, Orgs } = makeTenants()
   const test = Effect.gen(function* () {
-    yield* Effect.provide(Effect.andThen(orders.set("1", "anvil"), Effect.sleep("1 second")), Tenants.get("a"))
+    yield* Effect.provide(Effect.andThen(orders.set("1", "anvil"), Effect.sleep("1 second")), Orgs.get("a"))
     Object.assign(calls, { reads: 0, commits: 0, streams: 0, inboxes: [] })
-    yield* Effect.provide(Effect.andThen(orders.get("1"), Effect.sleep("1 second")), Tenants.get("a"))
+    yield* Effect.provide(Effect.andThen(orders.get("1"), Effect.sleep("1 second")), Orgs.get("a"))
   })
-  await new Sim().run(Effect.provide(test, Tenants.layer))
+  await new Sim().run(Effect.provide(test, Orgs.layer))
   // These are the calls of the engine. PostgreSQL and Redis send the reads that start together as one message.
   expect(calls.reads).toBeLessThanOrEqual(25)
   expect(calls.commits).toBe(0)
@@ -83,17 +83,16 @@ it("a tenant opens and closes with few reads, and without a commit", async () =>
 })
 
 it("tenants share the handles of the workflow engine, and run the same execution apart", async () => {
-  const { Tenants } = makeTenants()
+  const { Orgs } = makeTenants()
   const run = Effect.fnUntraced(function* (item: string) {
     yield* orders.set("1", item)
     const { executions } = engines.get(yield* WorkflowEngine.WorkflowEngine)!
     return { executions, result: yield* Shipping.execute({ id: "1" }) }
   })
-  const both = Effect.all(
-    [Effect.provide(run("anvil"), Tenants.get("a")), Effect.provide(run("bell"), Tenants.get("b"))],
-    { concurrency: "unbounded" }
-  )
-  const [a, b] = await new Sim().run(Effect.provide(both, Tenants.layer))
+  const both = Effect.all([Effect.provide(run("anvil"), Orgs.get("a")), Effect.provide(run("bell"), Orgs.get("b"))], {
+    concurrency: "unbounded"
+  })
+  const [a, b] = await new Sim().run(Effect.provide(both, Orgs.layer))
   expect([a.result, b.result]).toEqual(["anvil", "bell"])
   expect(a.executions).toBe(b.executions)
 })

@@ -9,7 +9,7 @@ import { HttpRouter, HttpServer, HttpServerResponse } from "effect/http"
 import { afterAll, describe, expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import * as InprocBackend from "@weft/backends/InprocBackend"
-import { Move, Namespaces, Store } from "@weft/domain"
+import { Move, Store, Tenants } from "@weft/domain"
 import { Api, ServerFunction, ServerQuery } from "@weft/server"
 import * as BrowserClient from "@weft/server/BrowserClient"
 import * as Dashboard from "@weft/server/Dashboard"
@@ -74,9 +74,9 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
 
   test("add_job leaves nothing in a removed tenant, not even from a transaction that was open", () =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
-      yield* Tenants.create("sql")
-      yield* Effect.provide(mails.add("a"), Tenants.store("sql"))
+      const Orgs = classOn(backend)
+      yield* Orgs.create("sql")
+      yield* Effect.provide(mails.add("a"), Orgs.store("sql"))
       const addJob = `weft.add_job('mails', '"b"', namespace => 'sql')`
       yield* sql(`select ${addJob}`)
       // This transaction ends only after the removal has begun to stop `add_job`, and has had time to empty the store.
@@ -87,7 +87,7 @@ onPostgres("tenants on PostgreSQL", ({ url }) => {
       )
       const locks = sql("select from pg_locks where locktype = 'advisory' and objid = 115")
       yield* Effect.repeat(Effect.delay(locks, 10), { until: (rows) => rows.length > 0 })
-      yield* Tenants.remove("sql")
+      yield* Orgs.remove("sql")
       yield* Fiber.join(open)
       expect(yield* Effect.flip(sql(`select ${addJob}`))).toContain("removed tenant")
       expect(yield* sql("select from weft.inbox where namespace = 'sql'")).toEqual([])
@@ -136,7 +136,7 @@ test("the open page of a removed tenant gets a final error, and its server write
   const open = ServerFunction.make("open", { ...api.open.options, run: ({ text }) => tickets.set(text, text) })
   const list = ServerQuery.make("list", { ...api.list.options, run: () => tickets.values() })
   const backend = InprocBackend.byName()
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
     directory: Shared,
     backend,
     layer: Layer.merge(
@@ -145,7 +145,7 @@ test("the open page of a removed tenant gets a final error, and its server write
     ).pipe(Layer.provideMerge(HttpRouter.layer))
   }) {}
   const serve = Effect.flatMap(HttpRouter.params, ({ tenant = "" }) =>
-    Effect.matchEffect(Tenants.contextEffect(tenant), {
+    Effect.matchEffect(Orgs.contextEffect(tenant), {
       onFailure: () => Effect.succeed(HttpServerResponse.empty({ status: 404 })),
       onSuccess: (services) =>
         Effect.provideContext(
@@ -155,7 +155,7 @@ test("the open page of a removed tenant gets a final error, and its server write
     })
   )
   const server = HttpRouter.serve(HttpRouter.add("*", "/:tenant/*", serve), { disableLogger: true }).pipe(
-    Layer.provideMerge([NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 }), Tenants.layer])
+    Layer.provideMerge([NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 }), Orgs.layer])
   )
   const desk = Api.remote(api)
   const page = Effect.gen(function* () {
@@ -172,7 +172,7 @@ test("the open page of a removed tenant gets a final error, and its server write
     const { port } = (yield* HttpServer.HttpServer).address as { port: number }
     const rpc = `http://127.0.0.1:${port}/acme/dashboard/rpc`
     const status = Effect.promise(async () => (await fetch(rpc, { method: "POST" })).status)
-    yield* Tenants.create("acme")
+    yield* Orgs.create("acme")
     // The page of the tenant answers, and wants a login.
     expect(yield* status).toBe(401)
     yield* Effect.provide(page, BrowserClient.layer(api, `ws://127.0.0.1:${port}/acme/weft`))

@@ -10,7 +10,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Schedule, Schema, Stream } from "effect"
 import { SignJWT } from "jose"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
-import { DJobs, DMap, Namespaces, Store, Tx } from "@weft/domain"
+import { DJobs, DMap, Store, Tenants, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Api } from "@weft/server"
 import * as BrowserClient from "@weft/server/BrowserClient"
@@ -28,7 +28,7 @@ const shortened = { '"1 day"': '"5 seconds"', ...(!isFullScale && { '"2 minutes"
 /** Takes the place of the guide's last block: creates the tenants that it is given, and tells its port. */
 const main = `
 await Effect.gen(function* () {
-  yield* Effect.forEach(process.argv.slice(2), Tenants.create, { concurrency: 4 })
+  yield* Effect.forEach(process.argv.slice(2), Orgs.create, { concurrency: 4 })
   process.on("disconnect", () => process.exit()).send((yield* HttpServer.HttpServer).address.port)
   yield* Effect.never
 }).pipe(Effect.provide(server), Effect.runPromise)`
@@ -96,11 +96,11 @@ const forSample = <A, E, R>(each: (tenant: string, index: number) => Effect.Effe
 onPostgres("the guide's application for many tenants", ({ url }) => {
   const backendOf = (namespace: string) => PostgresBackend.layer({ url: url(), namespace })
   class Shared extends Store.named<Shared>()("shared") {}
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
     directory: Shared,
     backend: (tenant) => backendOf(`tenant-${tenant}`)
   }) {}
-  const withoutWorkers = Layer.suspend(() => Layer.provideMerge(Tenants.layer, Shared.layer(backendOf("shared"))))
+  const withoutWorkers = Layer.suspend(() => Layer.provideMerge(Orgs.layer, Shared.layer(backendOf("shared"))))
 
   it.live(
     "keeps tenants apart, and finishes the work of closed tenants after a kill",
@@ -154,12 +154,12 @@ onPostgres("the guide's application for many tenants", ({ url }) => {
         const addLate = Tx.transact(
           Effect.andThen(orders.set("3", late), confirmations.add("3", { delay: "8 seconds" }))
         )
-        yield* forSample((tenant) => Effect.provide(addLate, Tenants.get(tenant)))
+        yield* forSample((tenant) => Effect.provide(addLate, Orgs.get(tenant)))
         const finished = Tx.transact(
           Effect.tap(orders.values(), (all) => Tx.check(all.every((order) => order.isConfirmed && order.isShipped)))
         )
         yield* forAll((tenant, index) =>
-          Effect.map(Effect.provide(finished, Tenants.store(tenant)), (all) =>
+          Effect.map(Effect.provide(finished, Orgs.store(tenant)), (all) =>
             assert.deepStrictEqual(
               all.map(({ item }) => item),
               isSampled(index) ? [`1 of ${tenant}`, `2 of ${tenant}`, "late"] : [`2 of ${tenant}`]

@@ -85,7 +85,7 @@ const Backends = Context.Reference<(name: string) => Layer.Layer<Backend>>("@wef
 
 /**
  * A further store that all nodes share, with the same faults as the first. Give it as the `backend` of `Partitions` or
- * `Namespaces`.
+ * `Tenants`.
  */
 export const backend = (name: string | number): Layer.Layer<Backend> =>
   Layer.unwrap(Effect.map(Backends, (layerOf) => layerOf(`store ${name}`)))

@@ -3,7 +3,7 @@ import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
-import { DJobs, DMap, Namespaces, Partitions, Store, Tx } from "@weft/domain"
+import { DJobs, DMap, Partitions, Store, Tenants, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { patientMillis } from "@weft/domain/test/patience"
 import { keysOf } from "../../src/internal/redis/keys.ts"
@@ -98,17 +98,17 @@ withRedis("a Redis Cluster of three", () => {
   it.live(
     `${tenantCount} tenants share their connections, need 100 kB each at most, and send nothing while idle`,
     () => {
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", {
         backend: (n: number) =>
           RedisBackend.layer({ url: cluster.url, namespace: `tenant ${n}`, replyMillis: patientMillis }),
         idleTimeToLive: "1 hour"
       }) {}
       const inEach = <E, R>(self: (n: number) => Effect.Effect<unknown, E, R>) =>
-        Effect.forEach(numbers(tenantCount), (n) => Effect.provide(self(n), Tenants.get(n)), { concurrency: 50 })
+        Effect.forEach(numbers(tenantCount), (n) => Effect.provide(self(n), Orgs.get(n)), { concurrency: 50 })
       return Effect.gen(function* () {
         const use = Effect.andThen(users.set(1, "Ada"), users.get(1))
         // The first tenants pay for the clients and their code.
-        yield* Effect.forEach(numbers(20), (n) => Effect.provide(use, Tenants.get(-1 - n)), { concurrency: 20 })
+        yield* Effect.forEach(numbers(20), (n) => Effect.provide(use, Orgs.get(-1 - n)), { concurrency: 20 })
         const bytes = usedBytes()
         yield* inEach(() => use)
         assert.isBelow((usedBytes() - bytes) / tenantCount, 100_000)
@@ -125,7 +125,7 @@ withRedis("a Redis Cluster of three", () => {
         const worker = (n: number) =>
           Effect.provide(
             jobs.worker((job) => Queue.offer(ran, job)),
-            Tenants.get(n)
+            Orgs.get(n)
           )
         yield* Effect.forkScoped(Effect.forEach(numbers(tenantCount), worker, { concurrency: "unbounded" }))
         yield* untilStat(cluster.nodes, "pubsubshard_channels", (channels) => channels >= tenantCount)
@@ -134,7 +134,7 @@ withRedis("a Redis Cluster of three", () => {
         // One is the connection that asks.
         const connections = (yield* stats("connected_clients")).map((n) => n - 1)
         assert.isAtMost(Math.max(...connections), 10)
-      }).pipe(Effect.scoped, Effect.provide(Tenants.layer))
+      }).pipe(Effect.scoped, Effect.provide(Orgs.layer))
     },
     600_000
   )

@@ -1,4 +1,4 @@
-/** Lets the caller that opens a store choose other default limits. `Namespaces` does, because it sees only a store's Layer. */
+/** Lets the caller that opens a store choose other default limits. `Tenants` does, because it sees only a store's Layer. */
 import * as Context from "effect/Context"
 import type { Limits } from "../core/commits/Limits.ts"
 

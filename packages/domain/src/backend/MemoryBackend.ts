@@ -66,7 +66,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend> =>
   )
 
 /**
- * Returns a function that gives each name a store in memory, for the option `backend` of `Namespaces` in a test. Unlike
+ * Returns a function that gives each name a store in memory, for the option `backend` of `Tenants` in a test. Unlike
  * with `layer`, a store keeps its data while it is closed, for as long as you keep the function.
  *
  * - Cost: as `layer`, for each name that was ever opened.

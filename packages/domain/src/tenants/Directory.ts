@@ -1,5 +1,5 @@
 /**
- * The *directory* lists the tenants of one `Namespaces.Service`, in a map of a named store. An entry goes through the
+ * The *directory* lists the tenants of one `Tenants.Service`, in a map of a named store. An entry goes through the
  * states in the order below, and stays for good, so that no name is given twice.
  */
 import * as Effect from "effect/Effect"

@@ -33,8 +33,8 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   type Tenants = LayerMap.LayerMap<string, Store | S, E | E2 | StoreError>
   const { wakeUps } = stores.directory
   const { maxWoken = options.layer === undefined ? 0 : defaultMaxWoken } = options
-  const hasWorkers = wholeOption("maxWoken of Namespaces", maxWoken) > 0
-  const maxBusy = wholeOption("maxBusy of Namespaces", options.maxBusy ?? defaultMaxBusy(maxWoken), 1)
+  const hasWorkers = wholeOption("maxWoken of Tenants", maxWoken) > 0
+  const maxBusy = wholeOption("maxBusy of Tenants", options.maxBusy ?? defaultMaxBusy(maxWoken), 1)
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {

@@ -7,7 +7,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { maxLabelNames, removeSeriesIfDropped } from "../../src/backend/metricSeries.ts"
 import { SchemaMismatch } from "../../src/backend/StoreError.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
-import { DJobs, Migrations, Namespaces, Partitions, Store } from "../../src/index.ts"
+import { DJobs, Migrations, Partitions, Store, Tenants } from "../../src/index.ts"
 import { EngineMetrics, makeStats } from "../../src/stm/client/EngineMetrics.ts"
 import { RunObserver } from "../../src/work/jobs/worker/observeRun.ts"
 import { Sim } from "../../testing/Sim.ts"
@@ -120,7 +120,7 @@ const work = Effect.all([mails.add(0), mails.process(() => Effect.void), DJobs.r
 const backend = (_: unknown) => MemoryBackend.layer()
 
 it("a dropped queue leaves no series, and other tenants keep theirs", () => {
-  class Shops extends Namespaces.Service<Shops>()("Shops", { backend, idleTimeToLive: "1 minute" }) {}
+  class Shops extends Tenants.Service<Shops>()("Shops", { backend, idleTimeToLive: "1 minute" }) {}
   return Effect.gen(function* () {
     for (const name of ["a", "b"]) yield* Effect.provide(work, Shops.get(name))
     yield* Effect.provide(Migrations.drop("mails"), Shops.get("a"))

@@ -12,7 +12,7 @@ import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { Footprint } from "../../src/core/commits/Footprint.ts"
-import * as Namespaces from "../../src/tenants/Namespaces.ts"
+import * as Tenants from "../../src/tenants/Tenants.ts"
 import { Store } from "../../src/stm/store/Store.ts"
 import * as Tx from "../../src/stm/Tx.ts"
 import { later, raw, rawOn } from "./support.ts"
@@ -27,17 +27,17 @@ class Billing extends Store.named<Billing>()("billing") {}
 for (const [name, backend] of Object.entries(backends)) {
   describe(`several stores, ${name}`, () => {
     it("tenants of a LayerMap never see each other, and one tenant is one store", async () => {
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend: (_tenant: string) => backend() }) {}
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend: (_tenant: string) => backend() }) {}
       const seen = await Effect.runPromise(
         Effect.gen(function* () {
-          const hold = yield* Effect.forkScoped(Effect.provide(Effect.never, [Tenants.get("t1"), Tenants.get("t2")]))
+          const hold = yield* Effect.forkScoped(Effect.provide(Effect.never, [Orgs.get("t1"), Orgs.get("t2")]))
           yield* Effect.yieldNow
-          yield* Effect.provide(raw.set("user", 1), Tenants.get("t1"))
-          yield* Effect.provide(raw.set("other", 2), Tenants.get("t2"))
-          const one = yield* Effect.provide(Effect.all([raw.get("user"), raw.get("other")]), Tenants.get("t1"))
-          const two = yield* Effect.provide(Effect.all([raw.get("user"), raw.get("other")]), Tenants.get("t2"))
+          yield* Effect.provide(raw.set("user", 1), Orgs.get("t1"))
+          yield* Effect.provide(raw.set("other", 2), Orgs.get("t2"))
+          const one = yield* Effect.provide(Effect.all([raw.get("user"), raw.get("other")]), Orgs.get("t1"))
+          const two = yield* Effect.provide(Effect.all([raw.get("user"), raw.get("other")]), Orgs.get("t2"))
           return { one, two, hold: hold.id > 0 }
-        }).pipe(Effect.scoped, Effect.provide(Tenants.layer))
+        }).pipe(Effect.scoped, Effect.provide(Orgs.layer))
       )
       expect(seen).toEqual({ one: [1, 0], two: [0, 2], hold: true })
     })

@@ -5,7 +5,7 @@ import { Backend } from "../../src/backend/Backend.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { format } from "../../src/core/keys/KeyDecode.ts"
 import { moves, restoreMarker, tenantMarker } from "../../src/core/SystemKeys.ts"
-import { Backup, DCounter, DJobs, DMap, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
+import { Backup, DCounter, DJobs, DMap, Store, type StoreError, Tenants, Tx } from "../../src/index.ts"
 
 type BackendOf = (name: string) => Layer.Layer<Backend, StoreError>
 
@@ -17,14 +17,14 @@ const visits = DCounter.make("visits")
 export const noSuchTenant = { reason: { _tag: "Denied", code: "NoSuchTenant" }, isOutage: false }
 
 export const classOn = (backend: BackendOf, id = "Tenants") => {
-  class Tenants extends Namespaces.Service<Tenants>()(id, { directory: Shared, backend }) {}
-  return Tenants
+  class Orgs extends Tenants.Service<Orgs>()(id, { directory: Shared, backend }) {}
+  return Orgs
 }
 
 /** Opens a tenant in another process, until the scope ends. Returns the function that runs an effect there. */
 export const openElsewhere = Effect.fnUntraced(function* (backend: BackendOf, name: string) {
-  const Tenants = classOn(backend)
-  const context = yield* Layer.build(Layer.provide(Tenants.get(name), Tenants.layer))
+  const Orgs = classOn(backend)
+  const context = yield* Layer.build(Layer.provide(Orgs.get(name), Orgs.layer))
   return <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provideContext(self, context)
 })
 
@@ -67,8 +67,8 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
 
   test("a removed tenant has no data, and a process that has missed the removal can't write", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
-      yield* Effect.forEach(["acme", "globex"], Tenants.create)
+      const Orgs = classOn(backend)
+      yield* Effect.forEach(["acme", "globex"], Orgs.create)
       yield* Effect.scoped(
         Effect.gen(function* () {
           const inAcme = yield* openElsewhere(backend, "acme")
@@ -81,7 +81,7 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
           const slow = Tx.transact(Effect.all([tickets.get("none"), pause, tickets.set("late", "a")]))
           const paused = yield* Effect.forkChild(Effect.flip(inAcme(slow)))
           yield* Deferred.await(hasRead)
-          yield* Tenants.remove("acme")
+          yield* Orgs.remove("acme")
           yield* Deferred.succeed(goOn, undefined)
           expect(yield* Fiber.join(paused)).toMatchObject(noSuchTenant)
           for (const write of writes) expect(yield* Effect.flip(inAcme(write))).toMatchObject(noSuchTenant)
@@ -91,16 +91,16 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
       )
       // The process has closed the tenant, and tried to write its last report.
       expect(yield* keysIn(backend("acme"))).toEqual([])
-      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["globex"])
-      for (const again of [Tenants.create, Tenants.adopt, (name: string) => openElsewhere(backend, name)])
+      expect(yield* Stream.runCollect(Orgs.names)).toEqual(["globex"])
+      for (const again of [Orgs.create, Orgs.adopt, (name: string) => openElsewhere(backend, name)])
         expect(yield* Effect.flip(again("acme"))).toMatchObject(noSuchTenant)
-      yield* Tenants.remove("acme")
+      yield* Orgs.remove("acme")
     }))
 
   test("a removal stops the workers, handlers and waits of another process", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
-      yield* Tenants.create("acme")
+      const Orgs = classOn(backend)
+      yield* Orgs.create("acme")
       yield* Effect.scoped(
         Effect.gen(function* () {
           const inAcme = yield* openElsewhere(backend, "acme")
@@ -118,7 +118,7 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
           const fibers = yield* Effect.forEach(waits, (wait) => Effect.forkChild(Effect.flip(inAcme(wait))))
           yield* inAcme(mails.add("a"))
           yield* Deferred.await(started)
-          yield* Tenants.remove("acme")
+          yield* Orgs.remove("acme")
           yield* Deferred.await(stopped)
           for (const fiber of fibers) expect(yield* Fiber.join(fiber)).toMatchObject(noSuchTenant)
         })
@@ -128,10 +128,10 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
 
   test("a removed store refuses programs without a directory, backups, restores and other tenants", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
-      yield* Tenants.create("acme")
-      const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Tenants.store("acme"))
-      yield* Tenants.remove("acme")
+      const Orgs = classOn(backend)
+      yield* Orgs.create("acme")
+      const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Orgs.store("acme"))
+      yield* Orgs.remove("acme")
       const calls: ReadonlyArray<Effect.Effect<unknown, StoreError, Store>> = [
         tickets.set("a", "a"),
         Stream.runDrain(tickets.stream()),
@@ -145,7 +145,7 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
 
   test("create and remove finish after a kill at each step", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
+      const Orgs = classOn(backend)
       const isKilled = Effect.fnUntraced(function* (call: "create" | "remove", name: string, at: number) {
         const died = yield* Deferred.make<void>()
         const running = yield* Effect.forkDetach(classOn(dyingAt(backend, at, died))[call](name))
@@ -161,14 +161,14 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
         const name = `t${at}`
         if (yield* isKilled("create", name, at))
           expect(yield* Effect.flip(openElsewhere(backend, name))).toMatchObject(noSuchTenant)
-        yield* Tenants.create(name)
+        yield* Orgs.create(name)
         const inTenant = yield* openElsewhere(backend, name)
         yield* inTenant(tickets.set("a", "a"))
         hasDied = yield* isKilled("remove", name, at)
         expect(yield* Effect.flip(openElsewhere(backend, name))).toMatchObject(noSuchTenant)
-        expect(yield* Effect.flip(Tenants.create(name))).toMatchObject(noSuchTenant)
+        expect(yield* Effect.flip(Orgs.create(name))).toMatchObject(noSuchTenant)
         // Two calls at once must not stop each other.
-        yield* Effect.all([Tenants.remove(name), Tenants.remove(name)], { concurrency: 2 })
+        yield* Effect.all([Orgs.remove(name), Orgs.remove(name)], { concurrency: 2 })
         expect(yield* Effect.flip(inTenant(tickets.set("b", "b")))).toMatchObject(noSuchTenant)
         expect(yield* keysIn(backend(name))).toEqual([])
       }
@@ -179,14 +179,14 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
     Effect.gen(function* () {
       yield* classOn(backend).create("acme")
       const elsewhere = () => backend("elsewhere")
-      const Tenants = classOn(elsewhere)
-      const calls = [Layer.build(Tenants.store("acme")), openElsewhere(elsewhere, "acme"), Tenants.remove("acme")]
+      const Orgs = classOn(elsewhere)
+      const calls = [Layer.build(Orgs.store("acme")), openElsewhere(elsewhere, "acme"), Orgs.remove("acme")]
       const { isEphemeral } = Context.get(yield* Layer.build(backend("acme")), Backend).capabilities
-      if (!isEphemeral) calls.push(Tenants.adopt("acme"))
+      if (!isEphemeral) calls.push(Orgs.adopt("acme"))
       for (const call of [...calls, ...calls])
         expect((yield* Effect.flip(Effect.asVoid(call))).message).toContain(
           isEphemeral ? "has no tenant's marker" : "does not exist"
         )
-      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["acme"])
+      expect(yield* Stream.runCollect(Orgs.names)).toEqual(["acme"])
     }))
 }

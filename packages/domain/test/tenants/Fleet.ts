@@ -3,7 +3,7 @@ import { Clock, type Context, type Duration, Effect, Exit, Latch, Layer, Logger,
 import { Backend } from "../../src/backend/Backend.ts"
 import { unavailable } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Namespaces, Store } from "../../src/index.ts"
+import { Store, Tenants } from "../../src/index.ts"
 import { WakeUps } from "../../src/tenants/WakeUps.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { remote, send } from "../support/FarStore.ts"
@@ -33,7 +33,7 @@ export class Fleet {
     return this.servers.get(name)!
   }
 
-  /** Uses a store past `Namespaces`. */
+  /** Uses a store past `Tenants`. */
   directly(name: string) {
     return Effect.provide(Store.layer(Layer.succeed(Backend, this.server(name))))
   }
@@ -63,25 +63,25 @@ export class Fleet {
         () => Effect.sync(() => seen.open.delete(name))
       )
     const { layer } = options
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", {
       ...options,
       directory: Shared,
       backend,
       layer: layer && ((name) => Layer.provide(layer(name), Layer.effectDiscard(noteOpen(name))))
     }) {}
     const scope = yield* Scope.fork(yield* Effect.scope)
-    const all = Layer.provideMerge(Tenants.layer, Shared.layer(backend(directory)))
+    const all = Layer.provideMerge(Orgs.layer, Shared.layer(backend(directory)))
     const context = yield* Layer.buildWithScope(all, scope)
     const run = <A, E>(self: Effect.Effect<A, E, any>) => Effect.provideContext(self, context as Context.Context<any>)
     const stop = Scope.close(scope, Exit.void)
     return {
-      Tenants,
+      Orgs,
       seen,
       cutOff,
       run,
       stop,
-      create: (...names: Array<string>) => run(Effect.forEach(names, Tenants.create)),
-      use: <A, E>(name: string, self: Effect.Effect<A, E, any>) => run(Effect.provide(self, Tenants.get(name))),
+      create: (...names: Array<string>) => run(Effect.forEach(names, Orgs.create)),
+      use: <A, E>(name: string, self: Effect.Effect<A, E, any>) => run(Effect.provide(self, Orgs.get(name))),
       pause: (time: Duration.Input) => Effect.all([runs.close, Effect.sleep(time), runs.open]),
       // No call arrives any more. Closing only ends the timers.
       kill: Effect.andThen(runs.close, Effect.forkDetach(stop))

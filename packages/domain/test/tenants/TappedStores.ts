@@ -50,7 +50,7 @@ export class TappedStores {
     )
   }
 
-  /** Uses a store past `Namespaces`. */
+  /** Uses a store past `Tenants`. */
   directly(name: string) {
     return Effect.provide(Store.layer(Layer.succeed(Backend, this.server(name))))
   }

@@ -1,4 +1,4 @@
-/** `Namespaces` with a directory, in memory. */
+/** `Tenants` with a directory, in memory. */
 import { Effect, Layer, Stream } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
@@ -6,7 +6,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { unavailable } from "../../src/backend/errors.ts"
 import { fence } from "../../src/core/MoveCells.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
-import { Backup, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
+import { Backup, Store, type StoreError, Tenants, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
 import {
@@ -54,24 +54,24 @@ describe("get", () => {
           tickets.getOrSet("layer", () => "built")
         )
       )
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, layer }) {}
-      expectTypeOf(Tenants.layer).toEqualTypeOf<Layer.Layer<Tenants, never, Shared>>()
-      expectTypeOf(Tenants.store("a")).toEqualTypeOf<Layer.Layer<Store, StoreError, Shared>>()
-      const process = yield* Layer.build(Tenants.layer)
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", { directory: Shared, backend, layer }) {}
+      expectTypeOf(Orgs.layer).toEqualTypeOf<Layer.Layer<Orgs, never, Shared>>()
+      expectTypeOf(Orgs.store("a")).toEqualTypeOf<Layer.Layer<Store, StoreError, Shared>>()
+      const process = yield* Layer.build(Orgs.layer)
       const write = (name: string) =>
-        tickets.set(name, "a").pipe(Effect.provide(Tenants.get(name)), Effect.provide(process))
-      const keysOf = (name: string) => Effect.provide(tickets.keys(), Tenants.store(name))
+        tickets.set(name, "a").pipe(Effect.provide(Orgs.get(name)), Effect.provide(process))
+      const keysOf = (name: string) => Effect.provide(tickets.keys(), Orgs.store(name))
       for (const name of ["a", "", "x".repeat(100_000)]) {
         expect(yield* Effect.flip(write(name))).toMatchObject(noSuchTenant)
         expect(yield* Effect.flip(keysOf(name))).toMatchObject(noSuchTenant)
-        expect(yield* Effect.flip(Tenants.remove(name))).toMatchObject(noSuchTenant)
+        expect(yield* Effect.flip(Orgs.remove(name))).toMatchObject(noSuchTenant)
       }
       expect(opened.size).toBe(0)
-      yield* Effect.forEach(["b", "a"], Tenants.create)
+      yield* Effect.forEach(["b", "a"], Orgs.create)
       yield* write("a")
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       expect(yield* Effect.forEach(["a", "b"], keysOf)).toEqual([["a", "layer"], []])
-      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a", "b"])
+      expect(yield* Stream.runCollect(Orgs.names)).toEqual(["a", "b"])
     }))
 
   test("goes on while the directory is down, and an idle tenant makes no call to its store", () =>
@@ -85,13 +85,13 @@ describe("get", () => {
       const store = MemoryBackend.make()
       const backend = () => wrapped(store, counted)
       const options = { directory: Shared, backend, idleTimeToLive: "1 day", store: { reportMillis: 0 } } as const
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
       const directory = wrapped(MemoryBackend.make(), (call) =>
         Effect.suspend(() => (isDown ? unavailable("down") : call))
       )
-      const write = (name: string) => Effect.provide(tickets.set("a", "a"), Tenants.get(name))
+      const write = (name: string) => Effect.provide(tickets.set("a", "a"), Orgs.get(name))
       yield* Effect.gen(function* () {
-        yield* Effect.andThen(Tenants.create("a"), write("a"))
+        yield* Effect.andThen(Orgs.create("a"), write("a"))
         yield* Effect.sleep("1 minute")
         calls = 0
         yield* Effect.sleep("5 minutes")
@@ -99,7 +99,7 @@ describe("get", () => {
         isDown = true
         yield* write("a")
         expect((yield* Effect.flip(write("b"))).isOutage).toBe(true)
-      }).pipe(Effect.provide(Layer.provideMerge(Tenants.layer, Shared.layer(directory, { reportMillis: 0 }))))
+      }).pipe(Effect.provide(Layer.provideMerge(Orgs.layer, Shared.layer(directory, { reportMillis: 0 }))))
     }))
 
   test("tries a tenant that fails to open again with a backoff", (backend) =>
@@ -111,10 +111,10 @@ describe("get", () => {
           return isBroken ? Effect.fail("broken") : Effect.void
         })
       )
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, layer }) {}
-      const process = yield* Layer.build(Tenants.layer)
-      const open = Effect.void.pipe(Effect.provide(Tenants.get("a")), Effect.provide(process))
-      yield* Tenants.create("a")
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", { directory: Shared, backend, layer }) {}
+      const process = yield* Layer.build(Orgs.layer)
+      const open = Effect.void.pipe(Effect.provide(Orgs.get("a")), Effect.provide(process))
+      yield* Orgs.create("a")
       for (let i = 0; i < 240; i++) expect(yield* Effect.delay(Effect.flip(open), 250)).toBe("broken")
       // After 0.25, 0.5, 1, 2, 4 and 8 seconds, and then every 10.
       expect(openings).toBe(11)
@@ -136,16 +136,16 @@ describe("get", () => {
         )
       )
       const options = { directory: Shared, backend, layer, idleTimeToLive: "1 day" } as const
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
-      const process = yield* Layer.build(Tenants.layer)
-      const visit = Effect.void.pipe(Effect.provide(Tenants.get("a")), Effect.provide(process))
-      yield* Effect.andThen(Tenants.create("a"), visit)
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
+      const process = yield* Layer.build(Orgs.layer)
+      const visit = Effect.void.pipe(Effect.provide(Orgs.get("a")), Effect.provide(process))
+      yield* Effect.andThen(Orgs.create("a"), visit)
       // A restore of its own backup does not close it.
-      const backup = Stream.fromIterable(yield* Effect.provide(Stream.runCollect(Backup.stream()), Tenants.store("a")))
-      yield* Effect.provide(Backup.restore(backup, { replace: true }), Tenants.store("a"))
+      const backup = Stream.fromIterable(yield* Effect.provide(Stream.runCollect(Backup.stream()), Orgs.store("a")))
+      yield* Effect.provide(Backup.restore(backup, { replace: true }), Orgs.store("a"))
       yield* Effect.sleep("1 minute")
       expect(open).toBe(1)
-      yield* Effect.andThen(Tenants.remove("a"), Effect.sleep("1 second"))
+      yield* Effect.andThen(Orgs.remove("a"), Effect.sleep("1 second"))
       expect(open).toBe(0)
       expect(yield* Effect.flip(visit)).toMatchObject(noSuchTenant)
     }))
@@ -174,33 +174,33 @@ describe("the marker", () => {
 
   test("is written into a store with data only by adopt, which also ends the backoff", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
+      const Orgs = classOn(backend)
       yield* Effect.provide(tickets.set("old", "a"), Store.layer(backend("a")))
       const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Store.layer(backend("a")))
-      expect(yield* messageOf(Tenants.create("a"))).toContain("has data already")
-      const keys = Effect.provide(tickets.keys(), Tenants.get("a"))
+      expect(yield* messageOf(Orgs.create("a"))).toContain("has data already")
+      const keys = Effect.provide(tickets.keys(), Orgs.get("a"))
       yield* Effect.gen(function* () {
-        yield* Tenants.adopt("a")
+        yield* Orgs.adopt("a")
         expect(yield* keys).toEqual(["old"])
         // This backup is older than the marker.
-        yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Tenants.store("a"))
+        yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Orgs.store("a"))
         expect(yield* messageOf(keys)).toContain("has no tenant's marker")
-        yield* Tenants.adopt("a")
+        yield* Orgs.adopt("a")
         expect(yield* keys).toEqual(["old"])
-      }).pipe(Effect.provide(Tenants.layer))
+      }).pipe(Effect.provide(Orgs.layer))
     }))
 
   test("stops a running tenant whose store gets another's backup, until it adopts that", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
-      yield* Effect.forEach(["a", "clone"], Tenants.create)
-      yield* Effect.provide(tickets.set("a", "a"), Tenants.store("a"))
-      const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Tenants.store("a"))
+      const Orgs = classOn(backend)
+      yield* Effect.forEach(["a", "clone"], Orgs.create)
+      yield* Effect.provide(tickets.set("a", "a"), Orgs.store("a"))
+      const backup = yield* Effect.provide(Stream.runCollect(Backup.stream()), Orgs.store("a"))
       const inClone = yield* openElsewhere(backend, "clone")
       expect(yield* inClone(tickets.keys())).toEqual([])
-      yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Tenants.store("clone"))
+      yield* Effect.provide(Backup.restore(Stream.fromIterable(backup), { replace: true }), Orgs.store("clone"))
       expect(yield* messageOf(inClone(tickets.keys()))).toContain('belongs to the tenant "a"')
-      yield* Tenants.adopt("clone")
+      yield* Orgs.adopt("clone")
       expect(yield* inClone(tickets.keys())).toEqual(["a"])
     }))
 
@@ -223,20 +223,20 @@ describe("the marker", () => {
 describe("remove", () => {
   test("changes nothing while the store is being moved", (backend) =>
     Effect.gen(function* () {
-      const Tenants = classOn(backend)
-      yield* Tenants.create("a")
+      const Orgs = classOn(backend)
+      yield* Orgs.create("a")
       const begin = Operation.make(Store, "move", (tx) => tx.set(fence, jsonValue({ state: "copying" })))
-      yield* Effect.provide(begin, Tenants.store("a"))
-      expect(yield* messageOf(Tenants.remove("a"))).toContain("is being moved")
-      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a"])
+      yield* Effect.provide(begin, Orgs.store("a"))
+      expect(yield* messageOf(Orgs.remove("a"))).toContain("is being moved")
+      expect(yield* Stream.runCollect(Orgs.names)).toEqual(["a"])
     }))
 
   test("goes on if a second call overtakes it", () =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const Tenants = classOn(() => wrapped(store, (call) => call))
-      const second = Effect.provideService(Tenants.remove("a"), Shared, yield* Shared)
-      yield* Tenants.create("a")
+      const Orgs = classOn(() => wrapped(store, (call) => call))
+      const second = Effect.provideService(Orgs.remove("a"), Shared, yield* Shared)
+      yield* Orgs.create("a")
       const Slow = classOn(() =>
         wrapped(store, (call, kind) => (kind === "raiseEpoch" ? Effect.andThen(second, call) : call))
       )
@@ -246,38 +246,36 @@ describe("remove", () => {
   test("ends a create that has failed, or that still runs", (backend) =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const Tenants = classOn((name) => (name === "running" ? wrapped(store, (call) => call) : backend(name)))
+      const Orgs = classOn((name) => (name === "running" ? wrapped(store, (call) => call) : backend(name)))
       yield* Effect.flip(classOn(() => wrapped(store, () => unavailable("down"))).create("failed"))
-      yield* Tenants.remove("failed")
-      const removal = Effect.provideService(Tenants.remove("running"), Shared, yield* Shared)
+      yield* Orgs.remove("failed")
+      const removal = Effect.provideService(Orgs.remove("running"), Shared, yield* Shared)
       const overtaken = <A>(call: Effect.Effect<A, StoreError>, kind: string) =>
         kind === "commit" ? Effect.andThen(Effect.orDie(removal), call) : call
       expect(yield* Effect.flip(classOn(() => wrapped(store, overtaken)).create("running"))).toMatchObject(noSuchTenant)
-      for (const name of ["failed", "running"]) expect(yield* messageOf(Tenants.create(name))).toContain("was removed")
+      for (const name of ["failed", "running"]) expect(yield* messageOf(Orgs.create(name))).toContain("was removed")
     }))
 
   test("keeps out the reports that a process still has to write", (backend) =>
     Effect.gen(function* () {
       const options = { directory: Shared, backend, store: { reportMillis: 1000 } }
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
       const work = Tx.transactWith({ label: "work" })(tickets.set("a", "a"))
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       yield* Effect.gen(function* () {
         yield* Effect.andThen(work, Effect.sleep("5 seconds"))
         expect((yield* keysIn(backend("a"))).join()).toContain("report")
-        yield* Effect.all([work, Tenants.remove("a"), Effect.sleep("5 seconds")])
-      }).pipe(Effect.provide(Layer.provide(Tenants.get("a"), Tenants.layer)))
+        yield* Effect.all([work, Orgs.remove("a"), Effect.sleep("5 seconds")])
+      }).pipe(Effect.provide(Layer.provide(Orgs.get("a"), Orgs.layer)))
       expect(yield* keysIn(backend("a"))).toEqual([])
     }))
 
   test("says that data may remain if it fails in the middle, and can end on an empty store", (backend) =>
     Effect.gen(function* () {
       const store = MemoryBackend.make()
-      const Tenants = classOn(() =>
-        wrapped(store, (call, kind) => (kind === "raiseEpoch" ? unavailable("down") : call))
-      )
-      yield* Tenants.create("a")
-      expect(yield* messageOf(Tenants.remove("a"))).toContain("Call `remove` again")
+      const Orgs = classOn(() => wrapped(store, (call, kind) => (kind === "raiseEpoch" ? unavailable("down") : call)))
+      yield* Orgs.create("a")
+      expect(yield* messageOf(Orgs.remove("a"))).toContain("Call `remove` again")
       yield* classOn(backend).remove("a")
     }))
 })

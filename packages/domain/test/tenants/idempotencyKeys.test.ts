@@ -4,7 +4,7 @@ import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import { denied } from "../../src/backend/errors.ts"
-import { Archive, Backup, DJobs, Namespaces, Partitions, Store } from "../../src/index.ts"
+import { Archive, Backup, DJobs, Partitions, Store, Tenants } from "../../src/index.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { remote, uncached } from "../support/FarStore.ts"
@@ -13,7 +13,7 @@ import { TappedStores } from "./TappedStores.ts"
 
 const test = (
   name: string,
-  body: (stores: TappedStores, Tenants: ReturnType<typeof classOn>) => Parameters<typeof withShared>[0]
+  body: (stores: TappedStores, Orgs: ReturnType<typeof classOn>) => Parameters<typeof withShared>[0]
 ) =>
   it(name, () => {
     const stores = new TappedStores()
@@ -46,7 +46,7 @@ const backUp = Effect.map(Stream.runCollect(Backup.stream()), (chunks) =>
 )
 
 const withoutDirectory = (stores: TappedStores, name: unknown, store = String(name), id = "Plain") => {
-  class Plain extends Namespaces.Service<Plain>()(id, { backend: (_: unknown) => stores.backend(store) }) {}
+  class Plain extends Tenants.Service<Plain>()(id, { backend: (_: unknown) => stores.backend(store) }) {}
   return Effect.provide(Layer.provide(Plain.get(name), Plain.layer))
 }
 
@@ -58,9 +58,9 @@ const partitionsOn = (stores: TappedStores, set: string) => {
 describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
   const key = Effect.andThen(add, run)
 
-  test("differs between all tenants and partitions", (stores, Tenants) =>
+  test("differs between all tenants and partitions", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Effect.all([Tenants.create("a"), Tenants.create("b"), Tenants.adopt("c")])
+      yield* Effect.all([Orgs.create("a"), Orgs.create("b"), Orgs.adopt("c")])
       yield* Effect.provide(classOn(() => stores.backend("staging")).create("a"), Layer.fresh(Shared.layerMemory))
       for (const name of ["d", "e"]) yield* withoutDirectory(stores, name)(Effect.void)
       yield* withoutDirectory(stores, "d", "other class", "Users")(Effect.void)
@@ -71,43 +71,43 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
       expect(new Set(keys).size).toBe(12)
     }))
 
-  test("is the same when it is added again, however the store was opened, and after a restore", (stores, Tenants) =>
+  test("is the same when it is added again, however the store was opened, and after a restore", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       const restore = yield* stores.directly("a")(backUp)
-      const first = yield* Effect.provide(key, Layer.provide(Tenants.get("a"), Tenants.layer))
+      const first = yield* Effect.provide(key, Layer.provide(Orgs.get("a"), Orgs.layer))
       expect(yield* withoutDirectory(stores, "alias", "a")(key)).toBe(first)
       yield* stores.directly("a")(restore)
-      expect(yield* Effect.provide(key, Tenants.store("a"))).toBe(first)
+      expect(yield* Effect.provide(key, Orgs.store("a"))).toBe(first)
       expect(yield* stores.directly("elsewhere")(Effect.andThen(restore, key))).toBe(first)
     }))
 
-  test("stays when a tenant joins a directory, and when that loses its entries", (stores, Tenants) =>
+  test("stays when a tenant joins a directory, and when that loses its entries", (stores, Orgs) =>
     Effect.gen(function* () {
       const first = yield* withoutDirectory(stores, "a")(key)
       expect(yield* withoutDirectory(stores, "a", "a", "Workers")(key)).toBe(first)
-      yield* Tenants.adopt("a")
-      yield* Effect.provide(Tenants.adopt("a"), Layer.fresh(Shared.layerMemory))
+      yield* Orgs.adopt("a")
+      yield* Effect.provide(Orgs.adopt("a"), Layer.fresh(Shared.layerMemory))
       expect(yield* stores.directly("a")(key)).toBe(first)
     }))
 
-  test("stays through the adoption of a plain store, whose running process then uses the prefix", (stores, Tenants) =>
+  test("stays through the adoption of a plain store, whose running process then uses the prefix", (stores, Orgs) =>
     Effect.gen(function* () {
       const before = yield* key
-      yield* Effect.all([add, Tenants.adopt("a")])
+      yield* Effect.all([add, Orgs.adopt("a")])
       expect(yield* run).toBe(before)
       const after = yield* key
       expect(after).not.toBe(before)
-      expect(yield* Effect.provide(key, Tenants.store("a"))).toBe(after)
+      expect(yield* Effect.provide(key, Orgs.store("a"))).toBe(after)
     }).pipe(Effect.provide(Store.layer(Layer.sync(Backend, () => remote(stores.server("a")))))))
 
-  test("stays in a clone, whose new work gets its own", (stores, Tenants) =>
+  test("stays in a clone, whose new work gets its own", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       const restore = yield* stores.directly("a")(Effect.andThen(add, backUp))
       const original = yield* stores.directly("a")(run)
       const Sandboxes = classOn(() => stores.backend("sandbox"), "Sandboxes")
-      for (const [name, adopt] of Object.entries({ b: Tenants.adopt("b"), sandbox: Sandboxes.adopt("a") })) {
+      for (const [name, adopt] of Object.entries({ b: Orgs.adopt("b"), sandbox: Sandboxes.adopt("a") })) {
         yield* Effect.andThen(stores.directly(name)(restore), adopt)
         expect(yield* stores.directly(name)(run)).toBe(original)
         expect(yield* stores.directly(name)(key)).not.toBe(original)
@@ -115,9 +115,9 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
     }))
 })
 
-test("a job keeps its key through a retry, a replacement and an export", (stores, Tenants) =>
+test("a job keeps its key through a retry, a replacement and an export", (stores, Orgs) =>
   Effect.gen(function* () {
-    yield* Effect.forEach(["a", "b"], Tenants.create)
+    yield* Effect.forEach(["a", "b"], Orgs.create)
     const first = yield* stores.directly("a")(jobKey)
     const lines = yield* stores.directly("a")(
       Effect.andThen(fees.add("", { id: "1", delay: "1 day" }), Stream.runCollect(Archive.export([fees])))
@@ -129,18 +129,18 @@ test("a job keeps its key through a retry, a replacement and an export", (stores
     expect(yield* stores.directly("b")(runJob)).toBe(first)
   }))
 
-test("the jobs of a cloned schedule have the same id, and different keys", (stores, Tenants) =>
+test("the jobs of a cloned schedule have the same id, and different keys", (stores, Orgs) =>
   Effect.gen(function* () {
-    yield* Tenants.create("a")
+    yield* Orgs.create("a")
     const restore = yield* stores.directly("a")(Effect.andThen(fees.repeat("fee", "10 seconds", ""), backUp))
-    yield* Effect.andThen(stores.directly("b")(restore), Tenants.adopt("b"))
+    yield* Effect.andThen(stores.directly("b")(restore), Orgs.adopt("b"))
     const next = fees.process((_, run) => Effect.succeed(run))
     const [a, b] = yield* Effect.all([stores.directly("a")(next), stores.directly("b")(next)])
     expect(a.id).toBe(b.id)
     expect(a.idempotencyKey).not.toBe(b.idempotencyKey)
   }))
 
-test("a child that starts again keeps the key of a failed step, and renews that of an undone one", (stores, Tenants) =>
+test("a child that starts again keeps the key of a failed step, and renews that of an undone one", (stores, Orgs) =>
   Effect.gen(function* () {
     const keys = { book: [] as Array<string>, pay: [] as Array<string> }
     const call = (name: keyof typeof keys) => Effect.map(Activity.idempotencyKey(name), (key) => keys[name].push(key))
@@ -163,7 +163,7 @@ test("a child that starts again keeps the key of a failed step, and renews that 
       Effect.all([Effect.sleep("1 second"), Parent.resume(id), Effect.sleep("1 second")])
     )
     for (const name of ["a", "b"]) {
-      yield* Tenants.create(name)
+      yield* Orgs.create(name)
       yield* stores.directly(name)(Effect.provide(runTwice, Layer.provideMerge(layers, engine)))
     }
     expect([keys.book, keys.pay].map((all) => all.map((key) => all.indexOf(key)))).toEqual([
@@ -198,9 +198,9 @@ describe("a tenant without a directory", () => {
     }))
 })
 
-test("an add in a tenant needs no more round trips than in a plain store, even without a cache", (stores, Tenants) =>
+test("an add in a tenant needs no more round trips than in a plain store, even without a cache", (stores, Orgs) =>
   Effect.gen(function* () {
-    yield* Tenants.create("a")
+    yield* Orgs.create("a")
     const adds = Effect.replicateEffect(Effect.all([fees.add(""), addJob, fees.remove("1")]), 5)
     const timeIn = (name: string) =>
       Effect.andThen(adds, Effect.timed(Effect.asVoid(adds))).pipe(

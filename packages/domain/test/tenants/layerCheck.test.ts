@@ -5,7 +5,7 @@ import { isBackedUp } from "../../src/admin/backup/Restorer.ts"
 import { Backend, type Capabilities } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { passedChecks } from "../../src/core/SystemKeys.ts"
-import { DMap, Migrations, Namespaces, Store, Tx } from "../../src/index.ts"
+import { DMap, Migrations, Store, Tenants, Tx } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 /** More than the 16 entries at each end that any opening of an index compares. */
@@ -57,8 +57,8 @@ class World {
   /** Opens the store as a tenant in a new process. Returns whether that has read all entries. */
   open(layer: Check) {
     const backend = () => this.backend
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer }) {}
-    return this.reads(Effect.provide(Effect.void, Layer.provide(Tenants.get("acme"), Tenants.layer)))
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer }) {}
+    return this.reads(Effect.provide(Effect.void, Layer.provide(Orgs.get("acme"), Orgs.layer)))
   }
 }
 

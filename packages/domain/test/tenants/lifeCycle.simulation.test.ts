@@ -78,7 +78,7 @@ class World {
     const name = `t${this.count++}`
     return this.fork(
       Effect.map(
-        this.untilDone(({ Tenants }) => Tenants.create(name)),
+        this.untilDone(({ Orgs }) => Orgs.create(name)),
         () => this.alive.add(name)
       )
     )
@@ -113,7 +113,7 @@ class World {
     })
     return this.fork(
       Effect.andThen(
-        this.untilDone(({ Tenants }) => Tenants.remove(name)),
+        this.untilDone(({ Orgs }) => Orgs.remove(name)),
         note
       )
     )
@@ -186,8 +186,8 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, seed: number) {
   yield* Effect.sleep("80 minutes")
   for (const name of world.alive) expect(yield* fleet.directly(name)(pending.values()), name).toEqual([])
   for (const [name, cells] of world.removed) expect(yield* cellsOf(fleet, name), name).toEqual(cells)
-  const { run, Tenants } = world.processes[0]!
-  expect(yield* run(Stream.runCollect(Tenants.names))).toEqual([...world.alive].toSorted())
+  const { run, Orgs } = world.processes[0]!
+  expect(yield* run(Stream.runCollect(Orgs.names))).toEqual([...world.alive].toSorted())
   expect(world.processes.flatMap(({ seen }) => [...seen.open])).toEqual([])
 })
 

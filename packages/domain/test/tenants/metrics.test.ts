@@ -2,7 +2,7 @@
 import { Effect, Exit, Layer, Metric, Schema, Scope } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { DJobs, Namespaces } from "../../src/index.ts"
+import { DJobs, Tenants } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { classOn, Shared } from "../support/tenantSuite.ts"
 
@@ -24,8 +24,8 @@ const run = <E>(test: Effect.Effect<void, E, Scope.Scope>) =>
 
 it("keeps apart tenants, classes and names that are objects, and leaves no series", () => {
   const options = { backend, idleTimeToLive: "1 minute" } as const
-  class Shops extends Namespaces.Service<Shops>()("Shops", { ...options, layer: Layer.effectDiscard(report(1)) }) {}
-  class Teams extends Namespaces.Service<Teams>()("Teams", options) {}
+  class Shops extends Tenants.Service<Shops>()("Shops", { ...options, layer: Layer.effectDiscard(report(1)) }) {}
+  class Teams extends Tenants.Service<Teams>()("Teams", options) {}
   return Effect.gen(function* () {
     for (const name of ["a", { id: 1 }, { id: 2 }]) yield* Effect.provide(Effect.void, Shops.get(name))
     yield* Effect.sleep("40 seconds")
@@ -41,7 +41,7 @@ it("keeps apart tenants, classes and names that are objects, and leaves no serie
 })
 
 it("keeps the series of a tenant that has opened again before it had closed", () => {
-  class Shops extends Namespaces.Service<Shops>()("Shops", { backend, layer: Layer.effectDiscard(report(1)) }) {}
+  class Shops extends Tenants.Service<Shops>()("Shops", { backend, layer: Layer.effectDiscard(report(1)) }) {}
   return Effect.gen(function* () {
     const first = yield* Scope.make()
     yield* Layer.buildWithScope(Shops.get("a"), first)
@@ -53,11 +53,11 @@ it("keeps the series of a tenant that has opened again before it had closed", ()
 })
 
 it("removes only the series of the tenant that closes, also in a script", () => {
-  const Tenants = classOn(MemoryBackend.byName())
+  const Orgs = classOn(MemoryBackend.byName())
   return Effect.gen(function* () {
-    yield* Effect.forEach(["a", "b"], Tenants.create)
-    yield* Effect.provide(report(1), yield* Layer.build(Tenants.store("a")))
-    yield* Effect.provide(report(2), Tenants.store("b"))
+    yield* Effect.forEach(["a", "b"], Orgs.create)
+    yield* Effect.provide(report(1), yield* Layer.build(Orgs.store("a")))
+    yield* Effect.provide(report(2), Orgs.store("b"))
     expect(yield* waiting).toEqual(["Tenants a: 1"])
   }).pipe(Effect.provide(Shared.layerMemory), run)
 })

@@ -1,4 +1,4 @@
-/** What `Namespaces` refuses, and what a refusal or a removal leaves behind. */
+/** What `Tenants` refuses, and what a refusal or a removal leaves behind. */
 import { Effect, Layer, Logger, Schema, Stream } from "effect"
 import { Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
@@ -7,7 +7,7 @@ import { unavailable } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { partitionMarker } from "../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
-import { Namespaces, Store, type StoreError } from "../../src/index.ts"
+import { Store, type StoreError, Tenants } from "../../src/index.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Directory } from "../../src/tenants/Directory.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
@@ -32,39 +32,39 @@ const observed = (real: Backend["Service"], before: Effect.Effect<unknown, Store
 test("no tenant gets the store of a directory or a partition", () =>
   Effect.gen(function* () {
     const backend = MemoryBackend.byName()
-    const Tenants = classOn(backend)
+    const Orgs = classOn(backend)
     const mark = Operation.make(Store, "mark", (tx) => tx.set(partitionMarker, jsonValue({ index: 0 })))
     yield* Effect.provide(mark, Store.layer(backend("partition")))
     yield* Effect.gen(function* () {
-      yield* Tenants.create("acme")
+      yield* Orgs.create("acme")
       for (const name of ["directory", "partition"])
-        for (const call of [Tenants.create(name), Tenants.adopt(name), classOn(() => backend(name)).remove("acme")]) {
+        for (const call of [Orgs.create(name), Orgs.adopt(name), classOn(() => backend(name)).remove("acme")]) {
           const message = yield* messageOf(call)
           expect(message).toContain(`is a ${name}`)
           expect(message).not.toContain("adopt")
         }
-      expect(yield* Stream.runCollect(Tenants.names)).toEqual(["acme"])
+      expect(yield* Stream.runCollect(Orgs.names)).toEqual(["acme"])
     }).pipe(Effect.provide(Shared.layer(backend("directory"))))
   }))
 
 test("a refused create leaves nothing unfinished, and its name free", () =>
   Effect.gen(function* () {
     const backend = MemoryBackend.byName()
-    const Tenants = classOn(backend)
+    const Orgs = classOn(backend)
     const state = Effect.map(new Directory("Tenants", Shared).entryOf("old"), (entry) => entry?.state)
     yield* Effect.provide(tickets.set("a", "a"), Store.layer(backend("old")))
-    yield* Effect.flip(Tenants.create("old"))
+    yield* Effect.flip(Orgs.create("old"))
     expect(yield* state).toBe("refused")
-    expect(yield* Effect.flip(Tenants.remove("old"))).toMatchObject(noSuchTenant)
+    expect(yield* Effect.flip(Orgs.remove("old"))).toMatchObject(noSuchTenant)
     yield* Effect.flip(classOn(() => observed(MemoryBackend.make(), unavailable("down"))).create("old"))
     expect(yield* state).toBe("creating")
-    yield* Tenants.adopt("old")
+    yield* Orgs.adopt("old")
     yield* Effect.provide(tickets.set("a", "a"), Store.layer(backend("other")))
-    yield* Tenants.create("other").pipe(Effect.flip, Effect.andThen(Tenants.adopt("other")))
+    yield* Orgs.create("other").pipe(Effect.flip, Effect.andThen(Orgs.adopt("other")))
     // A refusal does not close a tenant that exists.
-    yield* Tenants.remove("other")
+    yield* Orgs.remove("other")
     yield* Effect.flip(classOn(() => backend("other")).adopt("old"))
-    expect(yield* Effect.provide(tickets.keys(), Tenants.store("old"))).toEqual(["a"])
+    expect(yield* Effect.provide(tickets.keys(), Orgs.store("old"))).toEqual(["a"])
   }))
 
 const Escalate = Workflow.make("Escalate", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id })
@@ -90,14 +90,14 @@ for (const isGuarded of [true, false])
           store,
           Effect.sync(() => calls++)
         )
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, layer: work }) {}
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", { directory: Shared, backend, layer: work }) {}
       const opened: Layer.Layer<Store, StoreError, Shared> = isGuarded
-        ? Layer.provide(Tenants.get("a"), Tenants.layer)
+        ? Layer.provide(Orgs.get("a"), Orgs.layer)
         : Layer.provideMerge(work, Store.layer(backend()))
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       yield* Effect.gen(function* () {
         yield* Effect.andThen(mails.add("a"), Effect.sleep("1 second"))
-        yield* Effect.andThen(Tenants.remove("a"), Effect.sleep("1 second"))
+        yield* Effect.andThen(Orgs.remove("a"), Effect.sleep("1 second"))
         calls = 0
         yield* Effect.sleep("10 minutes")
         expect(yield* Effect.flip(tickets.set("a", "a"))).toMatchObject(noSuchTenant)

@@ -24,8 +24,8 @@ const expectRemovedSoon = Effect.fnUntraced(function* (fleet: Fleet) {
 })
 
 /** Returns the fiber of a removal, just after its first commit. */
-const beginRemoval = Effect.fnUntraced(function* (fleet: Fleet, { run, Tenants }: Process) {
-  const fiber = yield* Effect.forkDetach(run(Tenants.remove("a")))
+const beginRemoval = Effect.fnUntraced(function* (fleet: Fleet, { run, Orgs }: Process) {
+  const fiber = yield* Effect.forkDetach(run(Orgs.remove("a")))
   while ((yield* stateIn(fleet)).state === "ready") yield* Effect.sleep(1)
   return fiber
 })
@@ -34,7 +34,7 @@ const test = (name: string, body: Parameters<typeof simulate>[0]) => it(name, ()
 
 test("a tenant's own job can remove it", (fleet) =>
   Effect.gen(function* () {
-    const farewells = mails.worker((name) => process.run(process.Tenants.remove(name)))
+    const farewells = mails.worker((name) => process.run(process.Orgs.remove(name)))
     const process: Process = yield* fleet.start({
       layer: () => Layer.effectDiscard(Effect.forkScoped(farewells)),
       idleTimeToLive: "1 minute"
@@ -72,8 +72,8 @@ for (const millis of [29_995, 30_005, 30_020])
 
 test("a removal that succeeds leaves no job", (fleet) =>
   Effect.gen(function* () {
-    const { create, run, Tenants } = yield* fleet.start()
-    yield* Effect.all([create("a"), run(Tenants.remove("a"))])
+    const { create, run, Orgs } = yield* fleet.start()
+    yield* Effect.all([create("a"), run(Orgs.remove("a"))])
     expect(yield* stateIn(fleet)).toEqual({ state: "removed", hasJob: false })
   }))
 

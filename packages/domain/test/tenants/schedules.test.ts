@@ -14,10 +14,10 @@ const declare = (...ids: Array<string>) => {
 it("a tenant refuses to declare schedules, and an empty list ends the earlier ones immediately", () =>
   simulate(
     Effect.fnUntraced(function* (fleet) {
-      const { run, Tenants, use } = yield* fleet.start()
+      const { run, Orgs, use } = yield* fleet.start()
       // Elsewhere, the empty list would now have to win a challenge.
       yield* fleet.directly("a")(Effect.all([declare(), declare("daily")]))
-      yield* run(Tenants.adopt("a"))
+      yield* run(Orgs.adopt("a"))
       for (const refused of [use("a", declare("daily")), fleet.directly("a")(declare("new"))])
         expect(String(yield* Effect.exit(refused))).toContain("Declare one schedule in the shared store")
       yield* use("a", Effect.all([mails.repeat("own", "1 day", ""), declare()]))
@@ -45,9 +45,9 @@ const billed = DSet.make("billed", { value: Schema.Finite })
 const invoices = DList.make("invoices", { value: Schema.Finite })
 
 /** The recipe of docs/guide/tenants.md. It calls `reach` between its steps. */
-const billing = ({ Tenants }: Process, reach: (point: string) => Effect.Effect<unknown>) => {
+const billing = ({ Orgs }: Process, reach: (point: string) => Effect.Effect<unknown>) => {
   const addBills = periods.worker((_, run) =>
-    Stream.runForEach(Tenants.names, (name) => {
+    Stream.runForEach(Orgs.names, (name) => {
       const period = run.scheduledMillis!
       return Effect.andThen(bills.add({ name, period }, { id: `${name}/${period}` }), reach(`added ${name}`))
     })
@@ -55,7 +55,7 @@ const billing = ({ Tenants }: Process, reach: (point: string) => Effect.Effect<u
   const bill = bills.worker(({ name, period }) =>
     reach(`began ${name}`).pipe(
       Effect.andThen(Tx.transact(Effect.when(invoices.append(period), billed.add(period)))),
-      Effect.provide(Tenants.store(name)),
+      Effect.provide(Orgs.store(name)),
       Effect.catchIf(isNoSuchTenant, () => Effect.void),
       Effect.andThen(reach(`billed ${name}`))
     )
@@ -73,7 +73,7 @@ it.each(["added b", "began b", "billed b"])("the recipe bills each period once, 
       const hang = Effect.andThen(Deferred.succeed(reached, undefined), Effect.never)
       yield* Effect.forkDetach(first.run(billing(first, (point) => (point === killAt ? hang : Effect.void))))
       yield* Effect.all([Deferred.await(reached), Effect.sleep("1 second"), first.kill])
-      const remove = Effect.orDie(second.run(second.Tenants.remove("leaves")))
+      const remove = Effect.orDie(second.run(second.Orgs.remove("leaves")))
       yield* Effect.forkScoped(
         second.run(billing(second, (point) => (point === "began leaves" ? remove : Effect.void)))
       )

@@ -3,7 +3,7 @@ import { Effect, Layer } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { unlimited } from "../../src/core/commits/LogAge.ts"
-import { DCounter, Namespaces, Store } from "../../src/index.ts"
+import { DCounter, Store, Tenants } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 const day = 86_400_000
@@ -13,7 +13,7 @@ const recentMillis = Effect.map(backendOfStore, ({ capabilities }) => capabiliti
 
 it("a tenant with ten visits a day has at most 300 commits in its log, on each day of a year", () => {
   class Shared extends Store.named<Shared>()("shared") {}
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
     directory: Shared,
     backend: MemoryBackend.byName()
   }) {}
@@ -24,18 +24,18 @@ it("a tenant with ten visits a day has at most 300 commits in its log, on each d
     expect(log.remembers(log.version - 301)).toBe(false)
     expect(log.remembers(Math.max(log.version - 256, 0))).toBe(true)
   })
-  const year = Effect.provide(Effect.replicateEffect(oneDay, 365), Tenants.store("acme"))
-  return new Sim().run(Effect.provide(Effect.andThen(Tenants.create("acme"), year), Shared.layerMemory))
+  const year = Effect.provide(Effect.replicateEffect(oneDay, 365), Orgs.store("acme"))
+  return new Sim().run(Effect.provide(Effect.andThen(Orgs.create("acme"), year), Shared.layerMemory))
 })
 
 it("the limit of a day is only a default, and only for the tenant's own store", async () => {
   const found: Array<number> = []
   const note = Effect.map(recentMillis, (millis) => found.push(millis))
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
     backend: (name: string) => MemoryBackend.layer(name === "patient" ? { limits: { recentMillis: 7 * day } } : {}),
     layer: Layer.effectDiscard(Effect.provide(note, Store.layer(MemoryBackend.layer())))
   }) {}
-  const test = Effect.forEach(["acme", "patient"], (name) => Effect.provide(note, Tenants.get(name)))
-  await new Sim().run(Effect.provide(test, Tenants.layer))
+  const test = Effect.forEach(["acme", "patient"], (name) => Effect.provide(note, Orgs.get(name)))
+  await new Sim().run(Effect.provide(test, Orgs.layer))
   expect(found).toEqual([unlimited, day, unlimited, 7 * day])
 })

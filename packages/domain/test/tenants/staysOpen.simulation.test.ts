@@ -4,7 +4,7 @@ import { ClusterSchema } from "effect/cluster"
 import { Activity, DurableClock, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
-import { DJobs, DQueue, Namespaces, Sessions, type Store, Tx } from "../../src/index.ts"
+import { DJobs, DQueue, Sessions, type Store, Tenants, Tx } from "../../src/index.ts"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
 import { type Fleet, type ProcessOptions, seconds, simulate, wakeUps } from "./Fleet.ts"
 
@@ -52,12 +52,9 @@ const begin = (time: number) => Effect.andThen(jobs.add(time), Effect.sleep(100)
 describe.each(Object.entries(workers))("a job of a %s", (_, application) => {
   for (const options of [{}, { idleTimeToLive: 120_000 }, { maxWoken: 0 }])
     test(`keeps its tenant open, and no request waits: ${JSON.stringify(options)}`, function* (fleet) {
-      const [{ begun, done, run, seen, Tenants, use }, from] = [
-        yield* start(fleet, application, options),
-        yield* seconds
-      ]
+      const [{ begun, done, run, seen, Orgs, use }, from] = [yield* start(fleet, application, options), yield* seconds]
       yield* Effect.andThen(use("a", begin(240)), use("a", jobs.counts))
-      expect(Option.isSome(yield* run(Effect.scoped(Tenants.contextEffectOption("a"))))).toBe(true)
+      expect(Option.isSome(yield* run(Effect.scoped(Orgs.contextEffectOption("a"))))).toBe(true)
       expect((yield* seconds) - from).toBeLessThan(1)
       yield* Effect.sleep("245 seconds")
       expect([begun, done, seen.openings, seen.open.size]).toEqual([["a"], ["a"], ["a"], 0])
@@ -128,16 +125,16 @@ test("`onDead` keeps its tenant open", function* (fleet) {
 describe("a running job", () => {
   for (const how of ["remove", "invalidate", "stop"] as const)
     test(`is stopped by ${how}`, function* (fleet) {
-      const { done, run, seen, stop, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
+      const { done, run, seen, stop, Orgs, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
       yield* use("a", begin(20))
-      yield* how === "stop" ? stop : run<void, unknown>(Tenants[how]("a"))
+      yield* how === "stop" ? stop : run<void, unknown>(Orgs[how]("a"))
       yield* Effect.sleep("30 seconds")
       expect([done, seen.open.size]).toEqual([[], 0])
     })
 
   test("is stopped when the last caller leaves after `invalidate`", function* (fleet) {
-    const { seen, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
-    yield* use("a", Effect.andThen(begin(20), Tenants.invalidate("a")))
+    const { seen, Orgs, use } = yield* start(fleet, workers.worker, { maxWoken: 0 })
+    yield* use("a", Effect.andThen(begin(20), Orgs.invalidate("a")))
     yield* Effect.sleep("11 seconds")
     expect(seen.open.size).toBe(0)
   })
@@ -152,36 +149,36 @@ describe("a running job", () => {
   })
 
   test("is stopped by an `invalidate` that came while the Layer was built", function* (fleet) {
-    const { begun, done, run, Tenants, use } = yield* start(fleet, opensSlowly, { maxWoken: 0 })
+    const { begun, done, run, Orgs, use } = yield* start(fleet, opensSlowly, { maxWoken: 0 })
     yield* Effect.forkScoped(use("a", begin(20)))
-    yield* Effect.all([Effect.sleep(1_000), run(Tenants.invalidate("a")), Effect.sleep("25 seconds")])
+    yield* Effect.all([Effect.sleep(1_000), run(Orgs.invalidate("a")), Effect.sleep("25 seconds")])
     expect([begun, done]).toEqual([["a"], []])
   })
 
   test("ends if it is the last caller after `invalidate`", function* (fleet) {
     const underGet: Application = (it) => workers.worker((time) => Effect.orDie(process.use("a", it(time))))
     const process = yield* start(fleet, underGet)
-    yield* process.use("a", Effect.andThen(begin(5), process.Tenants.invalidate("a")))
+    yield* process.use("a", Effect.andThen(begin(5), process.Orgs.invalidate("a")))
     yield* Effect.sleep("6 seconds")
     expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
   })
 
   test("has stopped when `invalidate` returns", function* (fleet) {
-    const { run, seen, Tenants, use } = yield* start(fleet, workers.worker, { maxWoken: 0, idleTimeToLive: 60_000 })
-    yield* Effect.andThen(use("a", begin(20)), run(Tenants.invalidate("a")))
+    const { run, seen, Orgs, use } = yield* start(fleet, workers.worker, { maxWoken: 0, idleTimeToLive: 60_000 })
+    yield* Effect.andThen(use("a", begin(20)), run(Orgs.invalidate("a")))
     expect(seen.open.size).toBe(0)
   })
 
   test("can invalidate its own tenant", function* (fleet) {
     const invalidating: Application = (it) =>
-      workers.worker((time) => Effect.andThen(it(time), process.run(process.Tenants.invalidate("a"))))
+      workers.worker((time) => Effect.andThen(it(time), process.run(process.Orgs.invalidate("a"))))
     const process = yield* start(fleet, invalidating)
     yield* Effect.andThen(process.use("a", begin(1)), Effect.sleep("2 seconds"))
     expect([process.done, process.seen.open.size]).toEqual([["a"], 0])
   })
 
   test("keeps a tenant open that has no directory", function* (fleet) {
-    class Plain extends Namespaces.Service<Plain>()("Plain", {
+    class Plain extends Tenants.Service<Plain>()("Plain", {
       backend: (name: string) => Layer.succeed(Backend, fleet.server(name)),
       layer: workers.worker((time) => Effect.sleep(time * 1000))
     }) {}
@@ -190,13 +187,13 @@ describe("a running job", () => {
   })
 
   test("keeps its tenant open in no other process, which takes over if its worker has left", function* (fleet) {
-    const { done, run, seen, Tenants } = yield* start(fleet, workers.worker)
+    const { done, run, seen, Orgs } = yield* start(fleet, workers.worker)
     const work = Effect.timeoutOption(
       jobs.worker(() => Effect.never),
       "30 seconds"
     )
     yield* Effect.forkScoped(fleet.directly("a")(Effect.andThen(jobs.add(0), work)))
-    yield* Effect.all([Effect.sleep(100), run(Tenants.wake("a")), Effect.sleep("5 seconds")])
+    yield* Effect.all([Effect.sleep(100), run(Orgs.wake("a")), Effect.sleep("5 seconds")])
     expect([seen.openings, seen.open.size]).toEqual([["a"], 0])
     yield* Effect.sleep("1 minute")
     expect(done).toEqual(["a"])

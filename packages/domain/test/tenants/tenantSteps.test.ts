@@ -7,7 +7,7 @@ import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import { sqlFence } from "../../src/core/MoveCells.ts"
 import { auditLog, restoreMarker, tenantMarker } from "../../src/core/SystemKeys.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
-import { Backup, DRef, Namespaces, Store, type StoreError, Tx } from "../../src/index.ts"
+import { Backup, DRef, Store, type StoreError, Tenants, Tx } from "../../src/index.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Directory } from "../../src/tenants/Directory.ts"
 import { withStoreClock } from "../../testing/internal/withStoreClock.ts"
@@ -27,7 +27,7 @@ import { TappedStores } from "./TappedStores.ts"
 
 const test = (
   name: string,
-  body: (stores: TappedStores, Tenants: ReturnType<typeof classOn>) => Parameters<typeof withShared>[0]
+  body: (stores: TappedStores, Orgs: ReturnType<typeof classOn>) => Parameters<typeof withShared>[0]
 ) =>
   it(name, () => {
     const stores = new TappedStores()
@@ -46,52 +46,52 @@ const prepared = (self: Effect.Effect<unknown, StoreError, Shared>) =>
   Effect.map(Shared, (shared) => Effect.orDie(Effect.provideService(self, Shared, shared)))
 
 describe("a store may be created", () => {
-  test("by the first create, and by no later call", (stores, Tenants) =>
+  test("by the first create, and by no later call", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Effect.all([Tenants.create("a"), Tenants.create("a")])
+      yield* Effect.all([Orgs.create("a"), Orgs.create("a")])
       expect(stores.openings.splice(0)).toEqual(["may create a"])
-      yield* Effect.all([Tenants.adopt("a"), Layer.build(Tenants.store("a")), openElsewhere(stores.backend, "a")])
+      yield* Effect.all([Orgs.adopt("a"), Layer.build(Orgs.store("a")), openElsewhere(stores.backend, "a")])
       stores.before("commit", "a", down)
-      yield* Effect.all([Effect.flip(Tenants.remove("a")), Tenants.remove("a")])
+      yield* Effect.all([Effect.flip(Orgs.remove("a")), Orgs.remove("a")])
       expect(stores.openings.splice(0)).toEqual(["a", "a", "a", "a", "a"])
       stores.servers.delete("a")
-      yield* Tenants.remove("a")
-      for (const call of [Tenants.create, Tenants.adopt]) expect(yield* messageOf(call("a"))).toContain("was removed")
+      yield* Orgs.remove("a")
+      for (const call of [Orgs.create, Orgs.adopt]) expect(yield* messageOf(call("a"))).toContain("was removed")
       expect(stores.openings).toEqual([])
     }))
 
-  test("by the removal of a tenant whose backend has failed in create", (stores, Tenants) =>
+  test("by the removal of a tenant whose backend has failed in create", (stores, Orgs) =>
     Effect.gen(function* () {
       const backend = () => Layer.effect(Backend, Effect.fail("no password"))
-      class Failing extends Namespaces.Service<Failing>()("Tenants", { directory: Shared, backend }) {}
-      yield* Effect.all([Effect.flip(Failing.create("a")), Tenants.remove("a")])
+      class Failing extends Tenants.Service<Failing>()("Tenants", { directory: Shared, backend }) {}
+      yield* Effect.all([Effect.flip(Failing.create("a")), Orgs.remove("a")])
       expect(stores.openings).toEqual(["may create a"])
     }))
 })
 
-test("create, adopt and remove refuse to run inside a transaction", (stores, Tenants) =>
+test("create, adopt and remove refuse to run inside a transaction", (stores, Orgs) =>
   Effect.gen(function* () {
-    yield* Tenants.create("a")
-    for (const call of [Tenants.create("b"), Tenants.adopt("b"), Tenants.remove("a")]) {
+    yield* Orgs.create("a")
+    for (const call of [Orgs.create("b"), Orgs.adopt("b"), Orgs.remove("a")]) {
       const exit = yield* Effect.exit(Tx.transactWith({ store: Shared })(call))
       expect(String(exit)).toMatch(/(Creating|Removing) a tenant can't run inside a transaction/)
     }
     expect(stores.openings).toEqual(["may create a"])
   }))
 
-test("create, adopt and remove leave a store alone that is being restored", (stores, Tenants) =>
+test("create, adopt and remove leave a store alone that is being restored", (stores, Orgs) =>
   Effect.gen(function* () {
     const beginRestore = Operation.make(Store, "restore", (tx) => tx.set(restoreMarker, fromCounter(1)))
-    yield* Tenants.create("a")
+    yield* Orgs.create("a")
     for (const name of ["a", "b", "c"]) yield* stores.directly(name)(beginRestore)
-    for (const call of [Tenants.remove("a"), Tenants.create("b"), Tenants.adopt("c")])
+    for (const call of [Orgs.remove("a"), Orgs.create("b"), Orgs.adopt("c")])
       expect(yield* messageOf(call)).toContain("is being restored")
-    expect(yield* Stream.runCollect(Tenants.names)).toEqual(["a"])
+    expect(yield* Stream.runCollect(Orgs.names)).toEqual(["a"])
   }))
 
-test("a create that ends after a removal does not revive its tenant", (stores, Tenants) =>
+test("a create that ends after a removal does not revive its tenant", (stores, Orgs) =>
   Effect.gen(function* () {
-    const removal = yield* prepared(Tenants.remove("a"))
+    const removal = yield* prepared(Orgs.remove("a"))
     const backend = (name: string) =>
       Layer.provide(stores.backend(name), Layer.effectDiscard(Effect.addFinalizer(() => removal)))
     yield* classOn(backend).create("a")
@@ -99,17 +99,17 @@ test("a create that ends after a removal does not revive its tenant", (stores, T
   }))
 
 describe("adopt", () => {
-  test("takes a store that no tenant had without an epoch, whatever its collections are called", (stores, Tenants) =>
+  test("takes a store that no tenant had without an epoch, whatever its collections are called", (stores, Orgs) =>
     Effect.gen(function* () {
       for (const name of ["a", "weft.tenants", "z"])
         yield* stores.directly("a")(DRef.make(name, { value: Schema.Int, initial: 0 }).set(1))
       stores.before("raiseEpoch", "a", down)
-      yield* Tenants.adopt("a")
+      yield* Orgs.adopt("a")
     }))
 
-  test("stops the namesake of another directory", (stores, Tenants) =>
+  test("stops the namesake of another directory", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       const inA = yield* openElsewhere(stores.backend, "a")
       yield* inA(tickets.set("a", "a"))
       yield* classOn(stores.backend, "Staging").adopt("a")
@@ -118,45 +118,45 @@ describe("adopt", () => {
 
   test("fails if another tenant adopts the store meanwhile", (stores) =>
     Effect.gen(function* () {
-      const Tenants = classOn(() => stores.backend("one"))
-      yield* Tenants.create("a")
-      stores.before("raiseEpoch", "one", yield* prepared(Tenants.adopt("c")))
-      expect(yield* messageOf(Tenants.adopt("b"))).toContain('belongs to the tenant "c"')
+      const Orgs = classOn(() => stores.backend("one"))
+      yield* Orgs.create("a")
+      stores.before("raiseEpoch", "one", yield* prepared(Orgs.adopt("c")))
+      expect(yield* messageOf(Orgs.adopt("b"))).toContain('belongs to the tenant "c"')
     }))
 })
 
 describe("remove", () => {
   test("erases no store that another tenant adopts after the first check", (stores) =>
     Effect.gen(function* () {
-      const Tenants = classOn(() => stores.backend("one"))
-      yield* Effect.all([Tenants.create("a"), stores.directly("one")(tickets.set("a", "a"))])
-      stores.before("commit", "one", yield* prepared(Tenants.adopt("b")))
-      expect(yield* messageOf(Tenants.remove("a"))).toContain('belongs to the tenant "b"')
-      expect(yield* Effect.provide(tickets.keys(), Tenants.store("b"))).toEqual(["a"])
+      const Orgs = classOn(() => stores.backend("one"))
+      yield* Effect.all([Orgs.create("a"), stores.directly("one")(tickets.set("a", "a"))])
+      stores.before("commit", "one", yield* prepared(Orgs.adopt("b")))
+      expect(yield* messageOf(Orgs.remove("a"))).toContain('belongs to the tenant "b"')
+      expect(yield* Effect.provide(tickets.keys(), Orgs.store("b"))).toEqual(["a"])
     }))
 
-  test("hides the tenant from its first step, and leaves no wake-up", (stores, Tenants) =>
+  test("hides the tenant from its first step, and leaves no wake-up", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Effect.all([Tenants.create("a"), Tenants.wake("a")])
+      yield* Effect.all([Orgs.create("a"), Orgs.wake("a")])
       stores.before("commit", "a", down)
-      yield* Effect.flip(Tenants.remove("a"))
-      expect(yield* Stream.runCollect(Tenants.names)).toEqual([])
-      yield* Tenants.remove("a")
+      yield* Effect.flip(Orgs.remove("a"))
+      expect(yield* Stream.runCollect(Orgs.names)).toEqual([])
+      yield* Orgs.remove("a")
       expect([yield* stateOf("a"), yield* directory.wakeUps.jobs.get("a")]).toEqual(["removed", Option.none()])
     }))
 
-  test("leaves only the marker and the cells that close the store", (stores, Tenants) =>
+  test("leaves only the marker and the cells that close the store", (stores, Orgs) =>
     Effect.gen(function* () {
       const audit = Operation.make(Store, "audit", (tx) => tx.set(encodePart(auditLog) + encodePart(1), fromCounter(1)))
-      yield* Effect.all([Tenants.create("a"), stores.directly("a")(audit), Tenants.remove("a")])
+      yield* Effect.all([Orgs.create("a"), stores.directly("a")(audit), Orgs.remove("a")])
       expect(yield* keysIn(stores.backend("a"))).toEqual([])
       const { cells } = yield* stores.server("a").read({ keys: [tenantMarker, restoreMarker, sqlFence], ranges: [] })
       expect(cells).not.toContain(undefined)
     }))
 
-  test("changes nothing in a store without epochs, or one that has moved", (stores, Tenants) =>
+  test("changes nothing in a store without epochs, or one that has moved", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       const server = stores.server("a")
       const removeWith = (changes: Partial<Backend["Service"]>) =>
         messageOf(classOn(() => Layer.succeed(Backend, { ...server, ...changes })).remove("a"))
@@ -165,9 +165,9 @@ describe("remove", () => {
       expect(yield* stateOf("a")).toBe("ready")
     }))
 
-  test("counts for the next get of its process, before the store has told it", (stores, Tenants) =>
+  test("counts for the next get of its process, before the store has told it", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       const backend = () => Layer.succeed(Backend, { ...stores.server("a"), changes: () => Stream.never })
       const Deaf = classOn(backend)
       yield* Effect.gen(function* () {
@@ -176,9 +176,9 @@ describe("remove", () => {
       }).pipe(Effect.provide(Deaf.layer))
     }))
 
-  test("closes the store in a process that has had an outage after a new epoch", (stores, Tenants) =>
+  test("closes the store in a process that has had an outage after a new epoch", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       const inA = yield* openElsewhere(stores.backend, "a")
       const { engine } = yield* inA(Store)
       const closing = yield* Effect.forkChild(Effect.exit(Deferred.await(engine.closed)))
@@ -192,35 +192,35 @@ describe("remove", () => {
       stores.before("read", "a", Effect.void)
       yield* Effect.sleep("10 seconds")
       expect(closing.pollUnsafe()).toBeUndefined()
-      yield* Effect.all([Tenants.remove("a"), Effect.sleep("1 second")])
+      yield* Effect.all([Orgs.remove("a"), Effect.sleep("1 second")])
       expect(closing.pollUnsafe()).toBeDefined()
     }))
 })
 
 describe("get", () => {
-  const visit = (Tenants: ReturnType<typeof classOn>, name: string) => Effect.provide(Effect.void, Tenants.get(name))
+  const visit = (Orgs: ReturnType<typeof classOn>, name: string) => Effect.provide(Effect.void, Orgs.get(name))
 
-  test("gives a failure to no other tenant", (stores, Tenants) =>
+  test("gives a failure to no other tenant", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Effect.forEach(["a", "b"], Tenants.create)
+      yield* Effect.forEach(["a", "b"], Orgs.create)
       stores.before("open", "a", down)
-      yield* Effect.all([Effect.flip(visit(Tenants, "a")), visit(Tenants, "b")])
-    }).pipe(Effect.provide(Tenants.layer)))
+      yield* Effect.all([Effect.flip(visit(Orgs, "a")), visit(Orgs, "b")])
+    }).pipe(Effect.provide(Orgs.layer)))
 
-  test("opens a tenant at once whose last opening was interrupted", (stores, Tenants) =>
+  test("opens a tenant at once whose last opening was interrupted", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Tenants.create("a")
+      yield* Orgs.create("a")
       stores.before("open", "a", Effect.interrupt)
-      expect(Exit.hasInterrupts(yield* Effect.exit(visit(Tenants, "a")))).toBe(true)
-      expect(yield* Effect.exit(Effect.delay(visit(Tenants, "a"), 1))).toEqual(Exit.void)
-    }).pipe(Effect.provide(Tenants.layer)))
+      expect(Exit.hasInterrupts(yield* Effect.exit(visit(Orgs, "a")))).toBe(true)
+      expect(yield* Effect.exit(Effect.delay(visit(Orgs, "a"), 1))).toEqual(Exit.void)
+    }).pipe(Effect.provide(Orgs.layer)))
 
-  test("opens a tenant anew after invalidate", (stores, Tenants) =>
+  test("opens a tenant anew after invalidate", (stores, Orgs) =>
     Effect.gen(function* () {
-      yield* Effect.all([Tenants.create("a"), Layer.build(Layer.fresh(Tenants.get("a"))), Tenants.invalidate("a")])
-      yield* visit(Tenants, "a")
+      yield* Effect.all([Orgs.create("a"), Layer.build(Layer.fresh(Orgs.get("a"))), Orgs.invalidate("a")])
+      yield* visit(Orgs, "a")
       expect(stores.openings).toEqual(["may create a", "a", "a"])
-    }).pipe(Effect.provide(Tenants.layer)))
+    }).pipe(Effect.provide(Orgs.layer)))
 })
 
 for (const maxWoken of [0, 1])
@@ -233,12 +233,12 @@ for (const maxWoken of [0, 1])
       const connect = Effect.provideService(withStoreClock(remote(stores.server("a"))), Clock.Clock, ahead)
       const backend = () => Layer.effect(Backend, connect)
       const options = { directory: Shared, backend, maxWoken }
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", options) {}
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
       yield* classOn(stores.backend).create("a")
       const add = Effect.andThen(mails.add("a", { delay: "10 minutes" }), Effect.sleep("2 seconds"))
       // Without workers, the wake-up is set while the tenant is open.
       const wakeUp = directory.wakeUps.jobs.get("a")
-      const early = yield* Effect.provide(Effect.andThen(add, wakeUp), Layer.provide(Tenants.get("a"), Tenants.layer))
+      const early = yield* Effect.provide(Effect.andThen(add, wakeUp), Layer.provide(Orgs.get("a"), Orgs.layer))
       const { readyMillis } = Option.getOrThrow(maxWoken === 0 ? early : yield* wakeUp)
       expect(Math.round((readyMillis - clock.currentTimeMillisUnsafe()) / 60_000)).toBe(10)
     }))
@@ -249,19 +249,19 @@ describe("the options", () => {
   test("of the store hold without a directory, and a script writes no reports", (stores) =>
     Effect.gen(function* () {
       const options = { backend: stores.backend, store: { reportMillis: 1000 } }
-      class Plain extends Namespaces.Service<Plain>()("Plain", options) {}
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { ...options, directory: Shared }) {}
+      class Plain extends Tenants.Service<Plain>()("Plain", options) {}
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", { ...options, directory: Shared }) {}
       const hasReport = (name: string) => Effect.map(keysIn(stores.backend(name)), (keys) => /report/.test(keys.join()))
       const inPlain = Effect.provide(Layer.provide(Plain.get("a"), Plain.layer))
       expect(yield* inPlain(Effect.andThen(work, hasReport("a")))).toBe(true)
-      yield* Tenants.create("b")
-      yield* Effect.provide(Effect.andThen(work, Effect.sleep("5 minutes")), Tenants.store("b"))
+      yield* Orgs.create("b")
+      yield* Effect.provide(Effect.andThen(work, Effect.sleep("5 minutes")), Orgs.store("b"))
       expect(yield* hasReport("b")).toBe(false)
     }))
 
   test("refuse a maxWoken below 0", ({ backend }) =>
     Effect.gen(function* () {
-      class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend, maxWoken: -1 }) {}
-      expect(String(yield* Effect.exit(Layer.build(Tenants.layer)))).toContain("maxWoken")
+      class Orgs extends Tenants.Service<Orgs>()("Tenants", { directory: Shared, backend, maxWoken: -1 }) {}
+      expect(String(yield* Effect.exit(Layer.build(Orgs.layer)))).toContain("maxWoken")
     }))
 })

@@ -171,16 +171,16 @@ describe("the next work", () => {
 
 describe("a woken tenant", () => {
   test("stays open for a job that is due in a moment", function* (fleet) {
-    const { create, run, seen, Tenants } = yield* fleet.start({ layer: withWorker })
-    yield* Effect.all([create("a"), fleet.directly("a")(jobs.add(0, { delay: "4 seconds" })), run(Tenants.wake("a"))])
+    const { create, run, seen, Orgs } = yield* fleet.start({ layer: withWorker })
+    yield* Effect.all([create("a"), fleet.directly("a")(jobs.add(0, { delay: "4 seconds" })), run(Orgs.wake("a"))])
     yield* Effect.sleep("10 seconds")
     expect(seen.openings).toEqual(["a"])
   })
 
   test("stays open for half a minute after the last progress of a queue", function* (fleet) {
-    const { create, run, seen, Tenants } = yield* fleet.start({ layer: withWorker })
+    const { create, run, seen, Orgs } = yield* fleet.start({ layer: withWorker })
     const inA = fleet.directly("a")
-    yield* Effect.all([create("a"), inA(other.add(0, { id: "first" })), inA(other.add(0)), run(Tenants.wake("a"))])
+    yield* Effect.all([create("a"), inA(other.add(0, { id: "first" })), inA(other.add(0)), run(Orgs.wake("a"))])
     yield* Effect.all([Effect.sleep("20 seconds"), inA(other.remove("first")), Effect.sleep("20 seconds")])
     expect(seen.open.size).toBe(1)
     yield* Effect.sleep("15 seconds")
@@ -188,8 +188,8 @@ describe("a woken tenant", () => {
   })
 
   test("is not stuck while its job runs", function* (fleet) {
-    const { create, run, Tenants } = yield* fleet.start({ layer: withWorker })
-    yield* Effect.all([create("a"), fleet.directly("a")(jobs.add(40)), run(Tenants.wake("a"))])
+    const { create, run, Orgs } = yield* fleet.start({ layer: withWorker })
+    yield* Effect.all([create("a"), fleet.directly("a")(jobs.add(40)), run(Orgs.wake("a"))])
     yield* Effect.sleep("35 seconds")
     expect((yield* keysIn(Layer.succeed(Backend, fleet.server("a")))).join()).not.toContain("stuck")
   })

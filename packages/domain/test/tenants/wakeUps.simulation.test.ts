@@ -107,7 +107,7 @@ describe("a closed tenant wakes", () => {
           web.use("a", DurableDeferred.succeed(receipt, { token, value: undefined })),
           Effect.sleep("1 day")
         )
-        yield* Effect.all([web.use("a", paid.add(1)), web.run(web.Tenants.wake("a")), Effect.sleep("1 minute")])
+        yield* Effect.all([web.use("a", paid.add(1)), web.run(web.Orgs.wake("a")), Effect.sleep("1 minute")])
         expect(days).toEqual([2, 3, 4])
       })
     ))
@@ -133,11 +133,11 @@ describe("a closed tenant wakes", () => {
   it("by `wake`, for work that was added past `get`", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
-        const { create, done, run, Tenants } = yield* withWorker(fleet)
+        const { create, done, run, Orgs } = yield* withWorker(fleet)
         yield* create("a")
         yield* fleet.directly("a")(jobs.add(0, { delay: "1 hour" }))
-        yield* run(Tenants.wake("a"))
-        expect((yield* Effect.flip(run(Tenants.wake("b")))).reason).toMatchObject({ code: "NoSuchTenant" })
+        yield* run(Orgs.wake("a"))
+        expect((yield* Effect.flip(run(Orgs.wake("b")))).reason).toMatchObject({ code: "NoSuchTenant" })
         yield* Effect.sleep("2 hours")
         expect(done).toEqual([["a", 3600]])
       })
@@ -233,9 +233,9 @@ describe("woken tenants", () => {
   it("stay open for a caller that has come meanwhile", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {
-        const { create, run, seen, Tenants, use } = yield* withWorker(fleet)
+        const { create, run, seen, Orgs, use } = yield* withWorker(fleet)
         yield* create("a")
-        yield* run(Tenants.wake("a"))
+        yield* run(Orgs.wake("a"))
         yield* use("a", Effect.andThen(Effect.sleep("1 minute"), use("a", jobs.counts)))
         expect(seen.openings).toEqual(["a"])
       })
@@ -307,7 +307,7 @@ describe("after a failure", () => {
         yield* first.create("used", "woken")
         yield* first.use("used", Effect.void)
         yield* fleet.directly("woken")(jobs.add(40))
-        yield* Effect.andThen(first.run(first.Tenants.wake("woken")), Effect.sleep("1 second"))
+        yield* Effect.andThen(first.run(first.Orgs.wake("woken")), Effect.sleep("1 second"))
         fleet.down.add(directory)
         yield* Effect.andThen(Effect.sleep("50 seconds"), first.use("used", jobs.add(0)))
         yield* Effect.sleep("10 seconds")

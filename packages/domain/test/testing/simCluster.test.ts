@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
-import { DCounter, DJobs, DMap, Namespaces, Store, Tx } from "../../src/index.ts"
+import { DCounter, DJobs, DMap, Store, Tenants, Tx } from "../../src/index.ts"
 import * as SimCluster from "../../testing/SimCluster.ts"
 import { isFullScale } from "../../testing/scale.ts"
 
@@ -119,9 +119,9 @@ describe("SimCluster", () => {
 
 it("a node can remove a tenant, which begins a new epoch", async () => {
   class Shared extends Store.named<Shared>()("shared") {}
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", { directory: Shared, backend: SimCluster.backend }) {}
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", { directory: Shared, backend: SimCluster.backend }) {}
   const outcomes: Array<string> = []
-  const life = Effect.andThen(Tenants.create("acme"), Tenants.remove("acme")).pipe(
+  const life = Effect.andThen(Orgs.create("acme"), Orgs.remove("acme")).pipe(
     Effect.provide(Shared.layer(SimCluster.backend("directory"))),
     Effect.match({ onSuccess: () => "removed", onFailure: String }),
     Effect.map((outcome) => outcomes.push(outcome))

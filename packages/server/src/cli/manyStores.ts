@@ -22,7 +22,7 @@ type Exports = Readonly<Record<string, unknown>>
 
 export const module = optional(
   Flag.String("module"),
-  "A module that exports a class of Partitions.Service, or of Namespaces.Service with a directory. The command then works on all its stores, instead of --store"
+  "A module that exports a class of Partitions.Service, or of Tenants.Service with a directory. The command then works on all its stores, instead of --store"
 )
 
 const load = (file: string) =>
@@ -73,7 +73,7 @@ export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = n
   const partitions = membersOf<Partitions>(exports, "~wholeSet")
   const tenants = ofTenants === undefined ? [] : membersOf<Tenants>(exports, "~tenantStores")
   const count = partitions.length + tenants.length
-  const kinds = `Partitions.Service${ofTenants === undefined ? "" : ", or of Namespaces.Service with a directory"}`
+  const kinds = `Partitions.Service${ofTenants === undefined ? "" : ", or of Tenants.Service with a directory"}`
   if (count !== 1)
     return yield* refuse(
       `The module ${file} exports ${count === 0 ? "no class" : "several classes"} of ${kinds}. Nothing was opened. Give a module that exports exactly one.`

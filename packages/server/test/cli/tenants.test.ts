@@ -5,7 +5,7 @@ import { Effect, Layer, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { DJobs, DRef, Namespaces, Store } from "@weft/domain"
+import { DJobs, DRef, Store, Tenants } from "@weft/domain"
 import { restoreMarker } from "@weft/domain/core/SystemKeys"
 import { fromCounter } from "@weft/domain/core/values/Value"
 import { Operation } from "@weft/domain/unstable"
@@ -25,7 +25,7 @@ const setUp = Effect.gen(function* () {
   const backend = (name: string) => FileBackend.layer({ path: at(`data/${encodeURIComponent(name)}.weft`) })
   /** The backends that a test puts in place of the usual ones. */
   const instead = new Map<string, ReturnType<typeof backend>>()
-  class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
     backend: (name) => instead.get(name) ?? backend(name),
     directory: Shared,
     layer: (): Layer.Layer<never> => {
@@ -34,38 +34,38 @@ const setUp = Effect.gen(function* () {
   }) {}
   const layer = Shared.layer(backend("shared"))
   // A module in a temporary folder can't import Weft, so it gets its exports from this test.
-  Object.assign(globalThis, { [folder]: { Tenants, layer } })
-  writeFileSync(at("all.mjs"), `export const { Tenants, layer } = globalThis[${JSON.stringify(folder)}]`)
-  writeFileSync(at("class.mjs"), `export const { Tenants } = globalThis[${JSON.stringify(folder)}]`)
+  Object.assign(globalThis, { [folder]: { Orgs, layer } })
+  writeFileSync(at("all.mjs"), `export const { Orgs, layer } = globalThis[${JSON.stringify(folder)}]`)
+  writeFileSync(at("class.mjs"), `export const { Orgs } = globalThis[${JSON.stringify(folder)}]`)
   const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({})(...args, "--module", at("all.mjs")))
   const script = <A, E>(self: Effect.Effect<A, E, Shared>) => Effect.provide(self, layer)
   const inTenant = <A, E>(name: string, self: Effect.Effect<A, E, Store>) =>
-    script(Effect.provide(self, Tenants.store(name)))
+    script(Effect.provide(self, Orgs.store(name)))
   const write = (name: string, text: string) =>
-    Effect.andThen(script(Tenants.create(name)), inTenant(name, note.set(text)))
-  const notes = Effect.flatMap(script(Stream.runCollect(Tenants.names)), (names) =>
+    Effect.andThen(script(Orgs.create(name)), inTenant(name, note.set(text)))
+  const notes = Effect.flatMap(script(Stream.runCollect(Orgs.names)), (names) =>
     Effect.forEach(names, (name) => Effect.map(inTenant(name, note.get), (text) => `${name}: ${text}`))
   )
   const drop = (prefix: string) => {
     for (const file of readdirSync(at("data"))) if (file.startsWith(prefix)) rmSync(at(`data/${file}`))
   }
-  return { at, backend, drop, instead, inTenant, notes, script, Tenants, weft, write }
+  return { at, backend, drop, instead, inTenant, notes, script, Orgs, weft, write }
 })
 
 it("restores all tenants, keeps a newer one, and revives no removed one", () =>
   run(
     Effect.gen(function* () {
-      const { at, drop, notes, script, Tenants, weft, write } = yield* setUp
+      const { at, drop, notes, script, Orgs, weft, write } = yield* setUp
       for (const name of ["a/b", "dropped", "left"]) yield* write(name, "monday")
       expect((yield* weft("backup", at("monday"), "--json")).printed).toContain('0-a_b.backup","tenant":"a/b"')
       for (const name of ["a/b", "new"]) yield* write(name, "tuesday")
-      yield* script(Effect.forEach(["dropped", "left"], Tenants.remove))
+      yield* script(Effect.forEach(["dropped", "left"], Orgs.remove))
       drop("dropped")
       expect((yield* weft("restore", at("monday"))).errors).toMatch(/directory .* not empty.* add --replace/)
       const { errors, exitCode } = yield* weft("restore", at("monday"), "--replace")
       expect([exitCode, errors.match(/"\w+"(?= was removed after the backup)/g)]).toEqual([0, ['"dropped"', '"left"']])
       expect(yield* notes).toEqual(["a/b: monday", "new: tuesday"])
-      expect((yield* Effect.flip(script(Tenants.create("dropped")))).message).toContain("was removed")
+      expect((yield* Effect.flip(script(Orgs.create("dropped")))).message).toContain("was removed")
       // Without the directory, only the store of a tenant knows of its removal.
       drop("shared")
       const again = yield* weft("restore", at("monday"), "--replace")
@@ -133,13 +133,13 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
 it("names the tenants in trouble, and misses no worker of a closed one that has a wake-up", () =>
   run(
     Effect.gen(function* () {
-      const { at, backend, drop, inTenant, script, Tenants, weft, write } = yield* setUp
+      const { at, backend, drop, inTenant, script, Orgs, weft, write } = yield* setUp
       for (const name of ["forgotten", "healthy", "lost", "woken"]) yield* write(name, "")
       expect((yield* weft("problems")).errors).toContain("Nothing is wrong")
       // These jobs were added in 1970.
       const addLate = (name: string) => Effect.provide(inTenant(name, mails.add(1)), TestClock.layer())
       yield* Effect.forEach(["forgotten", "woken"], addLate)
-      yield* script(Tenants.wake("woken"))
+      yield* script(Orgs.wake("woken"))
       drop("lost")
       const { exitCode, printed } = yield* weft("problems")
       expect(exitCode).toBe(3)
@@ -151,7 +151,7 @@ it("names the tenants in trouble, and misses no worker of a closed one that has 
         )
       ])
       // An open tenant does lack a worker.
-      class Idle extends Namespaces.Service<Idle>()("Tenants", { backend, directory: Shared }) {}
+      class Idle extends Tenants.Service<Idle>()("Tenants", { backend, directory: Shared }) {}
       const whileOpen = yield* script(
         weft("problems").pipe(Effect.provide(Layer.provide(Idle.get("woken"), Idle.layer)))
       )

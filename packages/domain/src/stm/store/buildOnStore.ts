@@ -1,4 +1,4 @@
-/** Builds an application's Layer on one of many stores, for the option `layer` of `Namespaces` and `Partitions`. */
+/** Builds an application's Layer on one of many stores, for the option `layer` of `Tenants` and `Partitions`. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -17,17 +17,17 @@ const put = (value: string) => Tx.transact(Cells.set("who", value))
 const who = Cells.get("who")
 
 describe("tenants of a LayerMap", () => {
-  class Tenants extends LayerMap.Service<Tenants>()("@weft/test/Tenants", {
+  class Orgs extends LayerMap.Service<Orgs>()("@weft/test/Tenants", {
     lookup: (_tenant: string) => Store.layer(MemoryBackend.layer()),
     idleTimeToLive: "1 minute"
   }) {}
   it("never see each other's data, and keep their own", async () => {
     const program = Effect.gen(function* () {
       const names = ["t1", "t2", "t3"]
-      for (const tenant of names) yield* Effect.provide(put(tenant), Tenants.get(tenant))
-      return yield* Effect.forEach([...names, "t4"], (tenant) => Effect.provide(who, Tenants.get(tenant)))
+      for (const tenant of names) yield* Effect.provide(put(tenant), Orgs.get(tenant))
+      return yield* Effect.forEach([...names, "t4"], (tenant) => Effect.provide(who, Orgs.get(tenant)))
     })
-    expect(await run(Effect.provide(program, Tenants.layer))).toEqual(["t1", "t2", "t3", undefined])
+    expect(await run(Effect.provide(program, Orgs.layer))).toEqual(["t1", "t2", "t3", undefined])
   })
 })
 

@@ -134,7 +134,7 @@ export const refusalOfStores = (stores: ReadonlyArray<StoreKey<any>>, served: Co
     })
     if (other === undefined) return undefined
     return new Denied({
-      message: `The request for ${path} carries another ${other.key} than the one that StoreServer.layerRoute was given. A server serves one store, so nothing was read or written. For tenants, build a server on each tenant's store, with the option layer of Namespaces. If this route has a store of its own, write route.pipe(HttpRouter.provideRequest(store), Layer.provide(store))`
+      message: `The request for ${path} carries another ${other.key} than the one that StoreServer.layerRoute was given. A server serves one store, so nothing was read or written. For tenants, build a server on each tenant's store, with the option layer of Tenants. If this route has a store of its own, write route.pipe(HttpRouter.provideRequest(store), Layer.provide(store))`
     })
   })
 

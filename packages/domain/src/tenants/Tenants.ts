@@ -5,10 +5,10 @@
  * instead, so that workers and reads can cover all.
  *
  * ```ts
- * class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+ * class Orgs extends Tenants.Service<Orgs>()("Orgs", {
  *   backend: (tenant: string) => FileBackend.layer({ path: `data/${tenant}.weft` })
  * }) {}
- * program.pipe(Effect.provide(Tenants.get("acme")), Effect.provide(Tenants.layer))
+ * program.pipe(Effect.provide(Orgs.get("acme")), Effect.provide(Orgs.layer))
  * ```
  *
  * docs/guide/tenants.md has a whole application.

@@ -1,9 +1,9 @@
-/** The option `layer` of `Namespaces`. */
+/** The option `layer` of `Tenants`. */
 import { Context, Duration, Effect, Layer, Logger, Option, References, Schema } from "effect"
 import { describe, expect, expectTypeOf, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { DCounter, DJobs, Namespaces, Store, type StoreError } from "../../src/index.ts"
+import { DCounter, DJobs, Store, type StoreError, Tenants } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 class Pool extends Context.Service<Pool, string>()("Pool") {}
@@ -23,11 +23,11 @@ describe("the Layer of a namespace", () => {
     ["a constant", visits],
     ["built by another Layer", Layer.effectContext(Layer.build(visits))]
   ])("is built on each store, although the default store has it too: %s", async (_, layer) => {
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
-    expectTypeOf(Tenants.layer).toEqualTypeOf<Layer.Layer<Tenants>>()
-    expectTypeOf(Tenants.get("a")).toEqualTypeOf<Layer.Layer<Store | Visits, never, Tenants>>()
-    const all = Tenants.layer.pipe(Layer.provideMerge(visits), Layer.provide(Store.layerMemory))
-    const test = Effect.all([visit, ...["a", "b", "a"].map((name) => Effect.provide(visit, Tenants.get(name))), visit])
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
+    expectTypeOf(Orgs.layer).toEqualTypeOf<Layer.Layer<Orgs>>()
+    expectTypeOf(Orgs.get("a")).toEqualTypeOf<Layer.Layer<Store | Visits, never, Orgs>>()
+    const all = Orgs.layer.pipe(Layer.provideMerge(visits), Layer.provide(Store.layerMemory))
+    const test = Effect.all([visit, ...["a", "b", "a"].map((name) => Effect.provide(visit, Orgs.get(name))), visit])
     expect(await new Sim().run(Effect.provide(test, all))).toEqual([1, 1, 1, 2, 2])
   })
 
@@ -35,15 +35,15 @@ describe("the Layer of a namespace", () => {
     const seen: Array<unknown> = []
     const look = (name: string) =>
       Effect.map(Effect.all([Pool, Effect.serviceOption(Request)]), (found) => seen.push([name, ...found]))
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", {
       backend,
       layer: (name) => Layer.effectDiscard(look(name))
     }) {}
-    expectTypeOf(Tenants.layer).toEqualTypeOf<Layer.Layer<Tenants, never, Pool>>()
+    expectTypeOf(Orgs.layer).toEqualTypeOf<Layer.Layer<Orgs, never, Pool>>()
     await Effect.void.pipe(
-      Effect.provide(Tenants.get("a")),
+      Effect.provide(Orgs.get("a")),
       Effect.provideContext(Context.make(Pool, "the caller's").pipe(Context.add(Request, "secret"))),
-      Effect.provide(Layer.provide(Tenants.layer, Layer.succeed(Pool, "shared"))),
+      Effect.provide(Layer.provide(Orgs.layer, Layer.succeed(Pool, "shared"))),
       Effect.runPromise
     )
     expect(seen).toEqual([["a", "shared", Option.none()]])
@@ -53,12 +53,12 @@ describe("the Layer of a namespace", () => {
     const events: Array<string> = []
     const closing = (what: string) => Effect.addFinalizer(() => Effect.sync(() => events.push(what)))
     const failsOnce = Effect.suspend(() => (events.length === 0 ? Effect.fail("broken") : Effect.void))
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", {
       backend: (_tenant: string) => Layer.effect(Backend, Effect.as(closing("store"), MemoryBackend.make())),
       layer: Layer.effectDiscard(Effect.andThen(closing("layer"), failsOnce)),
       idleTimeToLive: "1 minute"
     }) {}
-    const open = Effect.provide(Effect.void, Tenants.get("a"))
+    const open = Effect.provide(Effect.void, Orgs.get("a"))
     const test = Effect.gen(function* () {
       expect([yield* Effect.flip(open), ...events]).toEqual(["broken", "layer", "store"])
       yield* open
@@ -67,20 +67,20 @@ describe("the Layer of a namespace", () => {
       yield* Effect.sleep("2 seconds")
       expect(events).toEqual(["layer", "store", "layer", "store"])
     })
-    await new Sim().run(Effect.provide(test, Tenants.layer))
+    await new Sim().run(Effect.provide(test, Orgs.layer))
   })
 
   it("names its namespace in what its workers log, but leaves the logs of callers alone", async () => {
     const jobs = DJobs.make("jobs", { value: Schema.String })
     const layer = Layer.effectDiscard(Effect.forkScoped(jobs.worker((text) => Effect.log(text))))
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
     const logged: Array<unknown> = []
     const logger = Logger.make(({ fiber, message }) => {
       logged.push([message, fiber.getRef(References.CurrentLogAnnotations)["namespace"]])
     })
     const work = Effect.all([Effect.log("caller"), jobs.add("worker"), Effect.sleep("1 second")])
-    const test = Effect.forEach(["a", "b"], (name) => Effect.provide(work, Tenants.get(name)))
-    await new Sim().run(Effect.provide(test, Layer.provideMerge(Tenants.layer, Logger.layer([logger]))))
+    const test = Effect.forEach(["a", "b"], (name) => Effect.provide(work, Orgs.get(name)))
+    await new Sim().run(Effect.provide(test, Layer.provideMerge(Orgs.layer, Logger.layer([logger]))))
     expect(logged).toEqual([
       [["caller"], undefined],
       [["worker"], "a"],
@@ -91,9 +91,9 @@ describe("the Layer of a namespace", () => {
 
   it("closes at the same time as those of the others", async () => {
     const layer = Layer.effectDiscard(Effect.addFinalizer(() => Effect.sleep("10 seconds")))
-    class Tenants extends Namespaces.Service<Tenants>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
-    const openAll = Effect.forEach(["a", "b", "c"], (name) => Effect.provide(Effect.void, Tenants.get(name)))
-    const [took] = await new Sim().run(Effect.timed(Effect.provide(openAll, Tenants.layer)))
+    class Orgs extends Tenants.Service<Orgs>()("Tenants", { backend, layer, idleTimeToLive: "1 hour" }) {}
+    const openAll = Effect.forEach(["a", "b", "c"], (name) => Effect.provide(Effect.void, Orgs.get(name)))
+    const [took] = await new Sim().run(Effect.timed(Effect.provide(openAll, Orgs.layer)))
     expect(Duration.toSeconds(took)).toBeLessThan(20)
   })
 })
