@@ -19,7 +19,7 @@ it.live("a job's run", () =>
         yield* Effect.all([run.check, run.progress(50), run.saveCheckpoint("half")])
         expect(yield* run.checkpoint).toEqual(Option.some("half"))
         const together = yield* Effect.exit(Tx.transact(Effect.andThen(notes.set("k", "v"), run.complete())))
-        expect(String(together)).toContain("NamespaceMismatch")
+        expect(String(together)).toContain("StoreMismatch")
         expect(yield* notes.size).toBe(0)
         // The advice of that error is to move the operation out of the transaction.
         yield* run.complete()
@@ -68,7 +68,7 @@ it.live("a subscription", () =>
     yield* tenant(reader.process(({ value }) => notes.set("read", value)))
     expect(yield* tenant(notes.values())).toEqual(["ours"])
     yield* tenant(reader.seek("start"))
-    expect(String(yield* Effect.exit(tenant(Tx.transact(reader.take))))).toContain("NamespaceMismatch")
+    expect(String(yield* Effect.exit(tenant(Tx.transact(reader.take))))).toContain("StoreMismatch")
     expect((yield* own(Tx.transact(reader.take))).value).toBe("ours")
     yield* tenant(reader.remove)
     expect([yield* own(topic.subscriptions), yield* tenant(topic.subscriptions)]).toEqual([[], ["mail"]])
@@ -81,7 +81,7 @@ it.live("a view", () =>
     yield* own(notes.set("k", "v"))
     const view = yield* own(View.make(notes.size))
     expect(yield* other(view.get)).toBe(1)
-    expect(String(yield* Effect.exit(other(Tx.transact(view.get))))).toContain("NamespaceMismatch")
+    expect(String(yield* Effect.exit(other(Tx.transact(view.get))))).toContain("StoreMismatch")
   })
 )
 

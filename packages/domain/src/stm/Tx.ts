@@ -45,7 +45,7 @@ import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./operations/withVersion.ts"
 
 export type { Explanation } from "./explain/Explanation.ts"
-export type { NamespaceMismatch, Needs } from "./kernel/Needs.ts"
+export type { StoreMismatch, Needs } from "./kernel/Needs.ts"
 export type { NoPromise } from "../backend/input/promises.ts"
 export { RetriesExhausted, TransactionTimeout } from "./contention/TxError.ts"
 export { Transaction } from "./kernel/Transaction.ts"

@@ -1,7 +1,7 @@
 /**
  * One store per tenant. A store opens when it is first needed, is shared while in use, and closes after some idle time.
  * Tenants can't see each other's data. Using a collection of one tenant in a transaction of another is a defect
- * (`NamespaceMismatch`). The stores of one server share their connections. `Partitions` has a fixed number of stores
+ * (`StoreMismatch`). The stores of one server share their connections. `Partitions` has a fixed number of stores
  * instead, so that workers and reads can cover all.
  *
  * ```ts

@@ -155,7 +155,7 @@ it("a transaction stays in one partition, and reads cover all", () => {
     const exit = yield* Effect.exit(Effect.provide(both, Shards.at(1)))
     assert.match(
       Exit.isFailure(exit) ? String(Cause.squash(exit.cause)) : "",
-      /NamespaceMismatch.*uses partition 3 of "Shards".*runs in partition 1 of "Shards".*`send`/
+      /StoreMismatch.*uses partition 3 of "Shards".*runs in partition 1 of "Shards".*`send`/
     )
     assert.deepStrictEqual(yield* Shards.all(balances.size), [0, 0, 0, 0])
     yield* Effect.forEach(keys, set)

@@ -150,7 +150,7 @@ it.effect("explains services that have kept the store, as they join a real trans
     assert.match(writes.join(), /sets accounts: ada.*: last/)
     assert.deepStrictEqual([yield* accounts.get("ada"), yield* values.get("last")], [Option.some(100), undefined])
     const elsewhere = Effect.provide(transfer(30), Layer.fresh(Store.layerMemory))
-    assert.match(String(yield* Effect.exit(Tx.explain(elsewhere))), /NamespaceMismatch/)
+    assert.match(String(yield* Effect.exit(Tx.explain(elsewhere))), /StoreMismatch/)
   }).pipe(Effect.provide(Layer.provideMerge(WeftKeyValueStore.layer(), inMemory)))
 )
 

@@ -323,7 +323,7 @@ export const txSuite = (setup: StoreSetup): void => {
         Effect.gen(function* () {
           const elsewhere = Effect.provide(raw.get("x"), Store.layer(MemoryBackend.layer()))
           const exit = yield* Effect.exit(Tx.transact(elsewhere))
-          expect(Exit.isFailure(exit) && String(Cause.squash(exit.cause))).toContain("NamespaceMismatch")
+          expect(Exit.isFailure(exit) && String(Cause.squash(exit.cause))).toContain("StoreMismatch")
         })
       ))
 

@@ -7,7 +7,7 @@ import type * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcSchema from "effect/rpc/RpcSchema"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { NamespaceMismatch } from "@weft/domain/Tx"
+import type { StoreMismatch } from "@weft/domain/Tx"
 import { coordinationKind } from "./locks/coordination.ts"
 import { treeKind } from "./locks/tree.ts"
 import type { ServerDefect } from "../protocol/protocolError.ts"
@@ -121,7 +121,7 @@ export type Check<C> = {
       ? "A server can't offer a LocalTupleSpace. Use StoreTupleSpace.make, with a store in memory if you like"
       : "This has no calls over RPC. Give the handles of collections"
     : [CodecServices<C[N]>] extends [never]
-      ? [Extract<TypesOf<C[N]>["services"], NamespaceMismatch<unknown>>] extends [never]
+      ? [Extract<TypesOf<C[N]>["services"], StoreMismatch<unknown>>] extends [never]
         ? C[N]
         : "This uses a collection of another store. A transaction has one store: set the option `store`"
       : "The values of this collection need services to be encoded: they cannot go over RPC"

@@ -82,7 +82,7 @@ it("a function or a query that uses a collection of another store can't be serve
   const options = { payload: {}, success: Schema.Number, run: () => visits.get }
   const wrong = { fn: ServerFunction.make("fn", options), query: ServerQuery.make("query", options) }
   type Needs<F extends (payload: {}) => unknown> = Effect.Services<ReturnType<F>>
-  expectTypeOf<Needs<typeof wrong.fn>>().toEqualTypeOf<Store | Tx.NamespaceMismatch<Archive>>()
+  expectTypeOf<Needs<typeof wrong.fn>>().toEqualTypeOf<Store | Tx.StoreMismatch<Archive>>()
   expectTypeOf<Needs<typeof wrong.query>>().toEqualTypeOf<Needs<typeof wrong.fn>>()
   // @ts-expect-error The transaction is on `Store`.
   Collections.rpcs({ fn: wrong.fn })

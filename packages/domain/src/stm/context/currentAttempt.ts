@@ -13,7 +13,7 @@ import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { Transaction } from "../kernel/Transaction.ts"
 import { ownAdviceOf } from "./advice.ts"
-import { NamespaceMismatch } from "./NamespaceMismatch.ts"
+import { StoreMismatch } from "./StoreMismatch.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
@@ -61,7 +61,7 @@ export const inOtherEngine = <A, E, R>(
   engine.standsIn?.own === used
     ? // The cast is right, because `explain.ts` has made a store.
       Effect.provideService(self, store as Context.Key<never, object>, engine.standsIn.store)
-    : Exit.die(new NamespaceMismatch(label, store.key, ownAdviceOf(attempt), used, engine))
+    : Exit.die(new StoreMismatch(label, store.key, ownAdviceOf(attempt), used, engine))
 
 /** Runs one of the engine's own operations in the current attempt. */
 export const inAttempt = <A>(run: (attempt: Attempt) => A): Effect.Effect<A, StoreError> =>

@@ -6,18 +6,18 @@ import type { Transaction } from "./Transaction.ts"
 
 /**
  * The services of a transaction's body, without the transaction and its store. The key of another store becomes
- * `NamespaceMismatch`.
+ * `StoreMismatch`.
  */
 export type Needs<R, Id> = R extends Transaction | Id
   ? never
   : R extends { readonly key: `@weft/Store/${string}` }
-    ? NamespaceMismatch<R>
+    ? StoreMismatch<R>
     : R
 
 /**
  * The type of a missing service if a transaction uses a collection of another store. Nothing provides it, so the
  * program does not compile.
  */
-export interface NamespaceMismatch<out Other> {
+export interface StoreMismatch<out Other> {
   readonly "a transaction has one store; this collection belongs to": Other
 }

@@ -155,7 +155,7 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
 
 /**
  * One run of a job, for its handler. It keeps the job's store, even where the handler provides another one. In a
- * transaction of another store, its operations die with `NamespaceMismatch`.
+ * transaction of another store, its operations die with `StoreMismatch`.
  *
  * - Errors: every operation fails with `JobLost` if the job no longer belongs to this run, and does nothing then. It
  *   can also fail as those of `DJobs` do.

@@ -5,8 +5,8 @@ interface Labelled {
 }
 
 /** A collection of another store was used inside a transaction. Nothing was read or written there. */
-export class NamespaceMismatch extends Error {
-  readonly _tag = "NamespaceMismatch"
+export class StoreMismatch extends Error {
+  readonly _tag = "StoreMismatch"
   /** `advice`: see `ownAdviceOf`. */
   constructor(label: string, store: string, advice: string | undefined, used?: Labelled, current?: Labelled) {
     super(
@@ -16,6 +16,6 @@ export class NamespaceMismatch extends Error {
         : `"${label}" belongs to another store ("${store}" as provided here) than the current transaction. ` +
             `A transaction can use only one store. ${advice ?? "Move the operation out of it, or provide the same store to both."}`
     )
-    this.name = "NamespaceMismatch"
+    this.name = "StoreMismatch"
   }
 }
