@@ -18,7 +18,7 @@ import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Worker from "@weft/tuplespace/Worker"
 import * as WorkerHost from "@weft/tuplespace/WorkerHost"
-import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
+import * as WorkerRuntimes from "@weft/tuplespace/WorkerRuntimes"
 import * as Workers from "@weft/tuplespace/Workers"
 
 class User extends Schema.Class<User>("User")({ name: Schema.String, since: Schema.Date }) {}
@@ -45,9 +45,9 @@ const space = StoreTupleSpace.make("squares", { tuple: Schema.Union([Square, Wor
 const shared = Store.layer(FileBackend.layer({ path: "squares.weft" }))
 const squarer = Worker.make("squarer", { input: Schema.Int, run: (n) => Effect.orDie(space.out(["square", n * n])) })
 
-const workersIn = (place: typeof WorkerPlaces.threads) =>
+const workersIn = (runtimeOf: typeof WorkerRuntimes.threads) =>
   Effect.gen(function* () {
-    const runtime = place(pathToFileURL(process.argv[1]!), { argv: ["worker"] })
+    const runtime = runtimeOf(pathToFileURL(process.argv[1]!), { argv: ["worker"] })
     const workers = yield* Workers.makeIn(runtime, space, { workers: [squarer], failed: Worker.toTuple })
     yield* workers.start(squarer, 12)
     const result = yield* Effect.race(space.take(["square", any]), space.take(["failed", any, any, any]))
@@ -78,8 +78,8 @@ const parts: Readonly<Record<string, Effect.Effect<unknown, unknown>>> = {
     const script = yield* text("/dashboard.js")
     assert.ok(script.length > 10_000, `the script is: ${script}`)
   }).pipe(Effect.scoped, Effect.provide(Backends.layer("memory"))),
-  "worker-threads": workersIn(WorkerPlaces.threads),
-  "worker-processes": workersIn(WorkerPlaces.processes)
+  "worker-threads": workersIn(WorkerRuntimes.threads),
+  "worker-processes": workersIn(WorkerRuntimes.processes)
 }
 
 const main = Effect.forEach(process.argv.slice(2), (name) =>

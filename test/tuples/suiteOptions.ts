@@ -7,7 +7,7 @@ import { patientStore } from "@weft/domain/test/patience"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/test/provideStore"
 import type * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
-import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
+import * as WorkerRuntimes from "@weft/tuplespace/WorkerRuntimes"
 import type { OnRaft } from "../../packages/backends/test/services/onRaft.ts"
 
 const worker = new URL("./suiteWorker.ts", import.meta.url)
@@ -40,7 +40,7 @@ export const suiteOptions = ({
       other: provideStore(StoreTupleSpace.make("other", definition), context),
       wakeUps: countWakeUps(context),
       rangeReads: countRangeReads(context),
-      workerRuntime: workers === undefined ? undefined : WorkerPlaces[workers](worker, { argv: [store] })
+      workerRuntime: workers === undefined ? undefined : WorkerRuntimes[workers](worker, { argv: [store] })
     }))
   }
 })

@@ -6,7 +6,7 @@ import { Store } from "@weft/domain/Store"
 import * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Worker from "@weft/tuplespace/Worker"
-import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
+import * as WorkerRuntimes from "@weft/tuplespace/WorkerRuntimes"
 import * as Workers from "@weft/tuplespace/Workers"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { dies, DiskFull, space } from "./failingWorker.ts"
@@ -27,12 +27,12 @@ const test = <E>(
 ) =>
   it.live(title, () => {
     const file = newFile()
-    const place = WorkerPlaces[kind](new URL("./failingWorker.ts", import.meta.url), {
+    const runtime = WorkerRuntimes[kind](new URL("./failingWorker.ts", import.meta.url), {
       argv: [file],
       grace: "20 seconds"
     })
     return Effect.scoped(
-      Effect.flatMap(Workers.makeIn(place, space, { workers: [dies], failed: Worker.toTuple, maxWorkers: 2 }), body)
+      Effect.flatMap(Workers.makeIn(runtime, space, { workers: [dies], failed: Worker.toTuple, maxWorkers: 2 }), body)
     ).pipe(Effect.provide(Store.layer(FileBackend.layer({ path: file }))))
   })
 
@@ -111,10 +111,10 @@ describe("workers in processes", () => {
   it.live("the end of the supervisor's scope ends them", () =>
     Effect.gen(function* () {
       const file = newFile()
-      const place = WorkerPlaces.processes(new URL("./failingWorker.ts", import.meta.url), { argv: [file] })
+      const runtime = WorkerRuntimes.processes(new URL("./failingWorker.ts", import.meta.url), { argv: [file] })
       const pid = yield* Effect.scoped(
         Effect.gen(function* () {
-          const workers = yield* Workers.makeIn(place, space, { workers: [dies], failed: Worker.toTuple })
+          const workers = yield* Workers.makeIn(runtime, space, { workers: [dies], failed: Worker.toTuple })
           yield* workers.start(dies, "waits")
           const [, pid] = yield* space.take(["at work", any])
           assert.isTrue(isAlive(pid))

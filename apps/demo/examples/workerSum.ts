@@ -11,7 +11,7 @@ import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Worker from "@weft/tuplespace/Worker"
-import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
+import * as WorkerRuntimes from "@weft/tuplespace/WorkerRuntimes"
 import * as Workers from "@weft/tuplespace/Workers"
 import { breaking, folder, four, space } from "./sumWorkers.ts"
 
@@ -27,8 +27,8 @@ const total = Tx.transact(
 
 const program = (file: string) =>
   Effect.gen(function* () {
-    const place = WorkerPlaces.processes(new URL("sumProcess.ts", import.meta.url), { argv: [`file:${file}`] })
-    const workers = yield* Workers.makeIn(place, space, { workers: [folder, breaking], failed: Worker.toTuple })
+    const runtime = WorkerRuntimes.processes(new URL("sumProcess.ts", import.meta.url), { argv: [`file:${file}`] })
+    const workers = yield* Workers.makeIn(runtime, space, { workers: [folder, breaking], failed: Worker.toTuple })
     yield* space.out(["sum", 0])
     for (let i = 0; i < PROCESSES; i++) yield* workers.start(folder, undefined)
     for (const numbers of [

@@ -1,6 +1,6 @@
 /**
  * Defines workers, which are named programs that tuple spaces can start (Linda's `eval`). If a worker fails, the space
- * gets a tuple with its error. `Workers` runs them as fibers, `WorkerPlaces` in threads and processes.
+ * gets a tuple with its error. `Workers` runs them as fibers, `WorkerRuntimes` in threads and processes.
  *
  * ```ts
  * class ValueError extends Schema.TaggedError<ValueError>()("ValueError", { value: Schema.Int }) {}

@@ -1,6 +1,6 @@
 /**
- * Runs one worker in a thread or process that `WorkerPlaces` has started. Call `serve` in the module whose path you
- * pass to `WorkerPlaces`. If the process that started this one is gone, this one ends at once.
+ * Runs one worker in a thread or process that `WorkerRuntimes` has started. Call `serve` in the module whose path you
+ * pass to `WorkerRuntimes`. If the process that started this one is gone, this one ends at once.
  *
  * ```ts
  * await WorkerHost.serve([fold], Store.layer(FileBackend.layer({ path: process.argv[2]! })))
@@ -95,7 +95,7 @@ const connect = (): Connection => {
     }
   }
   if (process.send === undefined) {
-    throw new Error("WorkerHost.serve only works in a thread or process that WorkerPlaces has started")
+    throw new Error("WorkerHost.serve only works in a thread or process that WorkerRuntimes has started")
   }
   const exitAsOrphan = (): never => process.exit(1)
   process.on("disconnect", exitAsOrphan)

@@ -1,6 +1,6 @@
 /**
  * Starts and supervises workers, which are named programs that belong to a tuple space. They run in fibers, or in the
- * threads and processes of `WorkerPlaces`. If a worker fails, by an error, a defect or the death of its process, the
+ * threads and processes of `WorkerRuntimes`. If a worker fails, by an error, a defect or the death of its process, the
  * supervisor adds one tuple to the space. When its scope closes, it asks the workers to stop and then kills them.
  */
 import * as Effect from "effect/Effect"
