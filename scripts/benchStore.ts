@@ -1,5 +1,5 @@
 /**
- * `npm run bench:store -- --store ADDRESS`: measures how fast a store is, as this machine sees it. `--help` lists the
+ * `npm run bench:store -- --store URL`: measures how fast a store is, as this machine sees it. `--help` lists the
  * options. Those of the store are the same as for `weft`.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"

@@ -1,5 +1,5 @@
 /**
- * One release of an application, with workers for jobs, items and workflows: `rollingWorker.ts ADDRESS RELEASE`. It reports
+ * One release of an application, with workers for jobs, items and workflows: `rollingWorker.ts URL RELEASE`. It reports
  * each run to its parent, and stops in good order at `SIGTERM`. The parent uses the collections, too.
  */
 import { NodeRuntime } from "@effect/platform-node"

@@ -26,7 +26,7 @@ const schemas = {
   redis: RedisSettings,
   raft: RaftSettings,
   ceph: CephSettings,
-  weft: RemoteStore.AddressSettings
+  weft: RemoteStore.UrlSettings
 }
 
 const namesOf = (ast: SchemaAST.AST): ReadonlyArray<string> =>

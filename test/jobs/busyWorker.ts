@@ -1,5 +1,5 @@
 /**
- * A worker that gets stuck in its first job, and tells its parent before: `busyWorker.ts ADDRESS`. With the address of a
+ * A worker that gets stuck in its first job, and tells its parent before: `busyWorker.ts URL`. With the address of a
  * server, it is a client without a store.
  */
 import { Effect, Schema } from "effect"

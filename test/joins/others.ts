@@ -40,7 +40,7 @@ export const others: Record<string, string> = {
     Move.Places Tenants.Service Objects.counter Objects.dict Objects.list Objects.priorityQueue Objects.queue
     Objects.set Dashboard.routes Paging.initial Paging.loadMore Paging.page Paging.payload Paging.update Partitions.Service
     Partitions.indexOf PostgresBackend.layer PostgresBackend.make RaftBackend.layer RaftBackend.make RaftNode.make
-    RedisBackend.layer RedisBackend.make RemoteStore.AddressSettings RemoteStore.layer RemoteStore.layerConnection
+    RedisBackend.layer RedisBackend.make RemoteStore.UrlSettings RemoteStore.layer RemoteStore.layerConnection
     Replicated.define Replicated.inChunks Replicated.layer Replicated.make Replicated.since ReplicatedThread.layer
     ReplicatedThread.make RetryPolicy.layer RetryPolicy.linear RetryPolicy.times RetryPolicy.toSchedule Permissions.Commit
     Permissions.Entry Permissions.User Permissions.audit Permissions.permissions ServerFunction.JobLease ServerFunction.make ServerQuery.make

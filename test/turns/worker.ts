@@ -1,5 +1,5 @@
 /**
- * A process that changes one hot key without a pause: `worker.ts ADDRESS INDEX SEED FILE`. It answers each `Order` with its
+ * A process that changes one hot key without a pause: `worker.ts URL INDEX SEED FILE`. It answers each `Order` with its
  * `Counts`, and writes its history to the file before it ends.
  */
 import { writeFileSync } from "node:fs"

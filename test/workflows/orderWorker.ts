@@ -1,4 +1,4 @@
-/** A process that runs orders until it is killed: `orderWorker.ts ADDRESS`. Its parent uses the same definitions. */
+/** A process that runs orders until it is killed: `orderWorker.ts URL`. Its parent uses the same definitions. */
 import { PgClient } from "@effect/sql-pg"
 import { Effect, Layer, Logger, Option, Redacted, Schema } from "effect"
 import { ClusterSchema } from "effect/cluster"

@@ -19,7 +19,7 @@ import { PostgresSettings } from "./internal/postgres/settings.ts"
 import { RaftSettings } from "./internal/raft/settings.ts"
 import { RedisSettings } from "./internal/redis/settings.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
-import { addressOfPlace } from "./internal/shared/places.ts"
+import { urlOfPlace } from "./internal/shared/places.ts"
 
 /**
  * Settings of the built-in stores: `{ _tag: "memory" }`, `{ _tag: "file", path }`, `{ _tag: "redis", url }`,
@@ -57,12 +57,12 @@ const fromEnvironment = Effect.gen(function* () {
 const places = Effect.gen(function* () {
   const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]
   const open = Effect.fnUntraced(function* (name: string) {
-    const address = yield* Effect.provideService(addressOfPlace(name), ConfigProvider.ConfigProvider, provider)
-    if (address === undefined)
+    const url = yield* Effect.provideService(urlOfPlace(name), ConfigProvider.ConfigProvider, provider)
+    if (url === undefined)
       return yield* invalidInput(
         "Its address is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE. Host and port must be spelled as in that name"
       )
-    return Layer.provide(registry.layer(address), Layer.succeed(MayCreate, false))
+    return Layer.provide(registry.layer(url), Layer.succeed(MayCreate, false))
   })
   return (yield* Places) ?? ((name: string) => Layer.unwrap(open(name)))
 })
@@ -116,4 +116,4 @@ export const layerConfig = (
   config?: Config.Config<BackendConfig | Named | string>
 ): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.unwrap(Effect.map(config ?? fromEnvironment, layer))
 
-export { withoutPassword } from "./internal/shared/addressSecrets.ts"
+export { withoutPassword } from "./internal/shared/urlSecrets.ts"

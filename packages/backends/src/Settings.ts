@@ -123,4 +123,4 @@ export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {
   return Object.fromEntries(settings)
 }
 
-export { decodeAddress, splitAddress } from "./internal/shared/addressSecrets.ts"
+export { decodeUrl, splitUrl } from "./internal/shared/urlSecrets.ts"

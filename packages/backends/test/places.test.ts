@@ -2,7 +2,7 @@
 import { resolve } from "node:path"
 import { ConfigProvider, Effect } from "effect"
 import { expect, it } from "vitest"
-import { addressOfPlace, completeAddress, placeName } from "../src/internal/shared/places.ts"
+import { urlOfPlace, completeUrl, placeName } from "../src/internal/shared/places.ts"
 
 it.each([
   ["postgresql://ada:se/c@ret@db/shop?sslmode=require&namespace=a", "postgres://db/shop?namespace=a"],
@@ -35,7 +35,7 @@ it.each([
   ["redis://three", undefined],
   ["postgres://db/shop?host=elsewhere", undefined]
 ])("a process finds for %s the address %s", async (name, address) => {
-  expect(await Effect.runPromise(Effect.provide(addressOfPlace(name), settings))).toBe(address)
+  expect(await Effect.runPromise(Effect.provide(urlOfPlace(name), settings))).toBe(address)
 })
 
 it.each([
@@ -46,5 +46,5 @@ it.each([
   ["postgres://db/shop?sslmode=disable", undefined],
   ["redis://three", undefined]
 ])("the mover completes %s to %s", async (given, address) => {
-  expect(await Effect.runPromise(Effect.provide(completeAddress(given), settings))).toBe(address ?? given)
+  expect(await Effect.runPromise(Effect.provide(completeUrl(given), settings))).toBe(address ?? given)
 })

@@ -5,7 +5,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Backends from "../src/Backends.ts"
 import { builtIn, Registry, type Plugin } from "../src/BackendRegistry.ts"
 import * as InprocBackend from "../src/InprocBackend.ts"
-import { decodeAddress } from "../src/Settings.ts"
+import { decodeUrl } from "../src/Settings.ts"
 import type { StoreError } from "@weft/domain/StoreError"
 
 const nameOf = <E>(layer: Layer.Layer<Backend, E>) =>
@@ -69,7 +69,7 @@ describe("Backends", () => {
     "postgres://host/shop?options=-c%20search_path=shop%20-c%20jit=off&namespace=a",
     "postgres://host/shop?listenUrl=postgres://direct/shop%3Fsslmode=require",
     "file:why?not.weft?journal=wal"
-  ])("takes other question marks and equal signs: %s", (address) => decodeAddress(address, Schema.Unknown, {}))
+  ])("takes other question marks and equal signs: %s", (address) => decodeUrl(address, Schema.Unknown, {}))
 
   it.effect("lists every built-in store", () =>
     Effect.sync(() =>

@@ -18,7 +18,7 @@ import { webSocketTransport } from "./client/transport/webSocketTransport.ts"
 import type { Declarations } from "./collections/Kind.ts"
 import { planOfDeclarations } from "./collections/plan.ts"
 import { layerRemoteOf } from "./collections/stubs.ts"
-import { invalidAddress, parseAddress } from "./protocol/connection/address.ts"
+import { invalidUrl, parseUrl } from "./protocol/connection/url.ts"
 
 export interface Options extends RemoteOptions, LoginOptions {
   /** A token of the server's `users`. It is never sent. Browsers can prove it only on pages from HTTPS or their machine. */
@@ -37,9 +37,9 @@ const layerConnection = (
 ): Layer.Layer<RpcClient.Protocol, StoreError> =>
   Layer.unwrap(
     Effect.flatMap(
-      Effect.suspend(() => parseAddress([url].flat().map(absolute))),
+      Effect.suspend(() => parseUrl([url].flat().map(absolute))),
       ({ isSecure, isWebSocket, servers, token }) => {
-        if (!isWebSocket) return invalidAddress("A browser has no TCP", "Use ws:// or wss://")
+        if (!isWebSocket) return invalidUrl("A browser has no TCP", "Use ws:// or wss://")
         const transport = webSocketTransport({ ...options, isSecure, token: options.token ?? token })
         return Effect.succeed(layerProtocol(servers, { ...transport, page: globalThis as object }))
       }

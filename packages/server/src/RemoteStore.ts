@@ -23,7 +23,7 @@ import {
   nodeWebSocketTransport,
   tcpTransport
 } from "./client/transport/nodeTransports.ts"
-import { invalidAddress, parseAddress } from "./protocol/connection/address.ts"
+import { invalidUrl, parseUrl } from "./protocol/connection/url.ts"
 import { checkFailover } from "./protocol/connection/pings.ts"
 
 export interface Options extends RemoteBackend.Options {
@@ -72,7 +72,7 @@ export interface Options extends RemoteBackend.Options {
  * ```
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
-  Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
+  Layer.unwrap(Effect.map(withUrl(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
 interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverMillis"> {
   /** Settings may follow only a single address. */
@@ -87,22 +87,22 @@ interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" 
  */
 export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
   typeof options.url === "string"
-    ? Layer.unwrap(Effect.map(withAddress({ ...options, url: options.url }), connect))
+    ? Layer.unwrap(Effect.map(withUrl({ ...options, url: options.url }), connect))
     : connect(options)
 
 /** The settings that may follow the address of a server. `timeout` is in milliseconds. */
-export const AddressSettings = Settings.group({
+export const UrlSettings = Settings.group({
   failoverMillis: Settings.Whole,
   timeout: Settings.Whole,
   tls: Settings.ClientTls
 } satisfies Settings.FieldsFor<Options, "url" | "token" | "retry" | "headers">)
 
 /** Returns the options with the settings of their address. */
-const withAddress = (given: Options): Effect.Effect<Options, StoreError> => {
-  const { query } = Settings.splitAddress(given.url)
+const withUrl = (given: Options): Effect.Effect<Options, StoreError> => {
+  const { query } = Settings.splitUrl(given.url)
   if (query === undefined) return Effect.succeed(given)
   const url = given.url.slice(0, -query.length - 1)
-  return Settings.decodeAddress(given.url, AddressSettings, Settings.fromQuery(query)).pipe(
+  return Settings.decodeUrl(given.url, UrlSettings, Settings.fromQuery(query)).pipe(
     Effect.mapBoth({
       onFailure: (why) => {
         const message = `The settings after the address of the server are invalid. Nothing was opened. ${why}`
@@ -136,17 +136,14 @@ const connect = ({
   Layer.unwrap(
     Effect.gen(function* () {
       yield* checkFailover(failoverMillis)
-      const { isSecure, isWebSocket, servers, token: inUrl } = yield* parseAddress(url)
+      const { isSecure, isWebSocket, servers, token: inUrl } = yield* parseUrl(url)
       // A caller who gives `tls` expects encryption, so an address without it is refused.
       if (!isSecure && tls !== undefined) {
         const scheme = isWebSocket ? "ws" : "weft"
-        return yield* invalidAddress(`The option tls was given, but ${scheme}:// does not encrypt`, `Use ${scheme}s://`)
+        return yield* invalidUrl(`The option tls was given, but ${scheme}:// does not encrypt`, `Use ${scheme}s://`)
       }
       if (credentials !== undefined && !isWebSocket)
-        return yield* invalidAddress(
-          "The option credentials is for a login, which needs WebSockets",
-          "Use ws:// or wss://"
-        )
+        return yield* invalidUrl("The option credentials is for a login, which needs WebSockets", "Use ws:// or wss://")
       yield* checkCertificates(tls)
       const token = given ?? inUrl
       const certificates = isSecure ? (tls ?? {}) : undefined

@@ -16,14 +16,14 @@ import * as Flag from "effect/cli/Flag"
 import { fileFromText, LogsSettings, MayCreate } from "@weft/backends/internal"
 import * as Backends from "@weft/backends/Backends"
 import type * as FileBackend from "@weft/backends/FileBackend"
-import { FileMode, splitAddress } from "@weft/backends/unstable"
+import { FileMode, splitUrl } from "@weft/backends/unstable"
 import { Store } from "@weft/domain"
 import { refuseIfMoved } from "@weft/domain/internal"
 import { Backend } from "@weft/domain/Backend"
 import { hasCode, invalidInput } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { revealIf } from "../admin/secrets.ts"
-import { defaultPort } from "../protocol/connection/address.ts"
+import { defaultPort } from "../protocol/connection/url.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { json, optional } from "./flags.ts"
 import { escaped } from "./output.ts"
@@ -70,7 +70,7 @@ export const ownServer = `weft://127.0.0.1:${defaultPort}`
  */
 export const inEnvironment = (store: string): string => {
   if (!store.startsWith("raft:")) return store
-  const { place: nodes, query } = splitAddress(store)
+  const { place: nodes, query } = splitUrl(store)
   const settings = new URLSearchParams(query)
   const members = Array.from(nodes.matchAll(/=([^=,]+:\d+)/g), ([, address]) => address!)
   const named = [...members, ...(settings.get("join")?.split(",") ?? []), ...settings.getAll("listen")]

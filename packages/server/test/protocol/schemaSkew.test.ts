@@ -143,7 +143,7 @@ it("a client that lacks a field can't lose it, wherever the field is", () => {
   )
 })
 
-const withAddress = (address: Schema.Codec<any>) => {
+const withUrl = (address: Schema.Codec<any>) => {
   const value = Struct({ homes: Schema.Record(String, address) })
   const initial = { homes: {} }
   return {
@@ -155,7 +155,7 @@ const withAddress = (address: Schema.Codec<any>) => {
   }
 }
 
-type Addresses = ReturnType<typeof withAddress>
+type Addresses = ReturnType<typeof withUrl>
 
 /** Serves an API, and returns a function that runs effects in a client with `ours`. */
 const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses) {
@@ -185,8 +185,8 @@ const [City, CityAndZip] = [Struct({ city: String }), Struct({ city: String, zip
 it("a server that lacks a field refuses a write that has it", () =>
   run(
     Effect.gen(function* () {
-      const ours = withAddress(CityAndZip)
-      const { inClient } = yield* connect(withAddress(City), ours)
+      const ours = withUrl(CityAndZip)
+      const { inClient } = yield* connect(withUrl(City), ours)
       for (const write of writesOf(ours, { city: "Oslo", zip: "1" }))
         expect((yield* inClient(Effect.flip(write))).message).toMatch(/^SchemaMismatch.*main\.zip, which the server/)
       yield* inClient(Effect.all(writesOf(ours, { city: "Oslo" })))
@@ -196,8 +196,8 @@ it("a server that lacks a field refuses a write that has it", () =>
 it("an item that a client takes and can't read goes back", () =>
   run(
     Effect.gen(function* () {
-      const theirs = withAddress(Struct({ city: Schema.Literals(["Oslo", "Rome"]) }))
-      const ours = withAddress(Struct({ city: Schema.Literals(["Oslo", "Bern"]) }))
+      const theirs = withUrl(Struct({ city: Schema.Literals(["Oslo", "Rome"]) }))
+      const ours = withUrl(Struct({ city: Schema.Literals(["Oslo", "Bern"]) }))
       const { inClient, inOther } = yield* connect(theirs, ours)
       const value = { homes: { main: { city: "Rome" } } }
       yield* inOther(Effect.andThen(theirs.queue.offer(value), theirs.map.set("k", value)))
@@ -218,7 +218,7 @@ it("an item that a client takes and can't read goes back", () =>
 it("the clients of a server that drop has fenced off can't write", () =>
   run(
     Effect.gen(function* () {
-      const api = withAddress(City)
+      const api = withUrl(City)
       const { inClient, inOther } = yield* connect(api, api)
       const writes = writesOf(api, { city: "Oslo" })
       yield* inClient(Effect.all(writes))

@@ -2,7 +2,7 @@
 import * as Schema from "effect/Schema"
 import type * as CephBackend from "../../CephBackend.ts"
 import * as Settings from "../../Settings.ts"
-import { splitAddress } from "../shared/addressSecrets.ts"
+import { splitUrl } from "../shared/urlSecrets.ts"
 
 const { Count, StoreLimits, Whole } = Settings
 
@@ -26,7 +26,7 @@ export const CephSettings = Schema.Struct({
 
 /** Reads `//client:key@monitor,monitor/pool?name=desk`. */
 export const cephFromText = (text: string): unknown => {
-  const { credentials, place, query } = splitAddress(text)
+  const { credentials, place, query } = splitUrl(text)
   const [, client, key] = (credentials === undefined ? undefined : /^([^:]*)(?::(.*))?$/s.exec(credentials)) ?? []
   const [, monitors, pool] = /^([^/]*)\/?(.*)$/s.exec(place) ?? []
   const given = Object.entries({ monitors, pool, client, key }).filter(([, value]) => value !== undefined)

@@ -10,7 +10,7 @@ import { defaultLimits } from "@weft/raft/internal"
 import type * as TcpTransport from "@weft/raft/TcpTransport"
 import type * as RaftBackend from "../../RaftBackend.ts"
 import * as Settings from "../../Settings.ts"
-import { decodeAddress, decodeText, invalidSettings, splitAddress } from "../shared/addressSecrets.ts"
+import { decodeUrl, decodeText, invalidSettings, splitUrl } from "../shared/urlSecrets.ts"
 import { type Contents, followFiles } from "../shared/followFiles.ts"
 import { ownAddress, parseSeeds } from "./discovery.ts"
 
@@ -69,7 +69,7 @@ export const RaftSettings = Schema.Struct({
  * `//:password@?id=d&path=d.raft&listen=host:7000&join=host:7000` for one that joins.
  */
 export const raftFromText = (text: string): unknown => {
-  const { credentials, place, query } = splitAddress(text)
+  const { credentials, place, query } = splitUrl(text)
   const nodes = place.split(",").map((node) => node.split("=", 2))
   // Text without `=` may be a password that lacks its `@`. An error would show it as the name of a node. So a fixed
   // string takes its place, which the Schema refuses.
@@ -134,7 +134,7 @@ export const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Option
 /** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
 export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError> =>
   address.startsWith("raft:")
-    ? decodeAddress(address, RaftSettings, raftFromText(address.slice(5))).pipe(
+    ? decodeUrl(address, RaftSettings, raftFromText(address.slice(5))).pipe(
         Effect.mapError(invalidSettings("raft")),
         Effect.map(raftOptions)
       )

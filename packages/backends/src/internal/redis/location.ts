@@ -5,10 +5,10 @@
 import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { decodeAddress, withoutPassword } from "../shared/addressSecrets.ts"
+import { decodeUrl, withoutPassword } from "../shared/urlSecrets.ts"
 import { kindOfOwn, settingsOfOwn } from "./connections/clients.ts"
 import { keysOf } from "./keys.ts"
-import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfAddress } from "./settings.ts"
+import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfUrl } from "./settings.ts"
 
 /** Give either `url` or `client`. */
 export interface Location {
@@ -50,10 +50,10 @@ export interface Location {
 const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened.`)
 
 /** Returns the options with those that their address contains. */
-export const withAddress = <Options extends Location>(given: Options): Effect.Effect<Options, StoreError> => {
+export const withUrl = <Options extends Location>(given: Options): Effect.Effect<Options, StoreError> => {
   if (given.url?.includes("?") !== true) return Effect.succeed(given)
   const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
-  return decodeAddress(given.url, RedisSettings, settingsOfAddress(given.url)).pipe(
+  return decodeUrl(given.url, RedisSettings, settingsOfUrl(given.url)).pipe(
     Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
     Effect.mapError((why) =>
       invalid(

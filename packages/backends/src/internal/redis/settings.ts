@@ -1,7 +1,7 @@
 /** The settings of a Redis store that an address or a configuration can give, and how an address is read. */
 import * as Schema from "effect/Schema"
 import * as Settings from "../../Settings.ts"
-import { encodeCredentials, splitAddress } from "../shared/addressSecrets.ts"
+import { encodeCredentials, splitUrl } from "../shared/urlSecrets.ts"
 
 /** Certificates for TLS, as PEM text. */
 export interface Certificates {
@@ -38,14 +38,14 @@ export const RedisSettings = Schema.Struct({
 })
 
 /** Reads `redis://host:6379?namespace=desk`. `RedisSettings` checks the result. */
-export const settingsOfAddress = (address: string): unknown => {
-  const { query } = splitAddress(address)
+export const settingsOfUrl = (address: string): unknown => {
+  const { query } = splitUrl(address)
   return { ...Settings.fromQuery(query), url: query === undefined ? address : address.slice(0, -query.length - 1) }
 }
 
 /** Splits `redis://user:password@one:6379,two:6379/0` into one URL for each node. `undefined` if it is no Redis URL. */
 export const nodeUrls = (url: string): ReadonlyArray<string> | undefined => {
-  const { credentials, place, start } = splitAddress(url)
+  const { credentials, place, start } = splitUrl(url)
   if (!/^rediss?:/.test(start)) return undefined
   const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
   const [, hosts, database] = /^([^/]*)(\/\d*)?$/s.exec(place) ?? []

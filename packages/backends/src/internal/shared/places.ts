@@ -8,32 +8,30 @@ import { resolve } from "node:path"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
-import { splitAddress, withoutPassword } from "./addressSecrets.ts"
+import { splitUrl, withoutPassword } from "./urlSecrets.ts"
 
 /** The settings that say which store of a server an address means. */
 const locating = /^(?:host|port|sentinel|weftSchema|keyPrefix|name|namespace)=/
 
 const isNamespace = (setting: string): boolean => setting.startsWith("namespace=")
 
-const settingsOf = (address: string) => splitAddress(address).query?.split("&") ?? []
+const settingsOf = (url: string) => splitUrl(url).query?.split("&") ?? []
 
-const partsOf = (address: string) => ({
-  server: withoutPassword(address)
+const partsOf = (url: string) => ({
+  server: withoutPassword(url)
     .split("?")[0]!
     .replace(/^postgresql:/, "postgres:")
     // The mover and the processes may work in different folders.
     .replace(/(?<=^file:).+/s, (path) => resolve(path)),
-  settings: settingsOf(address).filter((setting) => locating.test(setting))
+  settings: settingsOf(url).filter((setting) => locating.test(setting))
 })
 
-const withSettings = (address: string, settings: ReadonlyArray<string>): string =>
-  settings.length === 0
-    ? address
-    : `${address}${splitAddress(address).query === undefined ? "?" : "&"}${settings.join("&")}`
+const withSettings = (url: string, settings: ReadonlyArray<string>): string =>
+  settings.length === 0 ? url : `${url}${splitUrl(url).query === undefined ? "?" : "&"}${settings.join("&")}`
 
 /** Returns the name of the place at an address. It has no secret. */
-export const placeName = (address: string): string => {
-  const { server, settings } = partsOf(address)
+export const placeName = (url: string): string => {
+  const { server, settings } = partsOf(url)
   return withSettings(server, settings.toSorted())
 }
 
@@ -56,22 +54,20 @@ const configured = Effect.gen(function* () {
     yield* variable("WEFT_STORE")
   ]
   // The path of a file store may have spaces.
-  return lists.flatMap((list) => list.trim().split(/\s+(?=\w+:)/)).filter((address) => address !== "")
+  return lists.flatMap((list) => list.trim().split(/\s+(?=\w+:)/)).filter((url) => url !== "")
 })
 
 /** Returns the configured address of a place, or `undefined`. An address without a namespace serves for every namespace. */
-export const addressOfPlace = Effect.fnUntraced(function* (name: string) {
-  const addresses = yield* configured
+export const urlOfPlace = Effect.fnUntraced(function* (name: string) {
+  const urls = yield* configured
   const namespace = partsOf(name).settings.filter(isNamespace)
-  return [...addresses, ...addresses.map((address) => withSettings(address, namespace))].find(
-    (address) => placeName(address) === placeName(name)
-  )
+  return [...urls, ...urls.map((url) => withSettings(url, namespace))].find((url) => placeName(url) === placeName(name))
 })
 
 /** Returns the configured address of the same place and user, unless this address has a password or tuning of its own. */
-export const completeAddress = Effect.fnUntraced(function* (address: string) {
-  const user = address.startsWith("file:") ? undefined : splitAddress(address).credentials
-  if (user?.includes(":") || !settingsOf(address).every((setting) => locating.test(setting))) return address
-  const found = (yield* addressOfPlace(address)) ?? address
-  return user === undefined || splitAddress(found).credentials?.startsWith(`${user}:`) ? found : address
+export const completeUrl = Effect.fnUntraced(function* (url: string) {
+  const user = url.startsWith("file:") ? undefined : splitUrl(url).credentials
+  if (user?.includes(":") || !settingsOf(url).every((setting) => locating.test(setting))) return url
+  const found = (yield* urlOfPlace(url)) ?? url
+  return user === undefined || splitUrl(found).credentials?.startsWith(`${user}:`) ? found : url
 })

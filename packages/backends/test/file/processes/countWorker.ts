@@ -1,4 +1,4 @@
-/** `node countWorker.ts ADDRESS` adds 1 to a counter, and prints the sum or the error. It never closes its store. */
+/** `node countWorker.ts URL` adds 1 to a counter, and prints the sum or the error. It never closes its store. */
 import { ManagedRuntime } from "effect"
 import { DCounter, Store } from "@weft/domain"
 import * as Backends from "../../../src/Backends.ts"

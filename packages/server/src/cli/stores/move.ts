@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { completeAddress, placeName } from "@weft/backends/internal"
+import { completeUrl, placeName } from "@weft/backends/internal"
 import { copyName } from "@weft/domain/core/MoveCells"
 import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
@@ -46,7 +46,7 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
     return yield* refuse("A command can't be a node of Raft. Nothing was changed. Name the servers: weft://HOST,HOST.")
-  return yield* backendOf({ ...target, store: yield* completeAddress(target.store) })
+  return yield* backendOf({ ...target, store: yield* completeUrl(target.store) })
 })
 
 /** Opens the source of `copyFrom`. The name keeps it from cancelling a move, whose copy nobody could delete afterwards. */

@@ -10,7 +10,7 @@ import type * as Scope from "effect/Scope"
 import type * as Socket from "effect/socket/Socket"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied } from "@weft/domain/StoreError"
-import type { Server } from "../../protocol/connection/address.ts"
+import type { Server } from "../../protocol/connection/url.ts"
 import { isFinalRefusal, type ServerState } from "../../protocol/connection/introduction.ts"
 import { steadyMillis } from "../callTimeouts.ts"
 

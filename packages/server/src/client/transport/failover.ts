@@ -23,7 +23,7 @@ import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/s
 import { storeError } from "@weft/domain/internal/errors"
 import { type StoreError, Unauthenticated } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
-import type { Server } from "../../protocol/connection/address.ts"
+import type { Server } from "../../protocol/connection/url.ts"
 import { isFinalRefusal } from "../../protocol/connection/introduction.ts"
 import { frameOf } from "../../protocol/connection/pings.ts"
 import { Servers } from "../Servers.ts"

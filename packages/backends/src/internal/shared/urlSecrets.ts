@@ -13,17 +13,17 @@ import { invalidInput } from "@weft/domain/internal/errors"
 /** The beginning of a setting with a secret, also under names that other libraries use. */
 const secretSetting = /[?&][\w.-]*(?:pass(?:word)?|pwd|key|token|secret|auth|url)=/i
 
-const isAmbiguous = (address: string): boolean => {
-  const before = address.slice(0, address.lastIndexOf("@") + 1)
+const isAmbiguous = (url: string): boolean => {
+  const before = url.slice(0, url.lastIndexOf("@") + 1)
   return /^[^?]*\?.*=/s.test(before) || secretSetting.test(before)
 }
 
 /** Splits `//credentials@place?query`, with or without a scheme before it. */
-export const splitAddress = (address: string) => {
-  const [start = ""] = /^(?:\w+:)?\/\//.exec(address) ?? []
-  const at = isAmbiguous(address) ? address.lastIndexOf("@", address.indexOf("?")) : address.lastIndexOf("@")
-  const [, place = "", query] = /^([^?]*)(?:\?(.*))?$/s.exec(address.slice(at < 0 ? start.length : at + 1)) ?? []
-  return { start, credentials: at < 0 ? undefined : address.slice(start.length, at), place, query }
+export const splitUrl = (url: string) => {
+  const [start = ""] = /^(?:\w+:)?\/\//.exec(url) ?? []
+  const at = isAmbiguous(url) ? url.lastIndexOf("@", url.indexOf("?")) : url.lastIndexOf("@")
+  const [, place = "", query] = /^([^?]*)(?:\?(.*))?$/s.exec(url.slice(at < 0 ? start.length : at + 1)) ?? []
+  return { start, credentials: at < 0 ? undefined : url.slice(start.length, at), place, query }
 }
 
 /** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
@@ -40,11 +40,11 @@ export const encodeCredentials = (credentials: string): string =>
     .join(":")
 
 /** Returns the address of a store for messages: without its user and password, and cut at a setting with a secret. */
-export const withoutPassword = (address: string): string => {
-  const { place, query, start } = splitAddress(address)
-  const isPath = address.startsWith("file:")
-  if (!isPath && isAmbiguous(address)) return `${start}***`
-  const shown = isPath ? address : `${start}${place}${query === undefined ? "" : `?${query}`}`
+export const withoutPassword = (url: string): string => {
+  const { place, query, start } = splitUrl(url)
+  const isPath = url.startsWith("file:")
+  if (!isPath && isAmbiguous(url)) return `${start}***`
+  const shown = isPath ? url : `${start}${place}${query === undefined ? "" : `?${query}`}`
   const secret = secretSetting.exec(shown)
   return secret === null ? shown : `${shown.slice(0, secret.index)}${secret[0]}***`
 }
@@ -55,25 +55,25 @@ const howToEncode = "In a password, a token or a setting, write @ as %40, ? as %
  * Whether the value of a parameter contains `?name=`. That comes from appending `?namespace=a` to an address that has
  * parameters already. The setting would be lost, and so all such addresses could lead to one store.
  */
-const hasSecondQuery = (address: string): boolean => /=.*\?[\w.-]+=/s.test(splitAddress(address).query ?? "")
+const hasSecondQuery = (url: string): boolean => /=.*\?[\w.-]+=/s.test(splitUrl(url).query ?? "")
 
 /** Checks the settings that were read from an address. Fails with a message that has no part of a secret. */
-export const decodeAddress = <A>(
-  address: string,
+export const decodeUrl = <A>(
+  url: string,
   schema: Schema.Codec<A, unknown>,
   settings: unknown
 ): Effect.Effect<A, string> => {
-  if (!address.startsWith("file:") && isAmbiguous(address))
+  if (!url.startsWith("file:") && isAmbiguous(url))
     return Effect.fail(`It is unclear where the password of the address ends. ${howToEncode}`)
-  if (hasSecondQuery(address))
+  if (hasSecondQuery(url))
     return Effect.fail(
       "The address has a second ? before a setting. Write & there. If the ? is part of a value, write it as %3F"
     )
   const decode = (onExcessProperty: "error" | "ignore") =>
     Effect.mapError(Schema.decodeUnknownEffect(schema, { onExcessProperty })(settings), ({ message }) => message)
-  const secret = secretSetting.exec(address)
+  const secret = secretSetting.exec(url)
   // The name of an unknown setting may be the rest of the secret.
-  const mayShowName = secret === null || !address.includes("&", secret.index + 1)
+  const mayShowName = secret === null || !url.includes("&", secret.index + 1)
   return Effect.andThen(
     decode("ignore"),
     Effect.mapError(decode("error"), (message) =>

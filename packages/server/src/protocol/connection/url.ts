@@ -52,20 +52,20 @@ const parseOne = (text: string): Addresses | undefined => {
   }
 }
 
-export const invalidAddress = (why: string, advice: string): Effect.Effect<never, StoreError> =>
+export const invalidUrl = (why: string, advice: string): Effect.Effect<never, StoreError> =>
   Effect.fail(invalidInput(`${why}. Nothing was opened. ${advice}`))
 
 /** Fails with `InvalidInput`, which never repeats the address, because that may have a token. */
-export const parseAddress = (url: string | ReadonlyArray<string>): Effect.Effect<Addresses, StoreError> => {
+export const parseUrl = (url: string | ReadonlyArray<string>): Effect.Effect<Addresses, StoreError> => {
   const all = [url].flat().map(parseOne)
   const [first] = all
   if (first === undefined || !all.every((each) => each !== undefined))
-    return invalidAddress(
+    return invalidUrl(
       "This is not the address of a Weft server",
       `Use weft://host:${defaultPort}, or wefts://, ws:// or wss://`
     )
   if (all.some(({ isSecure, isWebSocket }) => isSecure !== first.isSecure || isWebSocket !== first.isWebSocket))
-    return invalidAddress("The addresses have different schemes", "Use the same one for all servers")
+    return invalidUrl("The addresses have different schemes", "Use the same one for all servers")
   const token = all.find((each) => each.token !== undefined)?.token
   return Effect.succeed({ ...first, token, servers: all.flatMap(({ servers }) => servers) })
 }

@@ -7,7 +7,7 @@
  */
 import type { ConnectionOptions } from "node:tls"
 import * as Settings from "../../../Settings.ts"
-import { encodeCredentials, splitAddress } from "../../shared/addressSecrets.ts"
+import { encodeCredentials, splitUrl } from "../../shared/urlSecrets.ts"
 
 /** Parameters of other tools. No setting of Weft has `_` or `-` in its name. `schema` is Prisma's. */
 const foreignName =
@@ -35,7 +35,7 @@ const settingNames: Readonly<Record<string, string>> = {
  * `PostgresSettings` checks the result.
  */
 export const postgresFromText = (address: string): object => {
-  const { query } = splitAddress(address)
+  const { query } = splitUrl(address)
   if (query === undefined) return { url: address }
   const parameters = query.split("&").filter((parameter) => parameter !== "")
   const foreign = parameters.filter(isForeign).join("&")
@@ -53,7 +53,7 @@ export const postgresFromText = (address: string): object => {
 
 /** Returns an address as a URL, or `undefined` if it is none of PostgreSQL. */
 export const urlOf = (address: string): URL | undefined => {
-  const { credentials, place, query, start } = splitAddress(address)
+  const { credentials, place, query, start } = splitUrl(address)
   const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
   // A URL with a user needs a host. The parameter `host` overrides it, as with a Unix socket.
   const host = user !== "" && /^(\/|$)/.test(place) ? "localhost" : ""
