@@ -30,7 +30,7 @@ const entryOf = (id: number) => [id, { name: `user ${id}`, email: `u${id}@exampl
 
 const services = Layer.mergeAll(
   Layer.succeed(Logger.LogToStderr, true),
-  Layer.succeed(Move.Places, () => Backends.layer(to)),
+  Layer.succeed(Move.Locations, () => Backends.layer(to)),
   NodeFileSystem.layer
 )
 const storeAt = (address: string) => Layer.provideMerge(Store.layer(Backends.layer(address)), services)

@@ -28,7 +28,7 @@ for (const kind of ["memory", "file", "raft"] as const) identityLaw(kind, Sites[
 it.live("the identity survives a move, which is no loss", () =>
   Effect.gen(function* () {
     const [{ open: from }, { open: to }] = [yield* Sites.file, yield* Sites.file]
-    const { run, warnings } = yield* Effect.provideService(processOn(from), Move.Places, () => Layer.orDie(to))
+    const { run, warnings } = yield* Effect.provideService(processOn(from), Move.Locations, () => Layer.orDie(to))
     const before = yield* run(Effect.andThen(invoices.add(1), identity))
     yield* Move.run({ from, to, name: "next" })
     expect(yield* (yield* processOn(to)).run(identity)).toBe(before)
@@ -87,7 +87,7 @@ const onServers = (kind: "postgres" | "redis") => {
         yield* busy.run(Effect.replicateEffect(Backup.raiseEpoch(), epochs))
         yield* idle.run(invoices.add(1))
       }
-      expect((yield* idle.run(found)).place.epochBounds).toHaveLength(2 * maxPastEpochs + 1)
+      expect((yield* idle.run(found)).location.epochBounds).toHaveLength(2 * maxPastEpochs + 1)
       yield* site.empty
       yield* (yield* processOn(site.open)).run(invoices.add(7))
       expect([yield* idle.run(invoices.get), idle.warnings]).toEqual([7, ["emptied"]])

@@ -65,7 +65,7 @@ it.live("after a move to a store with local reads, a client does not refuse a se
       read: (request) => Effect.map(next.backend.read(request), (reply) => lateReplies.pop() ?? reply)
     })
     const from = Layer.succeed(Backend, old.backend)
-    const port = yield* Effect.provide(listen(storeServer), [from, Layer.succeed(Move.Places, () => to)])
+    const port = yield* Effect.provide(listen(storeServer), [from, Layer.succeed(Move.Locations, () => to)])
     const client = yield* Effect.provideContext(RemoteBackend.make(), yield* Layer.build(protocol(port, "binary")))
     yield* Move.run({ from, to, name: "next" })
     const before = yield* client.read(nothing)

@@ -37,7 +37,7 @@ export const others: Record<string, string> = {
     JobThreads.handler Key.StampSchema Live.client Live.clientOf LocalLock.make LocalTupleSpace.make Lock.make
     Lock.read Lock.render Lock.request Lock.write Locks.make Locks.table Login.make Members.make
     MemoryLogStorage.layer Migrations.migration Migrations.migrationBack Monitoring.layer Monitoring.layerTraces
-    Move.Places Tenants.Service Objects.counter Objects.dict Objects.list Objects.priorityQueue Objects.queue
+    Move.Locations Tenants.Service Objects.counter Objects.dict Objects.list Objects.priorityQueue Objects.queue
     Objects.set Dashboard.routes Paging.initial Paging.loadMore Paging.page Paging.payload Paging.update Partitions.Service
     Partitions.indexOf PostgresBackend.layer PostgresBackend.make RaftBackend.layer RaftBackend.make RaftNode.make
     RedisBackend.layer RedisBackend.make RemoteStore.UrlSettings RemoteStore.layer RemoteStore.layerConnection

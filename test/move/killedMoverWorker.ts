@@ -1,7 +1,7 @@
 /** Moves a store, and kills itself in a phase: `killedMoverWorker.ts FROM TO PHASE`. */
 import { Effect } from "effect"
 import * as Backends from "@weft/backends/Backends"
-import { placeName } from "@weft/backends/internal"
+import { locationName } from "@weft/backends/internal"
 import * as Move from "@weft/domain/Move"
 
 const [from = "", to = "", last] = process.argv.slice(2)
@@ -13,5 +13,5 @@ const onProgress = ({ cells, phase }: Move.Progress) =>
   })
 
 await Effect.runPromise(
-  Move.run({ from: Backends.layer(from), to: Backends.layer(to), name: placeName(to), onProgress })
+  Move.run({ from: Backends.layer(from), to: Backends.layer(to), name: locationName(to), onProgress })
 )

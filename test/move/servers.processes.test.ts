@@ -33,7 +33,7 @@ for (const [name, server] of Object.entries(servers)) {
     Effect.gen(function* () {
       const here = yield* directory
       const [from, to] = [`file:${here}/first`, `file:${here}/next`]
-      const places = Layer.succeed(Move.Places, () => Backends.layer(to))
+      const places = Layer.succeed(Move.Locations, () => Backends.layer(to))
       const served = yield* Layer.build(server().pipe(Layer.provide(Backends.layer(from)), Layer.provide(places)))
       const { port } = Context.get(served, SocketServer).address as { port: number }
       const [admin, ada] = [`weft://administrator@127.0.0.1:${port}`, `weft://ada@127.0.0.1:${port}`]
@@ -61,7 +61,7 @@ it.live.each(["busy", "idle"])("the %s client of a server learns the limits of t
     const here = yield* directory
     const from = Backends.layer(`file:${here}/first`)
     const to = Backends.layer(`file:${here}/next?limits.valueBytes=100000`)
-    const places = Layer.succeed(Move.Places, () => to)
+    const places = Layer.succeed(Move.Locations, () => to)
     const served = yield* Layer.build(servers.layer().pipe(Layer.provide(from), Layer.provide(places)))
     const { port } = Context.get(served, SocketServer).address as { port: number }
     yield* Effect.gen(function* () {

@@ -93,7 +93,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
         const [from, to] = [`file:${yield* directory}/old.weft`, Backends.layer(`${url()}?weftSchema=${schema}`)]
         const store = Layer.provide(
           Store.layer(Backends.layer(from)),
-          Layer.succeed(Move.Places, () => to)
+          Layer.succeed(Move.Locations, () => to)
         )
         yield* Effect.gen(function* () {
           const got: Array<number> = []
@@ -135,7 +135,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       const to = Backends.layer(file)
       const store = Layer.provide(
         Store.layer(Backends.layer(from)),
-        Layer.succeed(Move.Places, () => to)
+        Layer.succeed(Move.Locations, () => to)
       )
       yield* Effect.gen(function* () {
         const { rows, sql, table } = yield* makeTable(placeAt(url()))
@@ -160,7 +160,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
         const to = where === "a file" ? file : `${from}&namespace=next`
         const places = where === "an unknown place" ? () => Backends.layer("nowhere") : () => Backends.layer(to)
         const store = yield* Layer.build(
-          Layer.provide(Store.layer(Backends.layer(from)), Layer.succeed(Move.Places, places))
+          Layer.provide(Store.layer(Backends.layer(from)), Layer.succeed(Move.Locations, places))
         )
         const { rows, write } = yield* makeTable(placeAt(url()))
         yield* Effect.provide(PostgresTx.transact(write("before")), store)

@@ -18,7 +18,7 @@ const server = Effect.gen(function* () {
   const { capabilities, changes, commit, outcome, read } = memory
   const backend = Layer.succeed(Backend, {
     capabilities,
-    place: () => ({ name: "recorded" }),
+    location: () => ({ name: "recorded" }),
     changes,
     commit,
     outcome,

@@ -44,7 +44,7 @@ describe("tenants in files", () => {
   test("a tenant follows its move, and is removed only at its new address", () =>
     Effect.gen(function* () {
       const backend = fresh()
-      const old = () => Layer.provide(backend("old"), Layer.succeed(Move.Places, backend))
+      const old = () => Layer.provide(backend("old"), Layer.succeed(Move.Locations, backend))
       yield* classOn(old).create("acme")
       yield* Effect.provide(tickets.set("a", "a"), classOn(old).store("acme"))
       yield* Move.run({ from: backend("old"), to: backend("new"), name: "new" })

@@ -9,7 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
-import { Places } from "@weft/domain/internal/Places"
+import { Locations } from "@weft/domain/internal/Locations"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Named, Registry } from "./BackendRegistry.ts"
@@ -19,7 +19,7 @@ import { PostgresSettings } from "./internal/postgres/settings.ts"
 import { RaftSettings } from "./internal/raft/settings.ts"
 import { RedisSettings } from "./internal/redis/settings.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
-import { urlOfPlace } from "./internal/shared/places.ts"
+import { urlOfLocation } from "./internal/shared/locations.ts"
 
 /**
  * Settings of the built-in stores: `{ _tag: "memory" }`, `{ _tag: "file", path }`, `{ _tag: "redis", url }`,
@@ -51,20 +51,20 @@ const fromEnvironment = Effect.gen(function* () {
 
 /**
  * Returns the function with which a process follows a store that has moved. That function gets the name of the new
- * place, and opens the store there. If the application provides its own `Move.Places`, that one is used. Otherwise the
+ * place, and opens the store there. If the application provides its own `Move.Locations`, that one is used. Otherwise the
  * name is looked up among the addresses in the configuration.
  */
-const places = Effect.gen(function* () {
+const locations = Effect.gen(function* () {
   const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]
   const open = Effect.fnUntraced(function* (name: string) {
-    const url = yield* Effect.provideService(urlOfPlace(name), ConfigProvider.ConfigProvider, provider)
+    const url = yield* Effect.provideService(urlOfLocation(name), ConfigProvider.ConfigProvider, provider)
     if (url === undefined)
       return yield* invalidInput(
         "Its address is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE. Host and port must be spelled as in that name"
       )
     return Layer.provide(registry.layer(url), Layer.succeed(MayCreate, false))
   })
-  return (yield* Places) ?? ((name: string) => Layer.unwrap(open(name)))
+  return (yield* Locations) ?? ((name: string) => Layer.unwrap(open(name)))
 })
 
 /**
@@ -90,7 +90,9 @@ const places = Effect.gen(function* () {
  * ```
  */
 export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backend, StoreError> =>
-  Layer.unwrap(Effect.map(Registry, (registry) => Layer.merge(registry.layer(store), Layer.effect(Places, places))))
+  Layer.unwrap(
+    Effect.map(Registry, (registry) => Layer.merge(registry.layer(store), Layer.effect(Locations, locations)))
+  )
 
 /**
  * Opens the store that the configuration names, by default in `WEFT_STORE`.

@@ -67,7 +67,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       Effect.flatMap(epochAfter(above), () =>
         Effect.tryPromise({ try: () => store.raiseEpoch(above), catch: asStoreError })
       ),
-    place: () => {
+    location: () => {
       const { head, index, loss } = store.localState
       return { name: head.place, epochBounds: index.epochBounds, loss }
     },
@@ -86,7 +86,7 @@ const connect = (options: Options, mayCreate: boolean): Promise<CephStore> =>
 
 const identityIn = async (store: CephStore): Promise<string> => {
   const { cells } = await read(store, { keys: [originKey], ranges: [] })
-  return identityOf({ origin: originOf(cells[0]), place: { name: store.localState.head.place } })
+  return identityOf({ origin: originOf(cells[0]), location: { name: store.localState.head.place } })
 }
 
 /**

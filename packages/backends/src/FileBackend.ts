@@ -117,7 +117,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     changes: (request) => changes(store, writer, request),
     outcome: (id) => outcome(writer.commit, id),
     raiseEpoch: (above) => raiseEpochAbove(writer, above),
-    place: () => ({ name: store.placeName, epochBounds: store.log.epochBounds, checkpoint }),
+    location: () => ({ name: store.locationName, epochBounds: store.log.epochBounds, checkpoint }),
     hasWriterLease: () => writer.hasLease,
     readCache: store.readCache(writer)
   })

@@ -42,7 +42,7 @@ import { chooseSeed } from "./Prng.ts"
 import { isFullScale } from "./scale.ts"
 
 /** A store that can be closed and opened again. */
-export interface Place<E = unknown> {
+export interface Location<E = unknown> {
   readonly layer: Layer.Layer<Backend, E>
   /** Opens again what `layer` wrote. Leave it out if nothing survives closing. */
   readonly reopen?: Layer.Layer<Backend, E> | undefined
@@ -51,8 +51,8 @@ export interface Place<E = unknown> {
 }
 
 export interface Options<E = unknown> {
-  /** Returns a new, empty store at each call: its Layer, or a `Place` if it can be opened again. */
-  readonly layer: () => Layer.Layer<Backend, E> | Place<E>
+  /** Returns a new, empty store at each call: its Layer, or a `Location` if it can be opened again. */
+  readonly layer: () => Layer.Layer<Backend, E> | Location<E>
   /** Which methods to test. Default: both. */
   readonly methods?: ReadonlyArray<"effect" | "sync"> | undefined
   /** Which themes to test, by their names in `laws`. Default: all. */
@@ -184,8 +184,10 @@ const runLaw = <E>(
     return undefined
   }).pipe(Effect.provideService(DefaultLimits, law.limits ?? {}))
 
-const withReopening = <E>(layerOrPlace: Layer.Layer<Backend, E> | Place<E>): Place<E> =>
-  Layer.isLayer(layerOrPlace) ? { layer: layerOrPlace as Layer.Layer<Backend, E> } : (layerOrPlace as Place<E>)
+const withReopening = <E>(layerOrLocation: Layer.Layer<Backend, E> | Location<E>): Location<E> =>
+  Layer.isLayer(layerOrLocation)
+    ? { layer: layerOrLocation as Layer.Layer<Backend, E> }
+    : (layerOrLocation as Location<E>)
 
 /** Opens a store in a scope. If that fails, the law fails. */
 const openStore = <E>(layer: Layer.Layer<Backend, E>, scope: Scope.Scope): Effect.Effect<Store, StoreError> =>

@@ -76,7 +76,7 @@ const makeStage = Effect.fnUntraced(function* (plan: Plan, history: History, wor
   const storeOver = (link: Link, backend: Layer.Layer<Backend, unknown> = origin.backend(link)) =>
     Store.layer(options).pipe(
       Layer.provideMerge(backend),
-      Layer.provideMerge(Layer.succeed(Move.Places, () => target.backend(link)))
+      Layer.provideMerge(Layer.succeed(Move.Locations, () => target.backend(link)))
     )
   const kill = (host: Host) => {
     host.pause()

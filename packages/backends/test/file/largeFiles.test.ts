@@ -60,13 +60,13 @@ withFile("a store knows the outcomes, the commits and the epochs of the rows tha
         const base = yield* versionOf(backend)
         const { request } = client(backend)
         for (let i = 0; i < 1000; i++) yield* backend.commit([{ ...request([set(0)]), base }])
-        return { epochBounds: backend.place!().epochBounds, start: base }
+        return { epochBounds: backend.location!().epochBounds, start: base }
       })
     )
     assert.strictEqual(epochOf(start), 3)
     yield* using(file, (backend) =>
       Effect.gen(function* () {
-        assert.deepStrictEqual(backend.place!().epochBounds, epochBounds)
+        assert.deepStrictEqual(backend.location!().epochBounds, epochBounds)
         const first = yield* Stream.runHead(backend.changes({ from: start + 7, values: true }))
         assert.deepInclude(Option.getOrThrow(first), { _tag: "Commit", version: start + 8 })
         // The log has no row for a rejection.

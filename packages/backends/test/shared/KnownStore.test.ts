@@ -5,7 +5,7 @@ import { describe, expect, it } from "vitest"
 import { KnownStore, type Opened, type Opening } from "../../src/internal/shared/KnownStore.ts"
 
 const home: Opened = {
-  place: { name: "home" },
+  location: { name: "home" },
   origin: undefined,
   version: v(1, 50),
   server: "first",
@@ -13,7 +13,7 @@ const home: Opened = {
   createdMillis: 0,
   isNew: false
 }
-const elsewhere = { place: { name: "new" }, server: "second" }
+const elsewhere = { location: { name: "new" }, server: "second" }
 const restored = (upTo: number) => ({
   ...elsewhere,
   version: v(2, 0),
@@ -24,9 +24,9 @@ const restored = (upTo: number) => ({
 type Exchange = readonly [Partial<Opened>, string]
 
 const inWords = (known: KnownStore, step: ReturnType<KnownStore["next"]>): string => {
-  if (step === undefined) return `accept ${known.place.loss?.kind ?? "same"}`
+  if (step === undefined) return `accept ${known.location.loss?.kind ?? "same"}`
   if (StoreError.is(step)) return step.reason._tag
-  return step.above === known.version ? `new epoch at ${step.place}` : `open ${step.place}`
+  return step.above === known.version ? `new epoch at ${step.location}` : `open ${step.location}`
 }
 
 const play = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Opening): void => {
@@ -48,7 +48,7 @@ const openHome = (reconnect = () => {}) => {
 const diverged = (server: string, epoch: number) => ({
   server,
   version: v(epoch, 50),
-  place: { name: "home", epochBounds: [v(epoch - 1, 0), v(epoch - 1, 9), v(epoch, 0)] }
+  location: { name: "home", epochBounds: [v(epoch - 1, 0), v(epoch - 1, 9), v(epoch, 0)] }
 })
 
 const cases: Record<string, ReadonlyArray<Exchange>> = {
@@ -108,7 +108,7 @@ it.for<[string, ...Exchange]>([
   ["another server", { server: "second" }, "new epoch at home"],
   [
     "another epoch",
-    { version: v(2, 0), place: { name: "home", epochBounds: [v(1, 0), v(1, 50), v(2, 0)] } },
+    { version: v(2, 0), location: { name: "home", epochBounds: [v(1, 0), v(1, 50), v(2, 0)] } },
     "accept wentBack"
   ]
 ])("a call sees a later version while an opening finds %s", ([, ...exchange]) => {

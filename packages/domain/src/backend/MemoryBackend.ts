@@ -43,7 +43,7 @@ export const of = (machine: Machine): Backend["Service"] => ({
       machine.raiseEpoch(version)
       streamsOf(machine).wakeAll()
     }),
-  place: constant({ name: Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12))) }),
+  location: constant({ name: Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12))) }),
   sync: machine
 })
 

@@ -32,7 +32,7 @@ export const predecessorsKey: Key = partitionMarker + encodePart("predecessors")
 export const maxPastEpochs = 8
 
 /** What a backend knows of the place that holds its store. */
-export interface Place {
+export interface Location {
   /** A random name without spaces, which is kept with the data. So a copy that other tools have made has it, too. */
   readonly name: string
   /** The first and the last version of each past epoch, oldest first, and then the first version of the present one. */
@@ -70,7 +70,7 @@ export type Predecessor = Pick<Origin, "identity" | "upTo">
 
 /** A store as it is now. */
 export interface Found {
-  readonly place: Place
+  readonly location: Location
   readonly origin: Origin | undefined
   readonly version: Version
 }
@@ -78,6 +78,7 @@ export interface Found {
 /** A store as a process has last seen it. `atMillis` is by the store's clock. */
 export interface Seen {
   readonly identity: string
+  /** The name of the location. The handshake sends this field. */
   readonly place: string
   readonly version: Version
   readonly atMillis: number
@@ -93,15 +94,15 @@ export const originOf = (cell: Pick<Cell, "value"> | undefined): Origin | undefi
 export const predecessorsOf = (value: Value | undefined): ReadonlyArray<Predecessor> =>
   value === undefined ? [] : (jsonOf(value) as ReadonlyArray<Predecessor>)
 
-export const identityOf = ({ origin, place }: Omit<Found, "version">): string => origin?.identity ?? place.name
+export const identityOf = ({ origin, location }: Omit<Found, "version">): string => origin?.identity ?? location.name
 
 export const seenOf = (found: Found, nowMillis: number): Seen => ({
   identity: identityOf(found),
-  place: found.place.name,
+  place: found.location.name,
   version: found.version,
   // Never before the checkpoint. Otherwise, if the clock was set back, a new version would look as if it had been seen
   // before the checkpoint, and so as if it were lost.
-  atMillis: Math.max(nowMillis, found.place.checkpoint?.atMillis ?? 0)
+  atMillis: Math.max(nowMillis, found.location.checkpoint?.atMillis ?? 0)
 })
 
 /** Returns the `epochBounds` after an epoch has ended at `last`, and the next has begun at `first`. */
@@ -119,14 +120,14 @@ const isWithin = (bounds: ReadonlyArray<Version>, version: Version): boolean => 
 }
 
 /** Whether the store still has every commit that the process has seen. */
-const hasAll = ({ origin, place, version }: Found, seen: Seen): boolean => {
+const hasAll = ({ origin, location, version }: Found, seen: Seen): boolean => {
   if (seen.version > version) return false
   // The store is in another place now. It has what the move or the restore has copied.
-  if (seen.place !== place.name) return origin !== undefined && seen.version <= origin.upTo
+  if (seen.place !== location.name) return origin !== undefined && seen.version <= origin.upTo
   // The place is the same, but a move or a restore has filled it since the process has seen it.
   if (origin !== undefined && epochOf(seen.version) < origin.epoch && origin.epoch <= epochOf(version))
     return !origin.hasReplaced || seen.version <= origin.upTo
-  const { checkpoint, epochBounds } = place
+  const { checkpoint, epochBounds } = location
   if (checkpoint !== undefined && seen.atMillis < checkpoint.atMillis && seen.version > checkpoint.version) return false
   return epochBounds === undefined || isWithin(epochBounds, seen.version)
 }
@@ -137,8 +138,9 @@ const hasAll = ({ origin, place, version }: Found, seen: Seen): boolean => {
  * `other`.
  */
 export const compare = (seen: Seen, found: Found, isSuccessor: boolean): Verdict => {
-  if (seen.place !== found.place.name && seen.identity !== identityOf(found)) return isSuccessor ? "emptied" : "other"
+  if (seen.place !== found.location.name && seen.identity !== identityOf(found))
+    return isSuccessor ? "emptied" : "other"
   if (hasAll(found, seen)) return "same"
   // On Ceph, an emptied store begins anew under its old name.
-  return found.origin === undefined && seen.version < (found.place.epochBounds?.[0] ?? 0) ? "emptied" : "wentBack"
+  return found.origin === undefined && seen.version < (found.location.epochBounds?.[0] ?? 0) ? "emptied" : "wentBack"
 }

@@ -6,7 +6,7 @@ import {
   type Found,
   maxPastEpochs,
   type Origin,
-  type Place,
+  type Location,
   type Seen,
   seenOf,
   type Verdict,
@@ -15,15 +15,15 @@ import {
 
 const seen: Seen = { identity: "home", place: "home", version: v(1, 50), atMillis: 1000 }
 
-const atHome = (version: Version, place: Partial<Place> = {}): Found => ({
-  place: { name: "home", ...place },
+const atHome = (version: Version, location: Partial<Location> = {}): Found => ({
+  location: { name: "home", ...location },
   origin: undefined,
   version
 })
 
 /** A place that a move or a restore has filled. */
-const filled = (name: string, origin: Partial<Origin>, place: Partial<Place> = {}): Found => ({
-  place: { name, ...place },
+const filled = (name: string, origin: Partial<Origin>, location: Partial<Location> = {}): Found => ({
+  location: { name, ...location },
   origin: { identity: "home", epoch: 2, upTo: seen.version, hasReplaced: false, ...origin },
   version: v(2, 90)
 })

@@ -13,7 +13,7 @@ import { isLost, throughFault, throughLoss } from "../support/readers/reports.ts
 import { playRounds } from "../support/readers/rounds.ts"
 import { type Options, World } from "../support/readers/World.ts"
 import * as ReaderSuite from "../support/ReaderSuite.ts"
-import { Link, makePlace, World as Places, type Service, simulate } from "../admin/move/World.ts"
+import { Link, makeLocation, World as Locations, type Service, simulate } from "../admin/move/World.ts"
 
 const run = async (test: Effect.Effect<unknown, unknown, Scope.Scope>) => void (await simulate(test, Prng.chooseSeed()))
 
@@ -33,7 +33,7 @@ ReaderSuite.suite("on a distant store", {
 })
 
 ReaderSuite.suite("with a read cache", {
-  store: (limits) => Effect.sync(() => new Link().layer(makePlace({ limits }))),
+  store: (limits) => Effect.sync(() => new Link().layer(makeLocation({ limits }))),
   rounds: 8,
   run
 })
@@ -44,7 +44,7 @@ const test = (name: string, body: () => Generator<Effect.Effect<unknown, unknown
 const worldOf = (backend: Options["backend"], storeOptions = {}) => World.make({ backend, storeOptions }, subjects)
 
 test("readers are right through a move, and after it", function* () {
-  const places = new Places()
+  const places = new Locations()
   const layerOf = (name: string) => new Link().layer(places.places[name]!)
   const moveTwice = Effect.gen(function* () {
     const world = yield* worldOf(layerOf("a"))
@@ -53,13 +53,13 @@ test("readers are right through a move, and after it", function* () {
       yield* playRounds(world, subjects, 4)
     }
   })
-  yield* Effect.provideService(moveTwice, Move.Places, layerOf)
+  yield* Effect.provideService(moveTwice, Move.Locations, layerOf)
 })
 
 // A restore waits for the host, so simulated time would run away.
 it.for([
   ["in memory", MemoryBackend.make],
-  ["with a read cache", makePlace]
+  ["with a read cache", makeLocation]
 ] as const)("readers are right through a restore, %s", ([, make]) =>
   Effect.gen(function* () {
     const world = yield* worldOf(Layer.succeed(Backend, make()))

@@ -70,7 +70,7 @@ export const ownServer = `weft://127.0.0.1:${defaultPort}`
  */
 export const inEnvironment = (store: string): string => {
   if (!store.startsWith("raft:")) return store
-  const { place: nodes, query } = splitUrl(store)
+  const { location: nodes, query } = splitUrl(store)
   const settings = new URLSearchParams(query)
   const members = Array.from(nodes.matchAll(/=([^=,]+:\d+)/g), ([, address]) => address!)
   const named = [...members, ...(settings.get("join")?.split(",") ?? []), ...settings.getAll("listen")]
@@ -180,7 +180,7 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
  * Run this before a command that destroys data. It fails if the store has moved to another place. Such a command must
  * act only on the place that the user has named, instead of following the move.
  */
-export const onlyInNamedPlace = refuseIfMoved(Store)
+export const onlyInNamedLocation = refuseIfMoved(Store)
 
 /**
  * Words a store's error for the command line. The usual message of `CommitUnknown` advises `Store.outcome`, which only

@@ -40,7 +40,7 @@ const serve = Effect.fnUntraced(function* (
   const calls: Array<ReadRequest> = []
   const served = Backend.of({
     ...store,
-    place: undefined,
+    location: undefined,
     read: (request) =>
       Effect.tap(store.read(request), () => {
         // The server reads which store it has.

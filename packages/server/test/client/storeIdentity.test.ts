@@ -21,7 +21,7 @@ const serve = (capabilities: { readonly reads?: "local" } = {}) => {
   const check = StoreCheck.of({
     ...store,
     capabilities: { ...store.capabilities, ...capabilities },
-    place: () => ({ name: "home" })
+    location: () => ({ name: "home" })
   })
   const ask = (client: Client, changes: Partial<Seen>) =>
     Effect.runPromise(

@@ -163,7 +163,7 @@ const twoServers = Effect.gen(function* () {
       reads++
       return memory.read(request)
     }
-    const backend = Layer.succeed(Backend, { ...memory, capabilities, read, place: () => ({ name: "one" }) })
+    const backend = Layer.succeed(Backend, { ...memory, capabilities, read, location: () => ({ name: "one" }) })
     const store = yield* Layer.build(Store.layer(backend))
     const port = yield* Effect.provideContext(serveAs(), store)
     return { port, set: (name: string, points: number) => Effect.provideContext(scores.set(name, points), store) }

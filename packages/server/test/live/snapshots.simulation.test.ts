@@ -420,7 +420,7 @@ it("a write that one server has answered is in the snapshot, although the next s
       let asked = 0
       const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
         ...(server === 0 ? store : behind),
-        place: store.place,
+        location: store.location,
         capabilities: { ...store.capabilities, reads: "local" },
         commit: (requests) => {
           asked += server

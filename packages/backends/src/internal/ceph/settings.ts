@@ -26,9 +26,9 @@ export const CephSettings = Schema.Struct({
 
 /** Reads `//client:key@monitor,monitor/pool?name=desk`. */
 export const cephFromText = (text: string): unknown => {
-  const { credentials, place, query } = splitUrl(text)
+  const { credentials, location, query } = splitUrl(text)
   const [, client, key] = (credentials === undefined ? undefined : /^([^:]*)(?::(.*))?$/s.exec(credentials)) ?? []
-  const [, monitors, pool] = /^([^/]*)\/?(.*)$/s.exec(place) ?? []
+  const [, monitors, pool] = /^([^/]*)\/?(.*)$/s.exec(location) ?? []
   const given = Object.entries({ monitors, pool, client, key }).filter(([, value]) => value !== undefined)
   return { ...Settings.fromQuery(query), ...Object.fromEntries(given) }
 }

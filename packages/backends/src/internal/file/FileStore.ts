@@ -29,7 +29,7 @@ import { CellTable } from "./CellTable.ts"
 import { commitsAfter, type Step } from "./loggedCommits.ts"
 import { ReadCacheUndo } from "./ReadCacheUndo.ts"
 import { UnflushedCells } from "./UnflushedCells.ts"
-import { placeNameOf } from "./openFile.ts"
+import { locationNameOf } from "./openFile.ts"
 
 /** Log rows that one query reads. */
 const rowsPerQuery = 256
@@ -59,7 +59,7 @@ export interface Options {
 export class FileStore implements Apply.View {
   readonly limits: Limits.Limits
   readonly database: Database
-  readonly placeName: string
+  readonly locationName: string
   version: Version.Version = Version.none
   /** The last batch in the read cache. */
   seq = 0
@@ -87,7 +87,7 @@ export class FileStore implements Apply.View {
 
   constructor(database: Database, options: Options) {
     this.database = database
-    this.placeName = placeNameOf(database.db)
+    this.locationName = locationNameOf(database.db)
     this.options = options
     this.log = new LogEnds(database)
     this.limits = options.limits

@@ -305,10 +305,10 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
 }
 
 /** Stores the random name of this place. It is kept in a view, because a view needs no page of its own. */
-export const namePlace = (db: DatabaseSync, name: string): void =>
+export const nameLocation = (db: DatabaseSync, name: string): void =>
   db.exec(`DROP VIEW IF EXISTS place; CREATE VIEW place AS SELECT '${name.replaceAll("'", "''")}' AS name`)
 
-export const placeNameOf = (db: DatabaseSync): string => String(db.prepare("SELECT name FROM place").get()!["name"])
+export const locationNameOf = (db: DatabaseSync): string => String(db.prepare("SELECT name FROM place").get()!["name"])
 
 /**
  * Creates the tables of a new store, with one empty block and one log row without commits. `body` is the last column,
@@ -321,7 +321,7 @@ const create = (db: DatabaseSync, version: Version): void => {
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
-  namePlace(db, crypto.randomUUID())
+  nameLocation(db, crypto.randomUUID())
   recordClosedAt(db, 1)
   const block = encodeBlock({ start: "", end: afterAllKeys, entries: [] })
   db.prepare("INSERT INTO blocks (start, sum, body) VALUES (x'', ?, ?)").run(crc32(block), block)

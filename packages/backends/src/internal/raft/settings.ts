@@ -69,14 +69,14 @@ export const RaftSettings = Schema.Struct({
  * `//:password@?id=d&path=d.raft&listen=host:7000&join=host:7000` for one that joins.
  */
 export const raftFromText = (text: string): unknown => {
-  const { credentials, place, query } = splitUrl(text)
-  const nodes = place.split(",").map((node) => node.split("=", 2))
+  const { credentials, location, query } = splitUrl(text)
+  const nodes = location.split(",").map((node) => node.split("=", 2))
   // Text without `=` may be a password that lacks its `@`. An error would show it as the name of a node. So a fixed
   // string takes its place, which the Schema refuses.
   const members = nodes.every(({ length }) => length === 2) ? Object.fromEntries(nodes) : "name=host:port"
   return {
     ...Settings.fromQuery(query),
-    ...(place !== "" && { members }),
+    ...(location !== "" && { members }),
     ...(credentials !== undefined && { password: decodeText(credentials.replace(/^:/, "")) })
   }
 }

@@ -45,10 +45,10 @@ export const settingsOfUrl = (address: string): unknown => {
 
 /** Splits `redis://user:password@one:6379,two:6379/0` into one URL for each node. `undefined` if it is no Redis URL. */
 export const nodeUrls = (url: string): ReadonlyArray<string> | undefined => {
-  const { credentials, place, start } = splitUrl(url)
+  const { credentials, location, start } = splitUrl(url)
   if (!/^rediss?:/.test(start)) return undefined
   const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
-  const [, hosts, database] = /^([^/]*)(\/\d*)?$/s.exec(place) ?? []
+  const [, hosts, database] = /^([^/]*)(\/\d*)?$/s.exec(location) ?? []
   const urls = hosts?.split(",").map((host) => `${start}${user}${host}${database ?? ""}`)
   return urls?.every((each) => URL.canParse(each) && new URL(each).hostname !== "") ? urls : undefined
 }

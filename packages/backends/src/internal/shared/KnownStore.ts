@@ -20,7 +20,7 @@ export interface Opening {
    * The name of the place that the process expects. If the server has another place, it changes nothing there. An empty
    * name accepts any place.
    */
-  readonly place: string
+  readonly location: string
   /** The store must reach an epoch after that of this version. -1 for none. */
   readonly above: Version
   /**
@@ -60,7 +60,7 @@ const maxDepartures = 2
 const reconnectMillis = 1000
 
 export class KnownStore {
-  place: StoreIdentity.Place = { name: "" }
+  location: StoreIdentity.Location = { name: "" }
   /** The highest version that the server has reported, and when it has last done so, by its own clock. */
   version: Version = -1
   atMillis = 0
@@ -84,8 +84,8 @@ export class KnownStore {
   }
 
   private get seen(): StoreIdentity.Seen | undefined {
-    const { atMillis, identity, place, version } = this
-    return version < 0 ? undefined : { identity, place: place.name, version, atMillis }
+    const { atMillis, identity, location, version } = this
+    return version < 0 ? undefined : { identity, place: location.name, version, atMillis }
   }
 
   /** Call it with each response of a call. */
@@ -97,17 +97,17 @@ export class KnownStore {
 
   /** Returns the first step. Open the store only once at a time. */
   opening(above: Version = -1): Opening {
-    return { place: this.place.name, above, seen: this.seen }
+    return { location: this.location.name, above, seen: this.seen }
   }
 
   /** Returns the next step, or `undefined` once the store is open, or the error if the process must not use it. */
   next(asked: Opening, found: Opened): Opening | StoreError | undefined {
-    const { name, epochBounds } = found.place
+    const { name, epochBounds } = found.location
     // Within one history, compare with what the process had seen when it asked. Otherwise with all that it has seen.
-    const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.place.epochBounds?.at(-1)
+    const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.location.epochBounds?.at(-1)
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
-    const isAsked = name === asked.place
+    const isAsked = name === asked.location
     // The place may have another name than before. If its store was created after the process last saw its own, it may
     // have replaced that one, as after a reset. If it is older, it is a different store.
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
@@ -123,13 +123,13 @@ export class KnownStore {
     // The store is open if the server has the expected place, and needs no new epoch. Otherwise one more step names the
     // place that was found, and asks for that epoch if it is needed.
     if (isAsked && !needsEpoch) return this.accept(found, loss)
-    return { place: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
+    return { location: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
   }
 
   /** Whether the process has gone on in an emptied store, and an operator has since put the earlier one back. */
   private hasReturned(found: Opened): boolean {
     const identity = StoreIdentity.identityOf(found)
-    return found.place.name !== this.place.name && identity !== this.identity && this.identities.has(identity)
+    return found.location.name !== this.location.name && identity !== this.identity && this.identities.has(identity)
   }
 
   private departuresFrom(server: string): number {
@@ -141,7 +141,7 @@ export class KnownStore {
     this.server = found.server
     this.identity = StoreIdentity.identityOf(found)
     this.identities.add(this.identity)
-    this.place = { ...found.place, loss: loss ?? this.place.loss }
+    this.location = { ...found.location, loss: loss ?? this.location.loss }
     this.note(found.version, found.nowMillis)
     return undefined
   }

@@ -18,12 +18,12 @@ const isAmbiguous = (url: string): boolean => {
   return /^[^?]*\?.*=/s.test(before) || secretSetting.test(before)
 }
 
-/** Splits `//credentials@place?query`, with or without a scheme before it. */
+/** Splits `//credentials@location?query`, with or without a scheme before it. */
 export const splitUrl = (url: string) => {
   const [start = ""] = /^(?:\w+:)?\/\//.exec(url) ?? []
   const at = isAmbiguous(url) ? url.lastIndexOf("@", url.indexOf("?")) : url.lastIndexOf("@")
-  const [, place = "", query] = /^([^?]*)(?:\?(.*))?$/s.exec(url.slice(at < 0 ? start.length : at + 1)) ?? []
-  return { start, credentials: at < 0 ? undefined : url.slice(start.length, at), place, query }
+  const [, location = "", query] = /^([^?]*)(?:\?(.*))?$/s.exec(url.slice(at < 0 ? start.length : at + 1)) ?? []
+  return { start, credentials: at < 0 ? undefined : url.slice(start.length, at), location, query }
 }
 
 /** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
@@ -41,10 +41,10 @@ export const encodeCredentials = (credentials: string): string =>
 
 /** Returns the address of a store for messages: without its user and password, and cut at a setting with a secret. */
 export const withoutPassword = (url: string): string => {
-  const { place, query, start } = splitUrl(url)
+  const { location, query, start } = splitUrl(url)
   const isPath = url.startsWith("file:")
   if (!isPath && isAmbiguous(url)) return `${start}***`
-  const shown = isPath ? url : `${start}${place}${query === undefined ? "" : `?${query}`}`
+  const shown = isPath ? url : `${start}${location}${query === undefined ? "" : `?${query}`}`
   const secret = secretSetting.exec(shown)
   return secret === null ? shown : `${shown.slice(0, secret.index)}${secret[0]}***`
 }

@@ -20,7 +20,7 @@ import { Store } from "../../stm/store/Store.ts"
 import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
 import type { Progress, Summary } from "./BackupTypes.ts"
-import { copyFirstPlace } from "./copyFirstPlace.ts"
+import { copyFirstLocation } from "./copyFirstLocation.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
 import { withoutEpochs } from "./Restorer.ts"
 import { asRestore, encodeFrames, prepareRestore, readFrames, whileClosed } from "./steps.ts"
@@ -68,7 +68,7 @@ const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => sto
 export const stream = <Id = Store>(options: BackupOptions<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
   Stream.unwrap(
     Effect.map(Effect.andThen(onlyOutside("A backup"), storeIn(storeOf(options))), ({ engine }) => {
-      const frames = options.force === true ? copyFirstPlace(engine.backend) : copyStore(engine.backend)
+      const frames = options.force === true ? copyFirstLocation(engine.backend) : copyStore(engine.backend)
       return encodeFrames(frames, options.onProgress)
     })
   )

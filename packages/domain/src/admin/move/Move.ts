@@ -24,7 +24,7 @@ import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refus
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
 
-export { Places } from "../../stm/store/moves/Places.ts"
+export { Locations } from "../../stm/store/moves/Locations.ts"
 
 /** How far a move has come. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled. */
 export interface Progress {
@@ -38,7 +38,7 @@ export interface Options<E, R> {
   readonly from: Layer.Layer<Backend, E, R>
   /** An empty backend, or one that this store has left before. */
   readonly to: Layer.Layer<Backend, E, R>
-  /** The name by which processes find `to` in their `Places`. It is stored, so it must have no secret. */
+  /** The name by which processes find `to` in their `Locations`. It is stored, so it must have no secret. */
   readonly name: string
   /**
    * Moves the store even in these cases: some processes could not open the target, the store shares transactions with
@@ -91,7 +91,7 @@ interface Mover {
 
 /**
  * Moves a store: copies it, follows its changes, compares the copy, fences the old place, and hands over. Processes go on
- * at the place that their `Places` has under `name`. The old place never again acknowledges a write, and only a forced
+ * at the place that their `Locations` has under `name`. The old place never again acknowledges a write, and only a forced
  * backup reads it. Keep it until no process has its address.
  *
  * If the move fails or is interrupted before `handOver`, the store stays where it is. Run it again to resume it, also after
@@ -110,12 +110,12 @@ interface Mover {
  * import { FileBackend } from "@weft/backends"
  * import { DCounter, Move, Store } from "@weft/domain"
  *
- * const from = FileBackend.layer({ path: "old-place.weft" })
- * const to = FileBackend.layer({ path: "new-place.weft" })
+ * const from = FileBackend.layer({ path: "old-location.weft" })
+ * const to = FileBackend.layer({ path: "new-location.weft" })
  * const visits = DCounter.make("visits")
  *
  * await visits.add(3).pipe(Effect.provide(Store.layer(from)), Effect.runPromise)
- * await Effect.runPromise(Move.run({ from, to, name: "new-place" }))
+ * await Effect.runPromise(Move.run({ from, to, name: "new-location" }))
  * console.log(await visits.get.pipe(Effect.provide(Store.layer(to)), Effect.runPromise)) // => 3
  * ```
  */
@@ -255,12 +255,12 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
  * import { FileBackend } from "@weft/backends"
  * import { Move } from "@weft/domain"
  *
- * const from = FileBackend.layer({ path: "kept-place.weft" })
- * const to = FileBackend.layer({ path: "unwanted-place.weft" })
+ * const from = FileBackend.layer({ path: "kept-location.weft" })
+ * const to = FileBackend.layer({ path: "unwanted-location.weft" })
  *
  * // This mover stops after its copy.
  * const onProgress = ({ phase }: Move.Progress) => (phase === "compare" ? Effect.interrupt : Effect.void)
- * await Effect.runPromiseExit(Move.run({ from, to, name: "unwanted-place", onProgress }))
+ * await Effect.runPromiseExit(Move.run({ from, to, name: "unwanted-location", onProgress }))
  * console.log(await Effect.runPromise(Move.cancel({ from, to }))) // => true
  * ```
  */

@@ -12,7 +12,7 @@ import {
   lossKey,
   originKey,
   originOf,
-  type Place,
+  type Location,
   predecessorsKey,
   predecessorsOf
 } from "../../core/StoreIdentity.ts"
@@ -21,10 +21,10 @@ import { DirectWriter } from "../DirectWriter.ts"
 
 type Service = Backend["Service"]
 
-/** Stands in for a backend without `place`. Only their versions tell such places apart. */
-const nameless: Place = { name: "" }
+/** Stands in for a backend without `location`. Only their versions tell such places apart. */
+const nameless: Location = { name: "" }
 
-export const placeOf = (backend: Service): Place => backend.place?.() ?? nameless
+export const locationOf = (backend: Service): Location => backend.location?.() ?? nameless
 
 /**
  * Reads what identifies the store that a backend has now. `first` has further keys to put at the front of the read. If
@@ -32,7 +32,7 @@ export const placeOf = (backend: Service): Place => backend.place?.() ?? nameles
  */
 export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
   Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
-    place: placeOf(backend),
+    location: locationOf(backend),
     origin: originOf(cells.at(-1)),
     version
   }))

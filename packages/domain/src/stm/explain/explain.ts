@@ -42,7 +42,7 @@ const withoutCache = (backend: Backend["Service"]): Backend["Service"] =>
     external: undefined,
     inbox: undefined,
     hasWriterLease: undefined,
-    place: undefined,
+    location: undefined,
     read: (request) =>
       Effect.withFiber((fiber) => {
         // Openings and background work read, too, but not in the attempt of the body.

@@ -15,7 +15,7 @@ export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>, seed?:
     Effect.provideService(Effect.scoped(test), References.MinimumLogLevel, "None")
   )
 
-export const makePlace = (options?: MemoryBackend.Options): Service => {
+export const makeLocation = (options?: MemoryBackend.Options): Service => {
   const { capabilities, sync, ...store } = MemoryBackend.make(options)
   let confirmations = 0
   return {
@@ -59,14 +59,14 @@ export class Link {
 type MoveOptions = Partial<Move.Options<never, never>> & { readonly link?: Link }
 
 export class World {
-  readonly places: Record<string, Service> = { a: makePlace(), b: makePlace(), c: makePlace() }
+  readonly places: Record<string, Service> = { a: makeLocation(), b: makeLocation(), c: makeLocation() }
 
   /** Starts a process with the address `first`. `resolve` stands for its configuration. */
   start(name: string, { first = "a", link = new Link(), resolve = (place: string) => place } = {}) {
     const layer = Layer.provideMerge(
       Store.layer(link.layer(this.places[first]!), { reportMillis: 0 }),
       Layer.mergeAll(
-        Layer.succeed(Move.Places, (place) => link.layer(this.places[resolve(place)]!)),
+        Layer.succeed(Move.Locations, (place) => link.layer(this.places[resolve(place)]!)),
         Layer.succeed(Sessions.Owner, name),
         Layer.succeed(Sessions.Lease, 2_000)
       )

@@ -5,7 +5,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Target } from "../../../src/admin/move/Target.ts"
 import { DirectWriter } from "../../../src/backend/DirectWriter.ts"
-import { makePlace } from "./World.ts"
+import { makeLocation } from "./World.ts"
 
 setFlagsFromString("--expose-gc")
 const collect: (options: { readonly type: "minor" }) => void = runInNewContext("gc")
@@ -18,7 +18,7 @@ const makePage = () =>
 
 it.effect("a page that the mover has written does not survive a minor collection", () =>
   Effect.gen(function* () {
-    const place = makePlace()
+    const place = makeLocation()
     const target = new Target(place, yield* DirectWriter.make(place))
     yield* target.inspect("mover")
     const growths: Array<number> = []

@@ -17,8 +17,8 @@ import { Archive, Backup, DCounter, DMap, DQueue, Lock, Migrations, type Move, S
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { DirectWriter } from "../../../src/backend/DirectWriter.ts"
 import { forwarding } from "../../../src/stm/store/moves/Forwarding.ts"
-import { Places } from "../../../src/stm/store/moves/Places.ts"
-import { Link, makePlace, type Service, simulate, World } from "./World.ts"
+import { Locations } from "../../../src/stm/store/moves/Locations.ts"
+import { Link, makeLocation, type Service, simulate, World } from "./World.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 const visits = DCounter.make("visits")
@@ -125,7 +125,7 @@ test("an unfit target is refused, and neither place changes", function* (world, 
   yield* run(notes.set(0, "x".repeat(5_000)))
   yield* (yield* world.start("other", { first: "b" }))(visits.add(1))
   yield* world.move("b", "c")
-  places["small"] = makePlace({ limits: { valueBytes: 4_000 } })
+  places["small"] = makeLocation({ limits: { valueBytes: 4_000 } })
   places["memory"] = MemoryBackend.make()
   const reasons = { a: "has data", b: "another store", c: "has data", small: "valueBytes", memory: "in memory" }
   for (const [to, reason] of Object.entries(reasons)) {
@@ -145,7 +145,7 @@ const tightWrites = {
 }
 for (const [limit, write] of Object.entries(tightWrites)) {
   test(`a cell without room below the target's ${limit} moves only if forced`, function* (world, run) {
-    world.places["b"] = makePlace({ limits: { [limit]: 2_000 } })
+    world.places["b"] = makeLocation({ limits: { [limit]: 2_000 } })
     yield* run(write)
     expect(yield* refusalOf(world.move("a", "b"))).toContain(`little room to grow in the target, whose ${limit}`)
     expect(yield* world.cellsOf("b")).toEqual([])
@@ -155,7 +155,7 @@ for (const [limit, write] of Object.entries(tightWrites)) {
 
 for (const phase of ["copy", "follow"] as const) {
   test(`a write at "${phase}" that does not fit the target stops the move, and is kept`, function* (world, run) {
-    world.places["b"] = makePlace({ limits: { valueBytes: 2_000 } })
+    world.places["b"] = makeLocation({ limits: { valueBytes: 2_000 } })
     for (const [reason, length] of Object.entries({ "too large for the store": 3_000, "little room": 1_990 })) {
       const { wake } = yield* world.stopAt(phase)
       yield* run(notes.set(0, "x".repeat(length)))
@@ -294,7 +294,7 @@ test("a lost reply is looked up in the old place, which later commits don't need
 test("a mover and clients work through a server that follows", function* (world) {
   const layerOf = (name: string) => Layer.succeed(Backend, world.places[name]!)
   for (const name of ["a", "b"])
-    world.places[`server ${name}`] = yield* Effect.provideService(forwarding(world.places[name]!), Places, layerOf)
+    world.places[`server ${name}`] = yield* Effect.provideService(forwarding(world.places[name]!), Locations, layerOf)
   const client = yield* world.start("client", { first: "server a", resolve: () => "unknown" })
   yield* client(Sessions.make())
   yield* world.move("server a", "server b")
@@ -329,7 +329,7 @@ test("the new address does not call a commit from before the move rejected", fun
 
 for (const requestWrites of [1_000, 20]) {
   test(`a server that restarts at a place for ${requestWrites} writes does not deny a lost commit`, function* (world) {
-    world.places["b"] = makePlace({ limits: { requestWrites } })
+    world.places["b"] = makeLocation({ limits: { requestWrites } })
     let server = yield* forwarding(world.places["a"]!)
     const restarted = yield* forwarding(world.places["b"])
     let afterCommit: Effect.Effect<unknown, any> = Effect.void
@@ -430,10 +430,10 @@ test("a forced backup has the old place as it was, and its restore repeats no ep
   const epochAt = (place: string) =>
     Effect.map(world.places[place]!.read({ keys: [], ranges: [] }), ({ version }) => epochOf(version))
   const [before, lostEpoch] = [yield* world.cellsOf("a"), yield* epochAt("b")]
-  world.places["b"] = makePlace()
+  world.places["b"] = makeLocation()
   backups.push(yield* run(forced), yield* (yield* world.start("new"))(forced))
   for (const backup of backups) {
-    world.places["c"] = makePlace()
+    world.places["c"] = makeLocation()
     const inC = yield* world.start("restored", { first: "c" })
     yield* inC(Backup.restore(backup))
     expect(yield* inC(Effect.all([notes.size, visits.get]))).toEqual([100, 1])

@@ -14,7 +14,7 @@ import { dateOf } from "../../admin/columns.ts"
 import { endSession, lockRequests } from "../../admin/processes.ts"
 import { administrator } from "../../admin/Viewer.ts"
 import type { LockRequest } from "../../protocol/operators/AdminAnswers.ts"
-import { NothingThere, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "../common.ts"
+import { NothingThere, onlyInNamedLocation, onStore, refuse, showStoreError, target } from "../common.ts"
 import { duration, optional, toggle } from "../flags.ts"
 import { printRows, type Row } from "../output.ts"
 
@@ -95,7 +95,7 @@ const free = Command.make(
   },
   Effect.fnUntraced(function* ({ json, path, tree, yes, ...options }) {
     const endHolders = Effect.gen(function* () {
-      yield* onlyInNamedPlace
+      yield* onlyInNamedLocation
       const isNamed = (each: LockRequest) =>
         pathOf(each) === path && each.tree === Option.getOrElse(tree, () => each.tree)
       const holders = (yield* lockRequests(administrator)).filter((each) => isNamed(each) && each.state === "holds")

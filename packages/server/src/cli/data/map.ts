@@ -11,7 +11,7 @@ import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import { Entry, permissions } from "../../Permissions.ts"
 import { fromText, name, open, toJson, writable } from "../collections.ts"
-import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
+import { inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../common.ts"
 import { duration, reveal, toggle } from "../flags.ts"
 import { printRows, type Row, textOf } from "../output.ts"
 
@@ -64,7 +64,7 @@ export const remove = Command.make(
   "delete",
   { ...target, name, keys: key.pipe(Argument.atLeast(1)) },
   Effect.fnUntraced(function* ({ keys, name }) {
-    yield* onlyInNamedPlace
+    yield* onlyInNamedLocation
     const { handle, key } = yield* open(name, "DMap")
     const removed = yield* handle.removeMany(yield* Effect.forEach(keys, (each) => fromText("key", key, each)))
     if (removed === 0) return yield* new NothingThere({ message: `${name} had none of these.` })
@@ -102,7 +102,7 @@ export const indexes = Command.make(
   },
   Effect.fnUntraced(function* ({ drop, json, name }) {
     const id = Option.getOrUndefined(drop)
-    if (id !== undefined) yield* onlyInNamedPlace
+    if (id !== undefined) yield* onlyInNamedLocation
     const { handle } = yield* open(name, "DMap")
     const found = yield* id === undefined ? DMap.storedIndexes(handle) : DMap.dropUnusedIndexes(handle, { id })
     if (id !== undefined && found.length === 0)

@@ -13,7 +13,7 @@ import { cut, dateOf } from "../../admin/columns.ts"
 import { valueTest } from "../../admin/valueTest.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
 import { name, open } from "../collections.ts"
-import { inStore, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "../common.ts"
+import { inStore, onlyInNamedLocation, onStore, refuse, showStoreError, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { progress } from "../progress.ts"
@@ -135,7 +135,7 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
             ? Effect.void
             : Console.error(`\nStopped after ${last.changed} jobs. To go on, add --resume ${last.cursor}`)
         const change = Effect.gen(function* () {
-          if (verb !== "retry") yield* onlyInNamedPlace
+          if (verb !== "retry") yield* onlyInNamedLocation
           const queue = yield* open(name, "DJobs")
           const filter = { ...filterOf(queue, conditions), ...(flow !== undefined && { flow }) }
           if (Object.keys(filter).length === 0)

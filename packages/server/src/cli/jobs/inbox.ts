@@ -7,7 +7,7 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Catalog from "@weft/domain/Catalog"
 import { InspectInbox } from "@weft/domain/internal"
-import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
+import { inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, type Row } from "../output.ts"
 
@@ -45,7 +45,7 @@ const remove = Command.make(
   Effect.fnUntraced(function* ({ all, id, json, queue, refused }) {
     if (all === (refused || Option.isSome(id)))
       return yield* refuse("Nothing was removed. Say which jobs: with --id or --refused, or else with --all.")
-    yield* onlyInNamedPlace
+    yield* onlyInNamedLocation
     const state = refused ? "refused" : undefined
     const removed = yield* InspectInbox.remove(queue, { id: Option.getOrUndefined(id), state })
     if (removed === 0) return yield* new NothingThere({ message: `The inbox has no such job for ${queue}.` })

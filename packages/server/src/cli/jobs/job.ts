@@ -15,7 +15,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../../admin/columns.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { inStore, NothingThere, onlyInNamedPlace, onStore, showStoreError, target } from "../common.ts"
+import { inStore, NothingThere, onlyInNamedLocation, onStore, showStoreError, target } from "../common.ts"
 import { duration, limit, optional, printPage, toggle, withDefault } from "../flags.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { cancelAll, list, removeAll, retryAll } from "./bulk.ts"
@@ -126,7 +126,7 @@ const commandForIds = (command: "retry" | "cancel" | "remove", description: stri
     { ...target, name, ids: Argument.String("id").pipe(Argument.atLeast(1)) },
     Effect.fnUntraced(function* ({ ids, name, ...options }) {
       const write = Effect.gen(function* () {
-        if (command !== "retry") yield* onlyInNamedPlace
+        if (command !== "retry") yield* onlyInNamedLocation
         const { handle } = yield* open(name, "DJobs")
         return yield* Effect.forEach(ids, (id) => handle[command](id))
       })

@@ -17,7 +17,7 @@ import {
   ExecutionState
 } from "../../protocol/operators/AdminAnswers.ts"
 import { readable } from "../collections.ts"
-import { defaultStore, inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
+import { defaultStore, inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, printValue, type Row, table, textOf } from "../output.ts"
 
@@ -191,7 +191,7 @@ const interrupt = Command.make(
     force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and lists those that are owed")
   },
   Effect.fnUntraced(function* ({ executions, force, json, name, store }) {
-    yield* onlyInNamedPlace
+    yield* onlyInNamedLocation
     yield* change(yield* open(name), executions, force ? "abort" : "interrupt", { json, store })
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
@@ -236,7 +236,7 @@ const remove = Command.make(
   "remove",
   { ...target, name, executions: Argument.atLeast(execution, 1) },
   Effect.fnUntraced(function* ({ executions, json, name, store }) {
-    yield* onlyInNamedPlace
+    yield* onlyInNamedLocation
     yield* change(yield* open(name), executions, "remove", { json, store })
   }, inStore)
 ).pipe(

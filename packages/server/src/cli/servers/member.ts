@@ -16,7 +16,7 @@ import { readable } from "../collections.ts"
 import {
   checkAddress,
   connectionTo,
-  onlyInNamedPlace,
+  onlyInNamedLocation,
   onStore,
   refuse,
   showStoreError,
@@ -125,7 +125,7 @@ const recover = Command.make(
 
 const raiseEpoch = Command.make("raise-epoch", target, (options) => {
   const raise = Effect.gen(function* () {
-    yield* onlyInNamedPlace
+    yield* onlyInNamedLocation
     yield* Backup.raiseEpoch()
     const { version } = yield* (yield* Store).engine.backend.read({ keys: [], ranges: [] })
     yield* printRows(options.json, [{ epoch: epochOf(version) }])

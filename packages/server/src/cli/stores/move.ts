@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { completeUrl, placeName } from "@weft/backends/internal"
+import { completeUrl, locationName } from "@weft/backends/internal"
 import { copyName } from "@weft/domain/core/MoveCells"
 import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
@@ -53,7 +53,7 @@ const open = Effect.fnUntraced(function* (target: Target) {
 const reopen = Effect.fnUntraced(function* (target: Target, json: boolean) {
   yield* refuseUnusedTls([target.store], target)
   const cancelled = yield* Move.cancel({ from: yield* open(target), name: copyName })
-  yield* printRows(json, [{ from: placeName(target.store), cancelled }])
+  yield* printRows(json, [{ from: locationName(target.store), cancelled }])
 })
 
 const notComplete = "The move is not complete, and writes may wait for it. Run the command again, or add --cancel."
@@ -102,8 +102,8 @@ export const move = Command.make(
         from: yield* open({ ...credentials, store: from }),
         to: yield* open({ ...credentials, store: to, create: true })
       }
-      const name = placeName(Option.getOrElse(knownAs, () => to))
-      const names = { from: placeName(from), to: name }
+      const name = locationName(Option.getOrElse(knownAs, () => to))
+      const names = { from: locationName(from), to: name }
       if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel({ ...places, name }) }])
       const summary = yield* showProgress.pipe(
         Effect.flatMap((onProgress) => Move.run({ ...places, name, force, onProgress })),

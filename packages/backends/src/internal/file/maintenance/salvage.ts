@@ -11,7 +11,7 @@ import { Database } from "../Database.ts"
 import { decodeBatch, LogWriter } from "../../shared/logCodec.ts"
 import { createBlankLog, isLogMissing } from "../dirtyFlag.ts"
 import * as Maintenance from "./maintenance.ts"
-import { locate, namePlace, placeNameOf, refuseBadPath } from "../openFile.ts"
+import { locate, nameLocation, locationNameOf, refuseBadPath } from "../openFile.ts"
 import { SalvagedCells } from "./SalvagedCells.ts"
 import { corruptedEnd, removeAbandoned } from "./unfinishedCopies.ts"
 import { versionAfterLoss } from "../unsyncedCommits.ts"
@@ -127,7 +127,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   const body = new LogWriter().encode([])
   copy.appendLog({ seq, version, commits: 0, bytesBefore: 0, flushedTo: seq, body })
   copy.trimLog(seq)
-  read(() => namePlace(copy.db, placeNameOf(corrupted.db)))
+  read(() => nameLocation(copy.db, locationNameOf(corrupted.db)))
   copy.commit()
   return corruptions
 }

@@ -53,11 +53,11 @@ export const postgresFromText = (address: string): object => {
 
 /** Returns an address as a URL, or `undefined` if it is none of PostgreSQL. */
 export const urlOf = (address: string): URL | undefined => {
-  const { credentials, place, query, start } = splitUrl(address)
+  const { credentials, location, query, start } = splitUrl(address)
   const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
   // A URL with a user needs a host. The parameter `host` overrides it, as with a Unix socket.
-  const host = user !== "" && /^(\/|$)/.test(place) ? "localhost" : ""
-  const url = `${start}${user}${host}${place}${query === undefined ? "" : `?${query}`}`
+  const host = user !== "" && /^(\/|$)/.test(location) ? "localhost" : ""
+  const url = `${start}${user}${host}${location}${query === undefined ? "" : `?${query}`}`
   return /^postgres(ql)?:/.test(start) ? (URL.parse(url) ?? undefined) : undefined
 }
 

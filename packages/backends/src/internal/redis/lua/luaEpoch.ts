@@ -60,12 +60,18 @@ end`
 
 /** Reads that response from its history on. */
 export const readOpened = (from: Reader) => {
-  const [history, version, place, isNew, origin] = [from.text(), from.number(), from.text(), from.number(), from.text()]
-  const [name, createdMillis, ...bounds] = place.split(" ")
+  const [history, version, location, isNew, origin] = [
+    from.text(),
+    from.number(),
+    from.text(),
+    from.number(),
+    from.text()
+  ]
+  const [name, createdMillis, ...bounds] = location.split(" ")
   return {
     history,
     version,
-    place: { name: name!, epochBounds: bounds.map(Number) },
+    location: { name: name!, epochBounds: bounds.map(Number) },
     origin: origin === "" ? undefined : originOf({ value: new Value(Buffer.from(origin, "latin1")) }),
     createdMillis: Number(createdMillis),
     isNew: isNew === 1

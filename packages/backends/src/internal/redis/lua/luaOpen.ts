@@ -9,7 +9,7 @@
  *   - `deadline`: by the server's clock, in milliseconds. 0 for none
  *   - `server`: the name of the server that the client knows
  *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
- *   - `opens`: false, or the `place` of an `Opening` (`KnownStore.ts`). `seenVersion` is then its `above`
+ *   - `opens`: false, or the `location` of an `Opening` (`KnownStore.ts`). `seenVersion` is then its `above`
  *   - `isFull`: whether the server has just refused this call for lack of memory
  *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and a list of what the keys begin with that it needs
  *   - `VALUED`: a list of those channels whose values it also needs

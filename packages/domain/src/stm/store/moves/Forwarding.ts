@@ -33,8 +33,8 @@ import type {
 import type { Key } from "../../../core/keys/Key.ts"
 import { arrivalKey, arrivals, fence } from "../../../core/MoveCells.ts"
 import { toCounter } from "../../../core/values/Value.ts"
-import { placeOf } from "../../../backend/identity/identityCells.ts"
-import { type Place, Whereabouts } from "./Whereabouts.ts"
+import { locationOf } from "../../../backend/identity/identityCells.ts"
+import { type Location, Whereabouts } from "./Whereabouts.ts"
 
 type Service = Backend["Service"]
 type Requests = ReadonlyArray<CommitRequest>
@@ -106,21 +106,21 @@ class Forwarding {
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
     this.first = first
     const where = (this.where = new Whereabouts(first, scope, context, () => {
-      Object.assign(this.backend, membersOf(where.place.backend, where.away?.name))
+      Object.assign(this.backend, membersOf(where.location.backend, where.away?.name))
       // Engines go on reporting outages to the log of the earlier place. That log must probe the place where the store
       // is now, because one of the two may be up while the other is down.
-      const log = backendLogs.get(where.place.origin?.place.backend)
+      const log = backendLogs.get(where.location.origin?.location.backend)
       if (log !== undefined) log.probe = askForTime(this.backend)
     }))
     this.backend = {
       ...first,
       ...membersOf(first),
       read: this.read,
-      commit: (requests) => this.commit(requests, where.place.backend),
+      commit: (requests) => this.commit(requests, where.location.backend),
       changes: this.changes,
-      outcome: (id) => Effect.suspend(() => this.outcome(id, where.place)),
-      raiseEpoch: first.raiseEpoch && ((above) => where.place.backend.raiseEpoch!(above)),
-      place: () => placeOf(where.place.backend),
+      outcome: (id) => Effect.suspend(() => this.outcome(id, where.location)),
+      raiseEpoch: first.raiseEpoch && ((above) => where.location.backend.raiseEpoch!(above)),
+      location: () => locationOf(where.location.backend),
       readCache: readCacheOf(where)
     }
   }
@@ -128,10 +128,10 @@ class Forwarding {
   /** Reads from the current place. Callers may keep the effect and run it again, so it looks up the place each time. */
   private readonly read: Service["read"] = (request) =>
     Effect.suspend(() => {
-      const { place } = this.where
-      const read = place.readableAt < 0 ? readWithFence(place, request) : place.backend.read(request)
+      const { location } = this.where
+      const read = location.readableAt < 0 ? readWithFence(location, request) : location.backend.read(request)
       return Effect.flatMap(read, (reply) => {
-        if (place.isReadable(reply.version) || request.keys[0] === fence) return Effect.succeed(reply)
+        if (location.isReadable(reply.version) || request.keys[0] === fence) return Effect.succeed(reply)
         // The reply is from an epoch in which the fence was not read. Even if the store turns out to be here now, it
         // may have been away when the reply was made. So the read is repeated in any case.
         return Effect.andThen(this.untilReadable, this.read(request))
@@ -146,10 +146,10 @@ class Forwarding {
     requests: Requests,
     sender: { readonly commit: (requests: Requests) => Effect.Effect<Replies, E> }
   ): Effect.Effect<Replies, E | StoreError> {
-    const { place } = this.where
-    const checked = requests.map((request) => withCheck(request, place.check))
+    const { location } = this.where
+    const checked = requests.map((request) => withCheck(request, location.check))
     return Effect.flatMap(sender.commit(checked), (replies) =>
-      replies.every(isCommitted) ? Effect.succeed(replies) : this.afterRejection(place, requests, replies)
+      replies.every(isCommitted) ? Effect.succeed(replies) : this.afterRejection(location, requests, replies)
     )
   }
 
@@ -158,24 +158,24 @@ class Forwarding {
    * replies by `TooOld`, which makes their transactions run again. If an engine has sent such a request before, it
    * first asks for its outcome.
    */
-  private afterRejection(place: Place, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
+  private afterRejection(location: Location, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
     const isDueToMove = replies.map((reply, i) => {
       if (reply._tag === "Committed" || reply._tag === "Refused" || isOfMover(requests[i]!)) return false
-      return !place.isReadable(reply.version) || (reply._tag === "Conflict" && reply.keys.some(isFence))
+      return !location.isReadable(reply.version) || (reply._tag === "Conflict" && reply.keys.some(isFence))
     })
     const last = replies[isDueToMove.lastIndexOf(true)]
     if (last === undefined || last._tag === "Refused") return Effect.succeed(replies)
     for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.ownClients.add(id.client)
     const where = this.where
     const answers = Effect.sync(() => {
-      const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.place.readableAt, 0), versionWatermark: 0 }
+      const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.location.readableAt, 0), versionWatermark: 0 }
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
     })
     // The wait below may fail, and an error would tell the engine that nothing was applied. So if some requests have
     // committed, this answers at once, and the next attempts of the others wait instead.
     if (replies.some(isCommitted)) return answers
     return Effect.andThen(
-      where.lookUntil((found) => found === "open" && where.place.readableAt >= last.version),
+      where.lookUntil((found) => found === "open" && where.location.readableAt >= last.version),
       answers
     )
   }
@@ -185,16 +185,16 @@ class Forwarding {
    * another place has committed. So this asks each place in which the store has been since the id was made. If this
    * process has not been to one of them, the answer is `Forgotten`.
    */
-  private outcome(id: AskedId, place: Place): Effect.Effect<Outcome, StoreError> {
+  private outcome(id: AskedId, location: Location): Effect.Effect<Outcome, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { minEpoch = 0 } = id
       const followed = new Set<Key>()
       // Each place is asked only about the time since the store came there. It may be a server, which need not answer
       // for the time before.
-      const ask = (at: Place) => at.backend.outcome({ ...id, minEpoch: Math.max(minEpoch, at.firstEpoch) })
-      let outcome = yield* ask(place)
-      for (let at = place; at.origin && minEpoch < at.firstEpoch && !isCommitted(outcome); at = at.origin.place) {
-        const earlier = yield* ask(at.origin.place)
+      const ask = (at: Location) => at.backend.outcome({ ...id, minEpoch: Math.max(minEpoch, at.firstEpoch) })
+      let outcome = yield* ask(location)
+      for (let at = location; at.origin && minEpoch < at.firstEpoch && !isCommitted(outcome); at = at.origin.location) {
+        const earlier = yield* ask(at.origin.location)
         if (earlier._tag !== "Rejected") outcome = earlier
         followed.add(arrivalKey(at.origin.mover))
       }
@@ -202,7 +202,7 @@ class Forwarding {
       // The id may be that of another process, which has followed a move that this process has not noticed. Each move
       // leaves an *arrival* cell in the store, so these tell whether a place was left out.
       const { ranges } = yield* this.read({ keys: [], ranges: [arrivals] })
-      if (this.where.place !== place) return yield* this.outcome(id, this.where.place)
+      if (this.where.location !== location) return yield* this.outcome(id, this.where.location)
       const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
       return hasAskedAll ? outcome : { _tag: "Forgotten" }
     })
@@ -211,16 +211,16 @@ class Forwarding {
   /** Streams the changes of the current place. After a move, it goes on in the new place from where it was. */
   private readonly changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
-      const { place } = this.where
+      const { location } = this.where
       let { from } = request
-      const untilMoved = Stream.mapArrayEffect(place.backend.changes(request), (changes) => {
+      const untilMoved = Stream.mapArrayEffect(location.backend.changes(request), (changes) => {
         const end = endOf(changes.at(-1)!)
         const passOn = () => {
-          if (this.where.place !== place || !place.isReadable(end)) return Effect.fail("moved" as const)
+          if (this.where.location !== location || !location.isReadable(end)) return Effect.fail("moved" as const)
           from = end
           return Effect.succeed(changes)
         }
-        return place.isReadable(end) ? passOn() : Effect.flatMap(this.untilReadable, passOn)
+        return location.isReadable(end) ? passOn() : Effect.flatMap(this.untilReadable, passOn)
       })
       return Stream.catch(untilMoved, (error) =>
         error === "moved" ? this.changes({ ...request, from }) : Stream.fail(error)
@@ -229,10 +229,10 @@ class Forwarding {
 }
 
 /** The first read of a process also reads the fence, which saves a short process a round trip. */
-const readWithFence = (place: Place, request: ReadRequest) =>
-  Effect.map(place.backend.read({ ...request, keys: [...request.keys, fence] }), (reply) => {
-    const isUsual = reply.cells.at(-1) === undefined && placeOf(place.backend).loss === place.loss
-    if (isUsual && place.readableAt < 0) place.readableAt = reply.version
+const readWithFence = (location: Location, request: ReadRequest) =>
+  Effect.map(location.backend.read({ ...request, keys: [...request.keys, fence] }), (reply) => {
+    const isUsual = reply.cells.at(-1) === undefined && locationOf(location.backend).loss === location.loss
+    if (isUsual && location.readableAt < 0) location.readableAt = reply.version
     return { ...reply, cells: reply.cells.slice(0, -1) }
   })
 
@@ -242,11 +242,11 @@ const readWithFence = (place: Place, request: ReadRequest) =>
  * does.
  */
 const readCacheOf = (where: Whereabouts): ReadCache => {
-  const cache = () => where.place.backend.readCache
+  const cache = () => where.location.backend.readCache
   return {
     version: () => {
       const version = cache()?.version() ?? -1
-      return where.place.isReadable(version) ? version : -1
+      return where.location.isReadable(version) ? version : -1
     },
     cell: (key) => (cache() === undefined ? "unknown" : cache()!.cell(key)),
     range: (range) => cache()?.range(range),
@@ -276,7 +276,7 @@ export const forwarding = Effect.fnUntraced(function* (backend: Service) {
 })
 
 /** Returns the backend at the address of this process, wherever the store is now. */
-export const firstPlaceOf = (backend: Service): Service => forwardings.get(backend)?.first ?? backend
+export const firstLocationOf = (backend: Service): Service => forwardings.get(backend)?.first ?? backend
 
 /** Adds the check of the fence to a request that does not go through `backend.commit`, and sends it by `send`. */
 export const sendFenced = <E>(

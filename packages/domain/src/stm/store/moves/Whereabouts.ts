@@ -27,8 +27,8 @@ import { restoreMarker } from "../../../core/SystemKeys.ts"
 import { jsonValue } from "../../../core/values/JsonValue.ts"
 import { Owner } from "../../reports/ProcessName.ts"
 import { DirectWriter } from "../../../backend/DirectWriter.ts"
-import { placeOf, reportLostCommits } from "../../../backend/identity/identityCells.ts"
-import { Places } from "./Places.ts"
+import { locationOf, reportLostCommits } from "../../../backend/identity/identityCells.ts"
+import { Locations } from "./Locations.ts"
 
 /** How long a call waits for a mover, in milliseconds. A mover that is alive lets writers go on sooner than that. */
 const maxWaitMillis = 15_000
@@ -43,13 +43,13 @@ const reopenMillis = 1_000
 const withdrawMillis = 1_000
 
 /** One backend in which the store is or was. */
-export class Place {
+export class Location {
   readonly backend: Backend["Service"]
   /**
    * Set if this process has followed a move to this place: the place before, the mover, and the version at which the
    * store arrived here.
    */
-  readonly origin: { readonly place: Place; readonly mover: string; readonly arrivedAt: Version } | undefined
+  readonly origin: { readonly location: Location; readonly mover: string; readonly arrivedAt: Version } | undefined
   /**
    * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next place,
    * so all reads in the epoch of this version are current.
@@ -60,10 +60,10 @@ export class Place {
   /** The last loss of commits that the backend has reported. */
   loss: LostCommits | undefined
 
-  constructor(backend: Backend["Service"], origin?: Place["origin"]) {
+  constructor(backend: Backend["Service"], origin?: Location["origin"]) {
     this.backend = backend
     this.origin = origin
-    this.loss = placeOf(backend).loss
+    this.loss = locationOf(backend).loss
   }
 
   /**
@@ -71,7 +71,7 @@ export class Place {
    * replaced the data. `filled` is the store's record of the last move or restore into this place.
    */
   takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
-    const { loss } = placeOf(this.backend)
+    const { loss } = locationOf(this.backend)
     if (loss !== this.loss) return (this.loss = loss)
     if (filled?.hasReplaced !== true || this.readableAt < 0) return undefined
     const isSince = epochOf(this.readableAt) < filled.epoch && filled.epoch <= epochOf(version)
@@ -127,7 +127,7 @@ const isClosed = (): StoreError =>
   )
 
 export class Whereabouts {
-  place: Place
+  location: Location
   /**
    * Set while the store is not at the address that this process was configured with. `mover` has taken it away from
    * that address, and `name` is where it is now.
@@ -144,7 +144,7 @@ export class Whereabouts {
   private readonly targetLock = Semaphore.makeUnsafe(1)
 
   constructor(backend: Backend["Service"], scope: Scope.Scope, context: Context.Context<never>, onMove: () => void) {
-    this.place = new Place(backend)
+    this.location = new Location(backend)
     this.scope = scope
     this.context = context
     this.onMove = onMove
@@ -178,18 +178,18 @@ export class Whereabouts {
   }
 
   private readonly look: Effect.Effect<Found, StoreError> = Effect.gen({ self: this }, function* () {
-    const { place } = this
-    const { cells, version } = yield* place.backend.read({ keys: [Cells.fence, originKey], ranges: [] })
+    const { location } = this
+    const { cells, version } = yield* location.backend.read({ keys: [Cells.fence, originKey], ranges: [] })
     const [cell, origin] = cells
     const fence = Cells.fenceOf(cell)
     if (fence?.state === "moved") return yield* this.follow(fence)
-    const loss = place.takeLostCommits(originOf(origin), version)
-    if (loss !== undefined) yield* reportLostCommits(place.backend, loss, version)
-    place.readableAt = version
+    const loss = location.takeLostCommits(originOf(origin), version)
+    if (loss !== undefined) yield* reportLostCommits(location.backend, loss, version)
+    location.readableAt = version
     if (fence?.state === "fenced" || fence?.state === "closed") return fence.state
-    if (fence?.state === "copying" && cell!.version !== place.check.version)
+    if (fence?.state === "copying" && cell!.version !== location.check.version)
       yield* this.answerRollCall(fence, cell!.version, version)
-    place.check = { key: Cells.fence, version: cell?.version ?? 0 }
+    location.check = { key: Cells.fence, version: cell?.version ?? 0 }
     return "open"
   })
 
@@ -199,7 +199,7 @@ export class Whereabouts {
       const { arrival, backend } = yield* this.reach(fence)
       if (arrival === undefined) return "moved"
       this.target = undefined
-      this.place = new Place(backend, { place: this.place, mover: fence.mover, arrivedAt: arrival.version })
+      this.location = new Location(backend, { location: this.location, mover: fence.mover, arrivedAt: arrival.version })
       const { mover } = this.away ?? fence
       // A move back names the mover whose move it `undoes`. If that is the mover that took the store from this
       // process's address, the store is at that address again.
@@ -229,8 +229,8 @@ export class Whereabouts {
 
   private openTarget(fence: Cells.Fence): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const layerOf = yield* Places
-      if (layerOf === undefined) return yield* cantFollow(fence, "It needs `Backends.layer` or `Move.Places`.")
+      const layerOf = yield* Locations
+      if (layerOf === undefined) return yield* cantFollow(fence, "It needs `Backends.layer` or `Move.Locations`.")
       const scope = yield* Scope.fork(this.scope)
       const layer = Layer.fresh(Layer.suspend(() => layerOf(fence.name)))
       const built = yield* Layer.buildWithScope(layer, scope).pipe(
@@ -254,8 +254,8 @@ export class Whereabouts {
    */
   private answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const { place } = this
-      const writer = yield* DirectWriter.make(place.backend)
+      const { location } = this
+      const writer = yield* DirectWriter.make(location.backend)
       const key = Cells.objectionKey(writer.client)
       const process = (yield* Owner) ?? writer.client
       const write = (only: Write) =>
@@ -264,7 +264,7 @@ export class Whereabouts {
       // A process that may only read can't object, and must still go on.
       yield* Effect.catch(object(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
       const untilReached = Effect.gen({ self: this }, function* () {
-        for (let tries = 1; this.place === place && place.check.version <= fenceVersion; tries++) {
+        for (let tries = 1; this.location === location && location.check.version <= fenceVersion; tries++) {
           const reached = yield* Effect.result(this.reach(fence))
           if (reached._tag === "Success") return
           // The first failure may be a short outage, so only the second is reported.

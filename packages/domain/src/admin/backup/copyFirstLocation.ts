@@ -17,7 +17,7 @@ import { epochOf, maxEpoch, nextEpoch } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { identityOf } from "../../core/StoreIdentity.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
-import { firstPlaceOf } from "../../stm/store/moves/Forwarding.ts"
+import { firstLocationOf } from "../../stm/store/moves/Forwarding.ts"
 import { findStore } from "../../backend/identity/identityCells.ts"
 import type { Frame } from "./backupFormat.ts"
 import { allKeys, copyStore, pageReader } from "./copyStore.ts"
@@ -25,20 +25,20 @@ import { allKeys, copyStore, pageReader } from "./copyStore.ts"
 const keys = [Cells.fence, restoreMarker]
 
 /** Streams the frames of a backup of the place at the address of this process, whether the store has left it or not. */
-export const copyFirstPlace = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
+export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
     Effect.gen(function* () {
-      const place = firstPlaceOf(backend)
-      const { cells, version } = yield* place.read({ keys, ranges: [] })
-      const { movedTo } = place.capabilities
+      const location = firstLocationOf(backend)
+      const { cells, version } = yield* location.read({ keys, ranges: [] })
+      const { movedTo } = location.capabilities
       if (movedTo !== undefined) return yield* serverHasFollowed(movedTo)
       const fence = Cells.fenceOf(cells[0])
-      if (fence?.state !== "moved") return copyStore(place)
+      if (fence?.state !== "moved") return copyStore(location)
       yield* Effect.logWarning(`The store has moved to "${fence.name}". This backup lacks all commits since that move`)
       const readPage = pageReader({
         read: (request) =>
           Effect.filterOrFail(
-            place.read({ ...request, keys }),
+            location.read({ ...request, keys }),
             ({ cells: [now, marker] }) => now?.version === cells[0]!.version && marker === undefined,
             hasChanged
           )
@@ -49,10 +49,10 @@ export const copyFirstPlace = (backend: Backend["Service"]): Stream.Stream<Frame
           return [[frame], end === allKeys.end ? Option.none() : Option.some(end)] as const
         })
       )
-      const identity = identityOf(yield* findStore(place, keys))
+      const identity = identityOf(yield* findStore(location, keys))
       // The lost place has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing tokens.
       const beyond = epochOf(version) < maxEpoch ? nextEpoch(version) : version
-      const last: Frame = { _tag: "End", identity, version: beyond, takenMillis: yield* storeNow(place) }
+      const last: Frame = { _tag: "End", identity, version: beyond, takenMillis: yield* storeNow(location) }
       return Stream.concat(pages, Stream.succeed(last))
     })
   )

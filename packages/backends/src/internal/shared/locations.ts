@@ -30,7 +30,7 @@ const withSettings = (url: string, settings: ReadonlyArray<string>): string =>
   settings.length === 0 ? url : `${url}${splitUrl(url).query === undefined ? "?" : "&"}${settings.join("&")}`
 
 /** Returns the name of the place at an address. It has no secret. */
-export const placeName = (url: string): string => {
+export const locationName = (url: string): string => {
   const { server, settings } = partsOf(url)
   return withSettings(server, settings.toSorted())
 }
@@ -58,16 +58,18 @@ const configured = Effect.gen(function* () {
 })
 
 /** Returns the configured address of a place, or `undefined`. An address without a namespace serves for every namespace. */
-export const urlOfPlace = Effect.fnUntraced(function* (name: string) {
+export const urlOfLocation = Effect.fnUntraced(function* (name: string) {
   const urls = yield* configured
   const namespace = partsOf(name).settings.filter(isNamespace)
-  return [...urls, ...urls.map((url) => withSettings(url, namespace))].find((url) => placeName(url) === placeName(name))
+  return [...urls, ...urls.map((url) => withSettings(url, namespace))].find(
+    (url) => locationName(url) === locationName(name)
+  )
 })
 
 /** Returns the configured address of the same place and user, unless this address has a password or tuning of its own. */
 export const completeUrl = Effect.fnUntraced(function* (url: string) {
   const user = url.startsWith("file:") ? undefined : splitUrl(url).credentials
   if (user?.includes(":") || !settingsOf(url).every((setting) => locating.test(setting))) return url
-  const found = (yield* urlOfPlace(url)) ?? url
+  const found = (yield* urlOfLocation(url)) ?? url
   return user === undefined || splitUrl(found).credentials?.startsWith(`${user}:`) ? found : url
 })

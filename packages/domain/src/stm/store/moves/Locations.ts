@@ -11,7 +11,7 @@ import type { Backend } from "../../../backend/Backend.ts"
  * process follows a move without a restart. The process calls it only during or after a move, and again after a failure.
  * A process that can't open the place is still fenced: its calls fail with `Unavailable` and the code `Moved`.
  */
-export const Places = Context.Reference<((name: string) => Layer.Layer<Backend, unknown>) | undefined>(
-  "@weft/domain/Move/Places",
+export const Locations = Context.Reference<((name: string) => Layer.Layer<Backend, unknown>) | undefined>(
+  "@weft/domain/Move/Locations",
   { defaultValue: () => undefined }
 )

@@ -2,7 +2,7 @@
 import { resolve } from "node:path"
 import { ConfigProvider, Effect } from "effect"
 import { expect, it } from "vitest"
-import { urlOfPlace, completeUrl, placeName } from "../src/internal/shared/places.ts"
+import { urlOfLocation, completeUrl, locationName } from "../src/internal/shared/locations.ts"
 
 it.each([
   ["postgresql://ada:se/c@ret@db/shop?sslmode=require&namespace=a", "postgres://db/shop?namespace=a"],
@@ -14,7 +14,7 @@ it.each([
   ["ceph://admin:secret@monitor/pool?key=secret&name=shop", "ceph://monitor/pool?name=shop"],
   ["wefts://secret@host:7411", "wefts://host:7411"],
   ["file:/data/a@b.weft?cacheBytes=1", `file:${resolve("/data/a@b.weft")}`]
-])("the name of %s has no secret", (address, name) => expect(placeName(address)).toBe(name))
+])("the name of %s has no secret", (address, name) => expect(locationName(address)).toBe(name))
 
 const environment = {
   WEFT_STORE: "postgres://ada:1@db/shop?sslmode=require",
@@ -35,7 +35,7 @@ it.each([
   ["redis://three", undefined],
   ["postgres://db/shop?host=elsewhere", undefined]
 ])("a process finds for %s the address %s", async (name, address) => {
-  expect(await Effect.runPromise(Effect.provide(urlOfPlace(name), settings))).toBe(address)
+  expect(await Effect.runPromise(Effect.provide(urlOfLocation(name), settings))).toBe(address)
 })
 
 it.each([
