@@ -15,9 +15,7 @@ export interface Name {
 
 /** Returns the names that a module exports. A report numbers equal names, as in `make_2 as make`. */
 export const namesOf = (path: string, report: string): ReadonlyArray<Name> => {
-  const module = basename(path)
-  const namespace = new RegExp(`^export { (\\w+) as ${module} }`, "m").exec(report)?.[1] ?? module
-  const list = new RegExp(`^declare namespace ${namespace} {\\s+export {([^}]*)}`, "m").exec(report)?.[1]
+  const list = new RegExp(`^declare namespace ${basename(path)}(?:_\\d+)? {\\s+export {([^}]*)}`, "m").exec(report)?.[1]
   if (list === undefined) throw new Error(`The reports in api/ do not have ${path}. Run npm run api.`)
   const values = new Set(report.match(/(?<=^(?:const|function) )\w+/gm))
   return list.split(",").map((entry) => {

@@ -11,7 +11,7 @@ import { type Block, blocksOf } from "./blocks.ts"
 const publicFiles = [
   /domain\/src\/(data\/collections|work\/jobs)\/(\w+\/)?(D[A-Z]\w+|\w+Types)/,
   /domain\/src\/admin\/(Catalog|migrate\/Migrations|backup\/Backup)/,
-  /domain\/src\/(stm\/Tx|stm\/store\/(Store|Tenants)|data\/collections\/View|partitions\/Partitions)/,
+  /domain\/src\/(stm\/Tx|stm\/store\/Store|tenants\/Tenants|data\/collections\/View|partitions\/Partitions)/,
   /domain\/src\/data\/(locks\/(Lock|LockTree|StoreLock|FenceVerifier)|coordination\/Coordination(Types)?)/,
   /tuplespace\/src\/TupleSpace|raft\/src\/(Replicated|Locks)/,
   /backends\/src\/(\w+Backend|Backends|PostgresTx)|server\/src\/[A-Z]\w+/
