@@ -260,7 +260,7 @@ const layers = [
     const others = stores.filter((other) => other !== store)
     const modules = others.map((other) => `${other[0]!.toUpperCase()}${other.slice(1)}Backend`)
     return layer("backends", [`internal/${store}/**`], {
-      regex: `^(\\.\\./)+((internal/)?(${others.join("|")})/|(${modules.join("|")}|Backends|index)\\.ts)`,
+      regex: `^(\\.\\./)+((internal/)?(${others.join("|")})/|public/|(${modules.join("|")}|Backends|index)\\.ts)`,
       message: "No store imports another. Move what they share to shared/."
     })
   })

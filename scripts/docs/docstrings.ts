@@ -14,7 +14,7 @@ const publicFiles = [
   /domain\/src\/(stm\/Tx|stm\/store\/(Store|Tenants)|data\/collections\/View|partitions\/Partitions)/,
   /domain\/src\/data\/(locks\/(Lock|LockTree|StoreLock|FenceVerifier)|coordination\/Coordination(Types)?)/,
   /tuplespace\/src\/TupleSpace|raft\/src\/(Replicated|Locks)/,
-  /backends\/src\/(\w+Backend|Backends|PostgresTx)|server\/src\/[A-Z]\w+/
+  /backends\/src\/(public\/\w+|Backends|PostgresTx)|server\/src\/[A-Z]\w+/
 ].map(({ source }) => new RegExp(`^packages/(${source})\\.ts$`))
 
 /** Returns the types that a declaration has, or that its calls return. */

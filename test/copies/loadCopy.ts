@@ -63,7 +63,8 @@ export const loadWeft = async (copy: Copy) => ({
   Lock: await loadCopy<typeof Lock>(copy, "@weft/domain/Lock"),
   Coordination: await loadCopy<typeof Coordination>(copy, "@weft/domain/Coordination"),
   MemoryBackend: await loadCopy<typeof MemoryBackend>(copy, "@weft/domain/internal/MemoryBackend"),
-  FileBackend: await loadCopy<typeof FileBackend>(copy, "@weft/backends/FileBackend"),
+  // The public module would import the store after the hooks are gone, and so get the original.
+  FileBackend: await loadCopy<typeof FileBackend>(copy, `${packages}backends/src/FileBackend.ts`),
   Tuples: await loadCopy<typeof Tuples>(copy, "@weft/tuplespace"),
   Collections: await loadCopy<typeof Collections>(copy, "@weft/server/Collections"),
   Client: await loadCopy<typeof Client>(copy, "@weft/server/Client")

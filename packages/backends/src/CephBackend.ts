@@ -1,12 +1,4 @@
-/**
- * A store on a Ceph cluster, for many processes on many machines.
- *
- * A commit is one atomic write to one object. Commits that arrive meanwhile share the next write. A read asks the
- * cluster for new commits, and answers from memory if it can.
- *
- * Needs the package `koffi` (`npm install koffi`) and the library `librados2`, version 15 or later.
- * docs/internals/CEPH.md has the settings.
- */
+/** Opens a store on a Ceph cluster. `public/CephBackend.ts` documents these functions, and loads them on demand. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
@@ -30,21 +22,8 @@ export interface Options extends Settings {
   readonly limits?: Partial<Limits> | undefined
 }
 
-/**
- * Opens the store.
- *
- * - Errors: `Denied` if the cluster refuses the user. `Unavailable` if it can't be reached or used. The message says
- *   what to do.
- * - Cost: a batch of commits is 1 write to one object. A read asks the cluster for new commits.
- */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
-/**
- * Opens the store as a `Backend`, until the scope closes.
- *
- * - Errors: as `layer`.
- * - Cost: as `layer`.
- */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   const limits = { ...(yield* DefaultLimits), ...options.limits }

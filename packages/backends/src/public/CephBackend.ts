@@ -1,0 +1,38 @@
+/**
+ * A store on a Ceph cluster, for many processes on many machines.
+ *
+ * A commit is one atomic write to one object. Commits that arrive meanwhile share the next write. A read asks the
+ * cluster for new commits, and answers from memory if it can.
+ *
+ * Needs the package `koffi` (`npm install koffi`) and the library `librados2`, version 15 or later.
+ * docs/internals/CEPH.md has the settings.
+ */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as Scope from "effect/Scope"
+import type { Backend } from "@weft/domain/Backend"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Options } from "../CephBackend.ts"
+
+export type { Options }
+
+const load = Effect.promise(() => import("../CephBackend.ts"))
+
+/**
+ * Opens the store.
+ *
+ * - Errors: `Denied` if the cluster refuses the user. `Unavailable` if it can't be reached or used. The message says
+ *   what to do.
+ * - Cost: a batch of commits is 1 write to one object. A read asks the cluster for new commits.
+ */
+export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
+  Layer.unwrap(Effect.map(load, (store) => store.layer(options)))
+
+/**
+ * Opens the store as a `Backend`, until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
+export const make = (options: Options): Effect.Effect<Backend["Service"], StoreError, Scope.Scope> =>
+  Effect.flatMap(load, (store) => store.make(options))

@@ -1,0 +1,62 @@
+/**
+ * A store on a Raft cluster of your own processes, without any other server. Each node has all data in memory, and its
+ * log on a disk or in memory. A commit is acknowledged when the logs of a majority have it.
+ *
+ * ```ts
+ * const members = { a: "10.0.0.1:7000", b: "10.0.0.2:7000", c: "10.0.0.3:7000" }
+ * const store = Store.layer(RaftBackend.layer({ id: "a", path: "a.raft", members }))
+ * ```
+ *
+ * Every node accepts commits and answers reads. Commits and reads of one iteration of the event loop share a round trip from
+ * the leader to a majority. docs/internals/RAFT.md has the details.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as Scope from "effect/Scope"
+import type { Backend } from "@weft/domain/Backend"
+import type { StoreError } from "@weft/domain/StoreError"
+import type * as Recovery from "@weft/raft/Recovery"
+import { Replica } from "../internal/raft/Replica.ts"
+import type { Consistency, Options, RecoveryReport } from "../RaftBackend.ts"
+
+export { Replica }
+export type { Consistency, Options, RecoveryReport }
+
+const load = Effect.promise(() => import("../RaftBackend.ts"))
+
+/**
+ * Starts a node and opens the store on it. Waits until a majority of the nodes is running, and until a node that joins
+ * is a voter. A new cluster waits for all its `members`, unless `founding` is `majority`.
+ *
+ * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
+ *   `Unavailable` if the node can't start or finds no majority.
+ * - Cost: all data in the memory of each node. A batch of commits is a round trip from the leader to a majority, and a
+ *   sync of their logs.
+ */
+export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreError> =>
+  Layer.unwrap(Effect.map(load, (store) => store.layer(options)))
+
+/**
+ * Starts a node and opens the store on it, until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
+export const make = (options: Options): Effect.Effect<Context.Context<Backend | Replica>, StoreError, Scope.Scope> =>
+  Effect.flatMap(load, (store) => store.make(options))
+
+/**
+ * Recovers a cluster that has lost the logs of a majority, from the log of one node. Pass the options with which you start
+ * that node; it must not be running. Commits that only the lost nodes had are gone. So the store begins a new epoch, in the
+ * same atomic step. Afterwards start the node as before. When it runs, start the others with empty logs: they join it.
+ *
+ * Fails with `InvalidInput` if there is no log at `path`. Fails with `Unavailable` if the log is in use, empty or
+ * incomplete, or if the nodes that answer are a majority or have been recovered already. Nothing is changed then.
+ *
+ * - Cost: reads the node's log, and asks the other members.
+ */
+export const recover = (
+  options: Options,
+  how?: Pick<Recovery.Options, "dryRun" | "allowIncomplete">
+): Effect.Effect<RecoveryReport, StoreError> => Effect.flatMap(load, (store) => store.recover(options, how))
