@@ -161,7 +161,8 @@ const examples = sources()
 const blocks = [...documents.flatMap(({ path, text }) => blocksOf(path, text)), ...examples]
 /** A block of a document needs a process of its own if it is a whole program, or uses what a process has only once. */
 const needsProcess = (block: Block) =>
-  block.needsPostgres || (!("operation" in block) && /runMain|process\.(env|exit|argv)|Metric/.test(block.code))
+  block.needsPostgres ||
+  (!("operation" in block) && /runMain|layerConfig|process\.(env|exit|argv)|Metric/.test(block.code))
 const together: ReadonlyArray<Block> = blocks.filter((block) => block.isRun && !needsProcess(block))
 
 describe.skipIf(blocks.length === 0)("documents", () => {
@@ -175,7 +176,8 @@ describe.skipIf(blocks.length === 0)("documents", () => {
       const { errors: stderr, exitCode, printed } = run(block, folder, env)
       assert.deepStrictEqual({ exitCode, printed, stderr }, { exitCode: 0, printed: block.expected, stderr: "" })
     }
-    if (!block.needsPostgres) it(`${name} prints what it says`, () => check())
+    const store = block.code.includes("layerConfig()") ? { WEFT_STORE: "inproc" } : undefined
+    if (!block.needsPostgres) it(`${name} prints what it says`, () => check(store))
     else
       withPostgres(`${name} on PostgreSQL`, () =>
         it("prints what it says", async ({ onTestFinished }) => {

@@ -6,7 +6,6 @@ import * as Config from "effect/Config"
 import * as ConfigProvider from "effect/ConfigProvider"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
 import { Locations } from "@weft/domain/internal/Locations"
@@ -35,19 +34,16 @@ export const BackendConfig = Schema.Union([
 ])
 export type BackendConfig = typeof BackendConfig.Type
 
-/**
- * Reads `WEFT_STORE`, such as `memory` (the default), `file:desk.weft` or `redis://host:6379`. Warns if it is not set,
- * because a service would lose its data when it ends.
- */
-const fromEnvironment = Effect.gen(function* () {
-  const store = yield* Config.option(Config.String("WEFT_STORE"))
-  if (Option.isSome(store)) return store.value
-  yield* Effect.logWarning(
-    "WEFT_STORE is not set, so the data of this process is in its memory, and gone when it ends. Name a store, or " +
-      "set WEFT_STORE=memory if that is what you want"
-  )
-  return "memory"
-})
+const notSet =
+  "WEFT_STORE is not set, or is empty. Nothing was opened. Set it to the URL of a store, such as file:app.weft. " +
+  "To keep the data in memory until the process ends, set it to inproc."
+
+/** Reads `WEFT_STORE`. It has no default: a deploy that forgot it would look healthy, and lose its data when it ends. */
+const fromEnvironment = Effect.filterOrFail(
+  Config.withDefault(Config.String("WEFT_STORE"), ""),
+  (url) => url.trim() !== "",
+  () => new Config.ConfigError(new ConfigProvider.SourceError({ message: notSet }))
+)
 
 /**
  * Returns the function with which a process follows a store that has moved. That function gets the name of the new
@@ -97,7 +93,7 @@ export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backen
 /**
  * Opens the store that the configuration names, by default in `WEFT_STORE`.
  *
- * - Errors: as `layer`, and `ConfigError`.
+ * - Errors: as `layer`, and `ConfigError` if the configuration is missing or invalid. There is no default store.
  * - Cost: as `layer`.
  *
  * @example

@@ -1,6 +1,6 @@
 /** Opens stores by name and by settings. */
 import { assert, describe, it } from "@effect/vitest"
-import { Config, ConfigProvider, Effect, Layer, Logger, Schema } from "effect"
+import { Config, ConfigProvider, Effect, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as Backends from "../src/Backends.ts"
 import { builtIn, Registry, type Plugin } from "../src/BackendRegistry.ts"
@@ -151,17 +151,22 @@ describe("Backends", () => {
     })
   )
 
-  it.effect("WEFT_STORE chooses the store, which is memory by default, with a warning", () =>
+  it.effect("fails with a ConfigError if WEFT_STORE is not set or is empty, and its advice works", () =>
+    Effect.gen(function* () {
+      const open = (record: Record<string, string>) =>
+        nameOf(Layer.provide(Backends.layerConfig(), ConfigProvider.layer(ConfigProvider.fromEnvRecord(record))))
+      for (const record of [{}, { WEFT_STORE: "" }, { WEFT_STORE: " " }]) {
+        const error = yield* Effect.flip(open(record))
+        assert.strictEqual(error._tag, "ConfigError")
+        assert.match(error.message, /WEFT_STORE is not set.* file:app\.weft.* inproc/)
+      }
+      assert.strictEqual(yield* open({ WEFT_STORE: "inproc" }), "inproc")
+    })
+  )
+
+  it.effect("WEFT_STORE or another Config chooses the store", () =>
     Effect.gen(function* () {
       const env = (record: Record<string, string>) => ConfigProvider.layer(ConfigProvider.fromEnvRecord(record))
-      const warnings: Array<string> = []
-      const logger = Logger.layer([Logger.make(({ message }) => void warnings.push(String(message)))])
-      const nameIn = (record: Record<string, string>) =>
-        Effect.provide(nameOf(Layer.provide(Backends.layerConfig(), env(record))), logger)
-      assert.strictEqual(yield* nameIn({ WEFT_STORE: "memory" }), "inproc")
-      assert.deepStrictEqual(warnings, [])
-      assert.strictEqual(yield* nameIn({}), "inproc")
-      assert.match(warnings.join(), /^WEFT_STORE is not set/)
       const error = yield* Effect.flip(nameOf(Layer.provide(Backends.layerConfig(), env({ WEFT_STORE: "mongo" }))))
       assert.strictEqual(error._tag, "StoreError")
       const settings = Backends.layerConfig(Config.schema(Backends.BackendConfig, "store"))
