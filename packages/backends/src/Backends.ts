@@ -6,6 +6,7 @@ import * as Config from "effect/Config"
 import * as ConfigProvider from "effect/ConfigProvider"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import type * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
 import { Locations } from "@weft/domain/internal/Locations"
@@ -33,6 +34,18 @@ export const BackendConfig = Schema.Union([
   Schema.TaggedStruct("raft", RaftSettings.fields)
 ])
 export type BackendConfig = typeof BackendConfig.Type
+
+/** Lets each optional setting be `undefined`, also in a group. */
+type OrUnset<S> = {
+  readonly [K in keyof S]:
+    | (S[K] extends infer V ? (V extends Record<string, unknown> ? OrUnset<V> : V) : never)
+    | ({} extends Pick<S, K> ? undefined : never)
+}
+
+/** The settings of a store as a caller gives them. A URL, a password or a key may be `Redacted`. */
+type StoreSettings = OrUnset<typeof BackendConfig.Encoded> | Named
+
+type UrlOrSettings = string | Redacted.Redacted | StoreSettings
 
 const notSet =
   "WEFT_STORE is not set, or is empty. Nothing was opened. Set it to the URL of a store, such as file:app.weft. " +
@@ -68,6 +81,8 @@ const locations = Effect.gen(function* () {
  * Each call makes a separate store, so keep the Layer in a constant to share it. After `weft move`, the process goes
  * on at the new place if `WEFT_NEXT_STORE` has its address.
  *
+ * The URL may be `Redacted`, and so may each URL, password and key among the settings.
+ *
  * - Errors: `InvalidInput` for a bad address or setting, and if the store's module can't be loaded. Also those of that
  *   store's `layer`.
  * - Cost: that of the store's `layer`.
@@ -85,13 +100,14 @@ const locations = Effect.gen(function* () {
  * console.log(await visits.addAndGet(1).pipe(Effect.provide(store), Effect.runPromise)) // => 1
  * ```
  */
-export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backend, StoreError> =>
+export const layer = (store: UrlOrSettings): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(
     Effect.map(Registry, (registry) => Layer.merge(registry.layer(store), Layer.effect(Locations, locations)))
   )
 
 /**
- * Opens the store that the configuration names, by default in `WEFT_STORE`.
+ * Opens the store that the configuration names, by default in `WEFT_STORE`. Pass the `Config` of a URL, such as
+ * `Config.Redacted("DATABASE_URL")`, or settings with a `Config` for each. A setting that is `undefined` has its default.
  *
  * - Errors: as `layer`, and `ConfigError` if the configuration is missing or invalid. There is no default store.
  * - Cost: as `layer`.
@@ -111,7 +127,11 @@ export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backen
  * ```
  */
 export const layerConfig = (
-  config?: Config.Config<BackendConfig | Named | string>
-): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.unwrap(Effect.map(config ?? fromEnvironment, layer))
+  config?: Config.Config<UrlOrSettings> | Config.Wrap<StoreSettings>
+): Layer.Layer<Backend, StoreError | Config.ConfigError> => {
+  const store: Effect.Effect<UrlOrSettings, Config.ConfigError> =
+    config === undefined ? fromEnvironment : Config.isConfig(config) ? config : Config.unwrap<StoreSettings>(config)
+  return Layer.unwrap(Effect.map(store, layer))
+}
 
 export { withoutPassword } from "./internal/shared/urlSecrets.ts"

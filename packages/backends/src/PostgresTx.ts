@@ -77,8 +77,8 @@ export interface Options extends Tx.Options {
  *   console.log((yield* mails.counts).waiting) // => 1
  * })
  *
- * const url = process.env["DATABASE_URL"]!
- * const layer = Layer.merge(PgClient.layer({ url: Redacted.make(url) }), Store.layer(PostgresBackend.layer({ url })))
+ * const url = Redacted.make(process.env["DATABASE_URL"]!)
+ * const layer = Layer.merge(PgClient.layer({ url }), Store.layer(PostgresBackend.layer({ url })))
  * await program.pipe(Effect.provide(layer), Effect.runPromise)
  * ```
  */

@@ -10,6 +10,7 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaIssue from "effect/SchemaIssue"
 import * as Struct from "effect/Struct"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { reveal } from "./internal/shared/urlSecrets.ts"
 
 /**
  * The type of an object that has a Schema for each option, except for the options that only code can give. If you add
@@ -58,6 +59,14 @@ export const FileMode = Schema.Union([
   )
 ]).pipe(Schema.decodeTo(Schema.Int.check(Schema.isBetween({ minimum: 0o600, maximum: 0o777 }))))
 
+/** A URL, a password or a key: a string that is not empty, and may be `Redacted`. */
+export const Secret = Schema.Union([Schema.String, Schema.Redacted(Schema.String)]).pipe(
+  Schema.decodeTo(Schema.NonEmptyString, {
+    decode: SchemaGetter.transform(reveal<string>),
+    encode: SchemaGetter.passthroughSubtype()
+  })
+)
+
 /** Whether this is PEM text, and not a path. */
 export const isPem = (given: string): boolean => given.includes("-----BEGIN")
 
@@ -78,12 +87,10 @@ export const ReadablePath = Schema.NonEmptyString.check(
 )
 
 /** Like `Pem`, but does not replace a path by the text of its file. */
-export const PemOrPath = Schema.NonEmptyString.check(
-  Schema.makeFilter((given) => isPem(given) || isReadable(given) || notPem)
-)
+export const PemOrPath = Secret.check(Schema.makeFilter((given) => isPem(given) || isReadable(given) || notPem))
 
 /** A certificate or key: PEM text, or the path of a file with it. */
-export const Pem = Schema.NonEmptyString.pipe(
+export const Pem = Secret.pipe(
   Schema.decode({
     decode: SchemaGetter.transformEffect((given: string) =>
       Effect.try({

@@ -30,6 +30,7 @@ import type { ServerFunction } from "./collections/serverFunction.ts"
 import { eagerHandlesOf } from "./collections/stubs.ts"
 import type { Snapshot } from "./Live.ts"
 import type * as Paging from "./Paging.ts"
+import { revealUrl, type ServerUrls } from "./protocol/connection/url.ts"
 
 interface Signature<Kind, P, A, E> {
   readonly kind: Kind
@@ -150,12 +151,12 @@ export interface Atoms<A extends Declarations> {
  */
 export const make = <const A extends Declarations>(
   api: A,
-  url: string | ReadonlyArray<string>,
+  url: ServerUrls,
   options?: BrowserClient.Options
 ): Atoms<A> => {
   // A page that is rendered on the server has no `location`, so an address that is only a path can't be resolved there.
   // The application's own atoms may still read these atoms, so the layer then never connects instead of failing.
-  const isOnServer = !("location" in globalThis) && [url].flat().some((each) => each.startsWith("/"))
+  const isOnServer = !("location" in globalThis) && [url].flat().some((each) => revealUrl(each).startsWith("/"))
   const layer = isOnServer
     ? Layer.effectContext<Remote, never, never>(Effect.never)
     : BrowserClient.layer(api, url, options)

@@ -18,7 +18,7 @@ import { webSocketTransport } from "./client/transport/webSocketTransport.ts"
 import type { Declarations } from "./collections/Kind.ts"
 import { planOfDeclarations } from "./collections/plan.ts"
 import { layerRemoteOf } from "./collections/stubs.ts"
-import { invalidUrl, parseUrl } from "./protocol/connection/url.ts"
+import { invalidUrl, parseUrl, revealUrl, type ServerUrls } from "./protocol/connection/url.ts"
 
 export interface Options extends RemoteOptions, LoginOptions {
   /** A token of the server's `users`. It is never sent. Browsers can prove it only on pages from HTTPS or their machine. */
@@ -32,12 +32,12 @@ const absolute = (url: string): string => {
 }
 
 const layerConnection = (
-  url: string | ReadonlyArray<string>,
+  url: ServerUrls,
   options: Pick<Options, "credentials" | "token">
 ): Layer.Layer<RpcClient.Protocol, StoreError> =>
   Layer.unwrap(
     Effect.flatMap(
-      Effect.suspend(() => parseUrl([url].flat().map(absolute))),
+      Effect.suspend(() => parseUrl([url].flat().map(revealUrl).map(absolute))),
       ({ isSecure, isWebSocket, servers, token }) => {
         if (!isWebSocket) return invalidUrl("A browser has no TCP", "Use ws:// or wss://")
         const transport = webSocketTransport({ ...options, isSecure, token: options.token ?? token })
@@ -53,11 +53,7 @@ const layerConnection = (
  *
  * - Cost: one WebSocket for all handles. An operation runs on the server, and costs a round trip.
  */
-export const layer = (
-  api: Declarations,
-  url: string | ReadonlyArray<string>,
-  options: Options = {}
-): Layer.Layer<Remote, StoreError> =>
+export const layer = (api: Declarations, url: ServerUrls, options: Options = {}): Layer.Layer<Remote, StoreError> =>
   Layer.provide(
     layerRemoteOf(() => planOfDeclarations(api), options),
     layerConnection(url, options)

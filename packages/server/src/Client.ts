@@ -12,6 +12,7 @@ import type { LoginOptions } from "./client/transport/ClientLogin.ts"
 import { layerRemote } from "./Collections.ts"
 import type { Check } from "./collections/kinds.ts"
 import * as RemoteStore from "./RemoteStore.ts"
+import type { ServerUrls } from "./protocol/connection/url.ts"
 
 export interface Options
   extends RemoteOptions, LoginOptions, Pick<RemoteStore.Options, "failoverMillis" | "tls" | "token"> {}
@@ -48,7 +49,7 @@ export interface Options
  */
 export const layer = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
-  url: string | ReadonlyArray<string>,
+  url: ServerUrls,
   options: Options = {}
 ): Layer.Layer<Remote, StoreError> =>
   Layer.provide(layerRemote<C>(collections, options), RemoteStore.layerConnection({ ...options, url }))

@@ -23,7 +23,7 @@ import {
   nodeWebSocketTransport,
   tcpTransport
 } from "./client/transport/nodeTransports.ts"
-import { invalidUrl, parseUrl } from "./protocol/connection/url.ts"
+import { invalidUrl, parseUrl, revealUrl, type ServerUrls } from "./protocol/connection/url.ts"
 import { checkFailover } from "./protocol/connection/pings.ts"
 
 export interface Options extends RemoteBackend.Options {
@@ -32,7 +32,7 @@ export interface Options extends RemoteBackend.Options {
    * and the next one if the connection breaks, or the server is silent or can't reach the store. Settings may
    * follow, such as `?failoverMillis=5000&tls.ca=ca.pem`. An option beside the address overrides them.
    */
-  readonly url: string
+  readonly url: string | Redacted.Redacted
   /** The token of the server. It can also be in the address: `weft://token@host`. */
   readonly token?: Redacted.Redacted | undefined
   /**
@@ -76,7 +76,7 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
 
 interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverMillis"> {
   /** Settings may follow only a single address. */
-  readonly url: string | ReadonlyArray<string>
+  readonly url: ServerUrls
 }
 
 /**
@@ -86,7 +86,7 @@ interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" 
  * - Cost: one connection.
  */
 export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
-  typeof options.url === "string"
+  typeof options.url === "string" || Redacted.isRedacted(options.url)
     ? Layer.unwrap(Effect.map(withUrl({ ...options, url: options.url }), connect))
     : connect(options)
 
@@ -99,10 +99,11 @@ export const UrlSettings = Settings.group({
 
 /** Returns the options with the settings of their address. */
 const withUrl = (given: Options): Effect.Effect<Options, StoreError> => {
-  const { query } = Settings.splitUrl(given.url)
+  const whole = revealUrl(given.url)
+  const { query } = Settings.splitUrl(whole)
   if (query === undefined) return Effect.succeed(given)
-  const url = given.url.slice(0, -query.length - 1)
-  return Settings.decodeUrl(given.url, UrlSettings, Settings.fromQuery(query)).pipe(
+  const url = whole.slice(0, -query.length - 1)
+  return Settings.decodeUrl(whole, UrlSettings, Settings.fromQuery(query)).pipe(
     Effect.mapBoth({
       onFailure: (why) => {
         const message = `The settings after the address of the server are invalid. Nothing was opened. ${why}`

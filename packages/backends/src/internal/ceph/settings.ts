@@ -13,7 +13,7 @@ export const CephSettings = Schema.Struct({
   ...Settings.optional({
     name: Schema.NonEmptyString,
     client: Schema.NonEmptyString,
-    key: Schema.NonEmptyString,
+    key: Settings.Secret,
     replySeconds: Whole,
     retries: Count,
     cacheBytes: Count,

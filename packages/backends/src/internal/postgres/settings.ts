@@ -20,7 +20,7 @@ const Namespace = Schema.NonEmptyString.check(
 
 /** Settings of the store `postgres`. `PostgresBackend.Options` says what each means. */
 export const PostgresSettings = Schema.Struct({
-  url: Schema.NonEmptyString,
+  url: Settings.Secret,
   ...Settings.optional({
     schema: SchemaName,
     namespace: Namespace,
@@ -28,7 +28,7 @@ export const PostgresSettings = Schema.Struct({
     migrate: Settings.Flag,
     tls: Settings.ClientTls,
     maxConnections: Settings.Whole,
-    listenUrl: Schema.NonEmptyString,
+    listenUrl: Settings.Secret,
     pollMillis: Settings.Whole,
     replyMillis: Settings.Whole,
     patienceMillis: Settings.Count,

@@ -22,7 +22,7 @@ const tcpFields = {
   /** Address of this node, if it is not in `members`. Default: the first one of this machine, port 7000. */
   listen: Text,
   advertise: Text,
-  password: Text,
+  password: Settings.Secret,
   certificates: Schema.Struct({
     certificate: PemOrPath,
     key: PemOrPath,

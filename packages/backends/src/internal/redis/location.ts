@@ -3,9 +3,10 @@
  * connect, and the Redis keys of the store.
  */
 import * as Effect from "effect/Effect"
+import type * as Redacted from "effect/Redacted"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { decodeUrl, withoutPassword } from "../shared/urlSecrets.ts"
+import { decodeUrl, reveal, withoutPassword } from "../shared/urlSecrets.ts"
 import { kindOfOwn, settingsOfOwn } from "./connections/clients.ts"
 import { keysOf } from "./keys.ts"
 import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfUrl } from "./settings.ts"
@@ -17,7 +18,7 @@ export interface Location {
    * Sentinels, by commas. You can add the options below to the address, except `client`:
    * `?namespace=desk&sentinel=main`. If you give an option in both ways, the one in this object wins.
    */
-  readonly url?: string | undefined
+  readonly url?: string | Redacted.Redacted | undefined
   /**
    * What `createClient` or `createCluster` of the package `redis` returned, connected or not. Weft makes copies of this
    * client, with its address, credentials and `keyPrefix`, and all stores with the same client share these copies. It
@@ -51,9 +52,10 @@ const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened
 
 /** Returns the options with those that their address contains. */
 export const withUrl = <Options extends Location>(given: Options): Effect.Effect<Options, StoreError> => {
-  if (given.url?.includes("?") !== true) return Effect.succeed(given)
+  const url = reveal(given.url)
+  if (url?.includes("?") !== true) return Effect.succeed(given)
   const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
-  return decodeUrl(given.url, RedisSettings, settingsOfUrl(given.url)).pipe(
+  return decodeUrl(url, RedisSettings, settingsOfUrl(url)).pipe(
     Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
     Effect.mapError((why) =>
       invalid(
@@ -64,7 +66,8 @@ export const withUrl = <Options extends Location>(given: Options): Effect.Effect
 }
 
 const problemOf = (location: Location, keyPrefix: string): string | undefined => {
-  const { client, sentinel, url } = location
+  const { client, sentinel } = location
+  const url = reveal(location.url)
   if ((url === undefined) === (client === undefined)) return "A Redis store needs either the option url or client."
   if (url !== undefined && nodeUrls(url) === undefined)
     return "This is not the address of a Redis server. Use redis://host:port, or redis://user:password@host:port/0."
@@ -91,7 +94,8 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
 
 /** Returns where to connect, and how messages name the store. Fails with `InvalidInput`. */
 export const locate = Effect.fnUntraced(function* (location: Location) {
-  const { client, namespace = "default", sentinel, url } = location
+  const { client, namespace = "default", sentinel } = location
+  const url = reveal(location.url)
   const { sentinelPassword, sentinelTls, sentinelUsername, serverName, tls } = location
   const keyPrefix = location.keyPrefix ?? String((client && settingsOfOwn(client).keyPrefix) ?? "")
   const problem = problemOf(location, keyPrefix)

@@ -19,14 +19,14 @@ export interface OwnClient {
 
 /** Settings of the store `redis`. `RedisBackend.Options` says what each means. */
 export const RedisSettings = Schema.Struct({
-  url: Schema.NonEmptyString,
+  url: Settings.Secret,
   ...Settings.optional({
     namespace: Schema.NonEmptyString,
     keyPrefix: Schema.String,
     serverName: Schema.NonEmptyString,
     sentinel: Schema.NonEmptyString,
     sentinelUsername: Schema.NonEmptyString,
-    sentinelPassword: Schema.NonEmptyString,
+    sentinelPassword: Settings.Secret,
     sentinelTls: Settings.Flag,
     tls: Settings.ClientTls,
     replyMillis: Settings.Whole,

@@ -6,9 +6,14 @@
  * is refused, and no part of it is shown.
  */
 import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "@weft/domain/internal/errors"
+
+/** Returns the string inside a `Redacted`, and any other value as it is. */
+export const reveal = <A>(given: A | Redacted.Redacted): A | string =>
+  Redacted.isRedacted(given) ? Redacted.value(given as Redacted.Redacted) : given
 
 /** The beginning of a setting with a secret, also under names that other libraries use. */
 const secretSetting = /[?&][\w.-]*(?:pass(?:word)?|pwd|key|token|secret|auth|url)=/i
@@ -40,9 +45,12 @@ export const encodeCredentials = (credentials: string): string =>
     .join(":")
 
 /** Returns the address of a store for messages: without its user and password, and cut at a setting with a secret. */
-export const withoutPassword = (url: string): string => {
+export const withoutPassword = (given: string | Redacted.Redacted): string => {
+  const url = reveal(given)
   const { location, query, start } = splitUrl(url)
   const isPath = url.startsWith("file:")
+  // A `Redacted` without a scheme may be any secret.
+  if (!isPath && start === "" && Redacted.isRedacted(given)) return "***"
   if (!isPath && isAmbiguous(url)) return `${start}***`
   const shown = isPath ? url : `${start}${location}${query === undefined ? "" : `?${query}`}`
   const secret = secretSetting.exec(shown)

@@ -25,6 +25,12 @@ export interface Addresses {
   readonly token: Redacted.Redacted | undefined
 }
 
+/** The URL of a server, or a list of them. Each may be `Redacted`. */
+export type ServerUrls = string | Redacted.Redacted | ReadonlyArray<string | Redacted.Redacted>
+
+export const revealUrl = (url: string | Redacted.Redacted): string =>
+  Redacted.isRedacted(url) ? Redacted.value(url) : url
+
 const defaultPorts = { weft: defaultPort, wefts: defaultPort, ws: 80, wss: 443 }
 
 const parseOne = (text: string): Addresses | undefined => {
@@ -56,8 +62,8 @@ export const invalidUrl = (why: string, advice: string): Effect.Effect<never, St
   Effect.fail(invalidInput(`${why}. Nothing was opened. ${advice}`))
 
 /** Fails with `InvalidInput`, which never repeats the address, because that may have a token. */
-export const parseUrl = (url: string | ReadonlyArray<string>): Effect.Effect<Addresses, StoreError> => {
-  const all = [url].flat().map(parseOne)
+export const parseUrl = (url: ServerUrls): Effect.Effect<Addresses, StoreError> => {
+  const all = [url].flat().map(revealUrl).map(parseOne)
   const [first] = all
   if (first === undefined || !all.every((each) => each !== undefined))
     return invalidUrl(
