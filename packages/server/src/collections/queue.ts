@@ -170,7 +170,7 @@ const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTab
     },
     take: takeOne(beginWait),
     takeN: (count) => takeBetween(count, count),
-    takeBetween: (min, max) => takeBetween(min, max),
+    takeBetween: (min, max) => takeBetween(min, Math.min(max, Number.MAX_SAFE_INTEGER)),
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
     pollUpTo: (max) => orFewer(0, max, (max) => send("pollUpTo", { max })),
     peek: send("peek", {}),

@@ -197,6 +197,7 @@ describe("once, whatever is lost", () => {
         const full = yield* Effect.forkChild(client.box.offer(2))
         expect(yield* client.box.take).toBe(1)
         expect(yield* Fiber.join(full)).toBe(true)
+        expect(yield* client.box.takeBetween(2, Infinity)).toEqual([2])
       })
     ))
 

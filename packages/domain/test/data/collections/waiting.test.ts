@@ -115,6 +115,28 @@ for (const wrap of [false, true]) {
         })
       ))
 
+    it("as in Effect, a take waits for no more items than the capacity", () =>
+      run(
+        Effect.gen(function* () {
+          const pair = DQueue.make("pair", { value: Schema.String, capacity: 2 })
+          for (const take of [pair.takeN(3), pair.takeBetween(3, 5)]) {
+            yield* pair.offer("a")
+            const taker = yield* start(take)
+            yield* pair.offer("b")
+            expect(yield* Fiber.join(taker)).toEqual(["a", "b"])
+          }
+        })
+      ))
+
+    it("as in Effect, a capacity and the maximum of a take may be Infinity", () =>
+      run(
+        Effect.gen(function* () {
+          const unbounded = DQueue.make("unbounded", { value: Schema.String, capacity: Infinity })
+          yield* unbounded.offerAll(["a", "b"])
+          expect(yield* unbounded.takeBetween(1, Infinity)).toEqual(["a", "b"])
+        })
+      ))
+
     it("takeN waits for all items and takes none before, and takeBetween waits for the minimum", () =>
       run(
         Effect.gen(function* () {

@@ -248,7 +248,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   /** Returns the next `min` to `max` items, without removing them. Waits until there are `min`. */
   #findItems(tx: TxView, min: number, max: number, isShared: boolean): ReadonlyArray<TakenItem<A>> {
     const found = this.#decodeNext(tx, this.cells.nextAvailable(tx, max), isShared)
-    if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
+    // As in Effect, a take never waits for more items than fit into the queue.
+    if (found.length < Math.min(min, this.cells.capacity.max)) this.cells.wait(tx, min === 1 ? this.take : undefined)
     // Dead processes may have left items in flight. Have them requeued, although this take does not wait.
     recoverAbandoned(tx, this.base.store)
     return found.slice(0, this.#countReturnable(tx, found, min))
@@ -285,7 +286,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly takeBetween = (min: number, max: number) =>
     min === 0 ? this.#takeBetween(min, max) : patiently(this.base.store, this.#takeBetween(min, max))
 
-  #takeBetween(min: number, max: number) {
+  #takeBetween(min: number, wanted: number) {
+    const max = Math.min(wanted, maxBulkItems)
     if ((min === 0 || min === 1) && isBulkCount(max))
       return inSmallSteps(max, (limit) => this.#takeSome("takeBetween", min, limit))
     return inSmallSteps(max, (limit) =>

@@ -75,7 +75,8 @@ export const makeQueue = <S extends Schema.Constraint>(
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
   checkFeatures(`${kind}.make`, options, ["capacity", "migrations", "partitionBy", "timeToLive"])
-  const { capacity, maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
+  const capacity = options.capacity === Infinity ? undefined : options.capacity
+  const { maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
   const label = `queue ${JSON.stringify(name)}`
   if (capacity !== undefined) wholeOption(`The capacity of ${label}`, capacity, 1)
   wholeOption(`maxDeliveries of ${label}`, maxDeliveries, 1)
