@@ -24,6 +24,7 @@ import { Backend } from "@weft/domain/Backend"
 import { Description, forwarding } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { untraced } from "@weft/domain/internal/client"
 import { handlersFor, makeShared } from "./admin/handlers.ts"
 import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
 import { OwnHandles } from "./admin/maps.ts"
@@ -101,7 +102,7 @@ const serversOf = Effect.fnUntraced(function* (
         Layer.provide(handlersFor(shared, identity, { isReadOnly: readOnly, hasLogin }), Layer.succeedContext(stores)),
         RpcSerialization.layerJson
       )
-    )
+    ).pipe(untraced)
     const settings = { disableTracing: true, disableFatalDefects: true }
     return yield* Effect.all({
       post: RpcServer.toHttpEffect(AdminRpcs, settings),

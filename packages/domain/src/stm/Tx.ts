@@ -375,7 +375,7 @@ export const fn: {
   (name: string): Fn<{}>
   <const O extends KnownOptions<Omit<Options, "label">, O>>(name: string, options: O): Fn<O>
 } = (name: string, options?: Omit<Options, "label">): Fn<any> => {
-  const all: Options = { ...options, label: name }
+  const all = { ...options, label: name, recordsError: true as const }
   const store = all.store ?? Store
   return (
     body: (...args: Array<any>) => Generator<any, any, never>,

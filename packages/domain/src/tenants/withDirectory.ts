@@ -3,6 +3,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as LayerMap from "effect/LayerMap"
 import * as Scope from "effect/Scope"
+import { untraced } from "../backend/untraced.ts"
 import { isNoSuchTenant } from "../backend/errors.ts"
 import { wholeOption } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -48,7 +49,7 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
       const stopIfRemoved = (error: StoreError) =>
         isNoSuchTenant(error) ? Effect.andThen(closeWith(error), Effect.logInfo(removedNote)) : Effect.void
       const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(forget, stopIfRemoved(error)))
-      yield* Effect.forkIn(Effect.flatMap(awaitRefusal(store, tenant), onRefusal), scope)
+      yield* Effect.forkIn(Effect.flatMap(untraced(awaitRefusal(store, tenant)), onRefusal), scope)
       yield* Scope.provide(keepWakeUp(wakeUps, { hasWorkers, name, store }), scope)
       return yield* buildLayer(options.layer, name, store, scope)
     })

@@ -15,6 +15,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { monotonicMillis, storeNow } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as RaftNode from "@weft/raft/RaftNode"
+import { untraced } from "@weft/domain/internal/client"
 import { problemsOf } from "../monitoring/problems.ts"
 import type { Cluster, Load, Member, Overview } from "../protocol/operators/AdminRpcs.ts"
 
@@ -29,7 +30,7 @@ export const sampleEachSecond = Effect.fnUntraced(function* (overview: Effect.Ef
     if (Result.isSuccess(result) && past.push(result.success) > maxPast) past.shift()
     return PubSub.publish(samples, result)
   })
-  yield* Effect.forkScoped(Effect.repeat(sample, Schedule.spaced("1 second")))
+  yield* Effect.forkScoped(untraced(Effect.repeat(sample, Schedule.spaced("1 second"))))
   return {
     after: (millis: number) => past.filter(({ atMillis }) => atMillis > millis),
     /** Begins with the last `count` states. */

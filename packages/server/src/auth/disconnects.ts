@@ -13,6 +13,7 @@ import { inBackground } from "@weft/domain/internal"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { untraced } from "@weft/domain/internal/client"
 import { reserved } from "./needs.ts"
 import { onlyOnOwnStore } from "./ownStore.ts"
 
@@ -70,7 +71,7 @@ export const followDisconnects: Effect.Effect<WatchSocket, never, Store | Scope.
     seen = last
     for (const listener of listeners.values()) listener(isEnded)
   })
-  yield* Effect.forkScoped(inBackground(Effect.forever(Effect.retry(next, Schedule.spaced(retryMillis)))))
+  yield* Effect.forkScoped(inBackground(Effect.forever(untraced(Effect.retry(next, Schedule.spaced(retryMillis))))))
   return (socket) => {
     if (socket.destroyed) return () => {}
     const meanwhile: Array<IsEnded> = []

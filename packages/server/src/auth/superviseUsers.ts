@@ -17,6 +17,7 @@ import { endSessionWith, inBackground, onCall } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
+import { untraced } from "@weft/domain/internal/client"
 import { Access } from "./Access.ts"
 import { mayHold } from "./heldNeeds.ts"
 import { isEndUser, noPermissions, type Permissions } from "./needs.ts"
@@ -73,7 +74,7 @@ const enforcePermissions = Effect.flatMap(permissionsOfAll, (all) =>
 )
 
 const always = <A, E>(work: Effect.Effect<A, E, Store>) =>
-  Effect.forkScoped(inBackground(Effect.forever(Effect.retry(work, Schedule.spaced(retryMillis)))))
+  Effect.forkScoped(inBackground(Effect.forever(untraced(Effect.retry(work, Schedule.spaced(retryMillis))))))
 
 /** Runs until the scope ends. */
 export const superviseUsers: Effect.Effect<void, never, Store | Scope.Scope> = Effect.all(

@@ -23,6 +23,7 @@ import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Attempt, Description, IsAudited, type Participant, storeMillis } from "@weft/domain/internal"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { untraced } from "@weft/domain/internal/client"
 import { Caller } from "./Caller.ts"
 import { audit, type Commit } from "./Permissions.ts"
 import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
@@ -32,7 +33,9 @@ const { base } = Description.of(audit)!
 /** Registers the schema of the records in a store, and returns its number. Removes old records until the scope ends. */
 export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> = Effect.gen(function* () {
   // Reading the oldest record removes those that have expired.
-  yield* Effect.forkScoped(Effect.repeat(Effect.ignore(audit.values({ limit: 1 })), Schedule.spaced("1 hour")))
+  yield* Effect.forkScoped(
+    Effect.repeat(Effect.ignore(untraced(audit.values({ limit: 1 }))), Schedule.spaced("1 hour"))
+  )
   return yield* base.operation("audit", (tx) => base.values.registerSchema(tx))
 })
 

@@ -105,7 +105,7 @@ describe.each(["weft", "ws"])("over %s", (scheme) => {
       expect(traceId).toBe(named("request").traceId)
       expect(spans.find((span) => span.spanId === spanId)?.name).toBe("signUp.call")
       expect(spans.filter((span) => span.traceId === traceId && span.name.includes("signUp"))).toHaveLength(
-        traces ? 2 : 1
+        traces ? 3 : 2
       )
     }).pipe(Effect.provide(connect(scheme, { traces })), Effect.withTracer(tracer), run)
   })

@@ -14,6 +14,7 @@ import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import * as SubscriptionRef from "effect/SubscriptionRef"
+import { untraced } from "../../backend/untraced.ts"
 import { invalidInput, isStoreFailure } from "../../backend/errors.ts"
 import { millisOption } from "../../backend/input/durations.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -153,7 +154,7 @@ export const make = <A, R, Id = Store>(
     }
     // The view retries after every failure, because any may be temporary. That includes a value that only a newer
     // version of the application can read, and an exception in `read`.
-    const reported = Effect.tapError(Effect.mapError(Effect.sandbox(refresh), errorOf), report)
+    const reported = Effect.tapError(Effect.mapError(untraced(Effect.sandbox(refresh)), errorOf), report)
     yield* Effect.forkScoped(Effect.catch(Effect.forever(engine.outages.retry(reported, () => true)), report))
     const unlessFailed = Effect.suspend(() =>
       failure?.isOutage === false ? Effect.fail(failure) : Effect.succeed(computed.value)

@@ -29,6 +29,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Latch from "effect/Latch"
 import * as Scope from "effect/Scope"
+import { untraced, untracedContext } from "../../backend/untraced.ts"
 import { sharedByCopies, otherVersion, weftVersion } from "../../backend/copies.ts"
 import { unavailable } from "../../backend/errors.ts"
 import { IsPatient } from "../../backend/Outages.ts"
@@ -214,10 +215,10 @@ const keepOpen = <Id>(
     })
     // With `HolderSessions`, a heartbeat stops waiting for the outcome of its commit once the session has ended.
     const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [session])
-    yield* Effect.forkScoped(inBackground(heartbeats))
+    yield* Effect.forkScoped(untraced(inBackground(heartbeats)))
     yield* Effect.addFinalizer(() => Effect.sync(() => session.stop()))
     yield* watchOf(engine, store).during(id, leaseMillis)
-    yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
+    yield* Effect.forkScoped(untraced(inBackground(closeInNewEpoch(store, engine, session))))
     return session
   })
 
@@ -538,6 +539,6 @@ const openShared = <Id>(
     )
   )
   // The cast is right: the caller's context has the store, and nothing else is required.
-  engine.fork(Effect.provideContext(open, withDefaultPolicy(context) as Context.Context<Id>))
+  engine.fork(Effect.provideContext(open, untracedContext(withDefaultPolicy(context)) as Context.Context<Id>))
   return Deferred.await(result)
 }

@@ -13,6 +13,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Workflow from "effect/workflow/Workflow"
+import { untraced } from "../../backend/untraced.ts"
 import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { AfterCommit, checkAfterCommit, clockEntity } from "../../stm/interop/cluster.ts"
@@ -127,6 +128,9 @@ export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.S
 
 const transactional = (storage: Storage, store: Store.Shape): Storage => ({
   ...storage,
+  // Effect polls these.
+  unprocessedMessages: (...args) => untraced(storage.unprocessedMessages(...args)),
+  repliesFor: (requests) => untraced(storage.repliesFor(requests)),
   saveRequest: (message) =>
     CurrentSaved.use((saved) => {
       if (message.envelope.address.entityType === clockEntity) saved?.timers.push(storage.saveRequest(message))

@@ -17,6 +17,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { tracedCall } from "../client/storeSpans.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range, ReadReply, ReadRequest, Write } from "../../core/commits/Commit.ts"
@@ -132,7 +133,9 @@ export class SharedPriority {
   /** Reads the priority cells, and removes those that are overdue. The same call has the reads of `request`. */
   readCells(request: ReadRequest = noReads): Effect.Effect<ReadReply, StoreError> {
     const before = this.lastReadVersion
-    return Effect.tap(this.engine.backend.read({ ...request, ranges: [this.cells, ...request.ranges] }), (reply) => {
+    const { backend } = this.engine
+    const read = backend.read({ ...request, ranges: [this.cells, ...request.ranges] })
+    return Effect.tap(tracedCall(read, backend, "read"), (reply) => {
       // The response to a later call has come first.
       if (this.lastReadVersion > Math.max(before, reply.version)) return Effect.void
       this.lastReadVersion = reply.version

@@ -1,6 +1,7 @@
 /** Lets the operations that wait by their nature, such as a take, also wait for the end of an outage (`Outages.ts`). */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
+import { untraced } from "../../backend/untraced.ts"
 import { isNoSuchTenant, isOutage } from "../../backend/errors.ts"
 import { asPatient, type Retries } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -33,7 +34,7 @@ export const despiteErrors = <R, Id>(
       isOver(error)
         ? Effect.void
         : Effect.logError(`${subject} can't use the store, and try again in 10 seconds. ${error.message}`)
-    const logged = Effect.tapError(engine.outages.retry(self, isOutage), log)
+    const logged = Effect.tapError(engine.outages.retry(untraced(self), isOutage), log)
     return Effect.ignore(Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), until: isOver }))
   })
 

@@ -11,6 +11,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { tracedRead } from "../client/storeSpans.ts"
 import type { ReadReply, ReadRequest } from "../../backend/Backend.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
@@ -147,7 +148,9 @@ export class Fetcher {
   private request({ snapshot, transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
     const isFirst = transaction.roundTrips++ === 0
     snapshot.requestMillis = monotonicMillis(this.engine.clock)
-    return isFirst ? this.inStep.read(transaction, request) : this.engine.backend.read(request)
+    const { backend } = this.engine
+    const read = isFirst ? this.inStep.read(transaction, request) : backend.read(request)
+    return tracedRead(backend, transaction, request, read)
   }
 
   /**

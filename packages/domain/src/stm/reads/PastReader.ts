@@ -6,6 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
+import { tracedRead } from "../client/storeSpans.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
@@ -296,8 +297,9 @@ export class PastReader implements HeldReads {
   }
 
   private request(reads: Reads): Effect.Effect<ReadReply, StoreError> {
-    this.attempt.transaction.roundTrips++
-    return Effect.map(this.engine.backend.read(concat(reads, this.droppedFromCache())), (reply) => {
+    const { transaction } = this.attempt
+    transaction.roundTrips++
+    return Effect.map(tracedRead(this.engine.backend, transaction, concat(reads, this.droppedFromCache())), (reply) => {
       const { cells, ranges, version } = reply
       this.groupCommit.noticeVersion(version)
       return { version, cells: cells.slice(0, reads.keys.length), ranges: ranges.slice(0, reads.ranges.length) }

@@ -10,7 +10,7 @@ import { IsPatient } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import { noteStoreUser } from "../interop/sharedWork.ts"
-import { isTraced } from "../interop/spans.ts"
+import { isTraced, withRedactedSpan } from "../interop/spans.ts"
 import { CountedCall, countFailure, tallyOf } from "../reports/CountedCall.ts"
 import { eventually, hasTakenEffect } from "./eventually.ts"
 import { LockCheck } from "../fences/LockCheck.ts"
@@ -62,7 +62,8 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       const { label } = options
       // Without a tracer no span is made, because a span costs more than a transaction in memory.
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
-      return Effect.withSpan(startLazily(self, engine, options), label, { attributes: { "weft.store": store.key } })
+      const withSpan: typeof withRedactedSpan = options.recordsError === true ? Effect.withSpan : withRedactedSpan
+      return withSpan(startLazily(self, engine, options), label, { attributes: { "weft.store": store.key } })
     }
     if (attempt.engine !== engine)
       return inOtherEngine(

@@ -13,6 +13,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
+import { tracedCall } from "../client/storeSpans.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { refusedError } from "../../backend/refusedError.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -194,7 +195,7 @@ export class ExternalCommit {
     return Effect.gen({ self: this }, function* () {
       if (this.isAbandoned) return yield* Effect.interrupt
       this.sentId = id
-      const exit = yield* this.awaitResponse(sent)
+      const exit = yield* this.awaitResponse(tracedCall(sent, this.engine.backend, "commit"))
       if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
       if (id === undefined) return yield* Effect.failCause(exit.cause)
       const outcome = yield* this.outcomeOf(id)

@@ -23,7 +23,7 @@ const collecting = () => {
 for (const setup of setups) {
   describe(`spans and metrics, ${setup.name}`, () => {
     it("a labelled transaction is a span with the number of its attempts", async () => {
-      const { spans, tracer } = collecting()
+      const { spans: all, tracer } = collecting()
       const increment = Tx.fn("increment")(function* () {
         const n = yield* raw.get("n")
         yield* Effect.yieldNow
@@ -35,6 +35,7 @@ for (const setup of setups) {
           Effect.provide(setup.layer())
         )
       )
+      const spans = all.filter(({ kind }) => kind !== "client")
       expect(spans.map((span) => span.name)).toEqual(["increment", "increment"])
       expect(spans.map((span) => span.attributes.get("weft.attempts")).sort()).toEqual([1, 2])
       expect(spans[0]!.attributes.get("weft.store")).toBe("@weft/Store/default")

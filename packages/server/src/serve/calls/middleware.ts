@@ -11,6 +11,7 @@ import type { RequestId } from "effect/rpc/RpcMessage"
 import { type WithPermit, IsYielding, OnWait } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { untraced } from "@weft/domain/internal/client"
 import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { needsOf, permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { refusals } from "../../auth/refusals.ts"
@@ -195,7 +196,8 @@ export const guards = (limits: WorkLimits): Guards => {
           order === undefined || (target?.watchOf !== undefined && !order.isMutation)
             ? guarded(payload, call)
             : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
-        return remoteParentSpan === undefined ? handled : inTraceOf(remoteParentSpan, handled)
+        if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, handled)
+        return lane === "upkeep" ? untraced(handled) : handled
       }
     },
     stream: (name, target, handler) => (payload, call) => {

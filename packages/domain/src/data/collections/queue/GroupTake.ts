@@ -15,6 +15,9 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import { isTraced } from "../../../stm/interop/spans.ts"
+import { forkSpan, tracedCall } from "../../../stm/client/storeSpans.ts"
 import { weftVersion } from "../../../backend/copies.ts"
 import { isTooLarge } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -94,8 +97,13 @@ export class GroupTake<A> {
   /** Takes one item. The returned effect has state, so it must run only once, in one fiber. */
   take(source: Source<A>): Effect.Effect<A, StoreError, any> {
     let isFirst = false
-    const taking = Effect.suspend((): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
+    let spanEnd: Latch.Latch | undefined
+    const taking = Effect.withFiber((fiber): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
       if (this.isTaking) {
+        if (isTraced(fiber)) {
+          spanEnd = Latch.makeUnsafe()
+          forkSpan(fiber.context, tracedCall(spanEnd.await, this.shape.engine.backend, "take"))
+        }
         const queued = this.waitInQueue(source)
         return Effect.flatMap(source.restore?.(queued) ?? queued, (result) => {
           if (result !== "first") return Exit.succeed(result)
@@ -109,6 +117,7 @@ export class GroupTake<A> {
     // The handler is installed before this fiber can become the first. However the fiber ends, the next fiber then gets
     // its place.
     const ended = Effect.onExitPrimitive(taking, (exit) => {
+      spanEnd?.openUnsafe()
       if (isFirst) this.handleExit(exit, source)
       return undefined
     })

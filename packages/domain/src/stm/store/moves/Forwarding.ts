@@ -250,6 +250,7 @@ const readCacheOf = (where: Whereabouts): ReadCache => {
     },
     cell: (key) => (cache() === undefined ? "unknown" : cache()!.cell(key)),
     range: (range) => cache()?.range(range),
+    read: (request) => cache()?.read?.(request),
     confirmations: () => cache()?.confirmations?.() ?? 0,
     recentKeys: (from, to, channels, cells) => cache()?.recentKeys?.(from, to, channels, cells) ?? [],
     willHear: (channels) => cache()?.willHear?.(channels) ?? true,

@@ -10,6 +10,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { untraced } from "../../../backend/untraced.ts"
 import { isNoSuchTenant } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 
@@ -63,5 +64,5 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
     if (isNoSuchTenant(error) || error.reason._tag === "Closed") return Effect.never
     return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${error.message}`)
   })
-  yield* Effect.forkScoped(detach(Effect.forever(despiteErrors)))
+  yield* Effect.forkScoped(detach(untraced(Effect.forever(despiteErrors))))
 })

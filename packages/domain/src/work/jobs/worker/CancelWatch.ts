@@ -6,6 +6,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import { untraced } from "../../../backend/untraced.ts"
 import { inBackground } from "../../../backend/time/timers.ts"
 import type { Session } from "../../../data/sessions/sessionContext.ts"
 import { type Cancellations, runName } from "../stored/Cancellations.ts"
@@ -64,7 +65,7 @@ class SessionWatch<S extends AnySession> {
     if (!this.isRunning) {
       this.isRunning = true
       // The cast is right, because the context of a handler has the store.
-      Effect.runForkWith(fiber.context)(this.whileRuns as Effect.Effect<void>)
+      Effect.runForkWith(fiber.context)(untraced(this.whileRuns as Effect.Effect<void>))
     }
     return true
   }

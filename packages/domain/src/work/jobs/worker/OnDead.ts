@@ -10,6 +10,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Semaphore from "effect/Semaphore"
+import { untraced } from "../../../backend/untraced.ts"
 import { isOutage } from "../../../backend/errors.ts"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -152,7 +153,7 @@ export class OnDead<A> {
   during<B, E, R>(self: Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
     const run = Effect.interruptible(outsideTransactions(despiteOutages(this.base.store, this.run, isOutage)))
     const withLastStep = Effect.tapCause(self, () => Effect.ignore(this.step))
-    return Effect.acquireUseRelease(Effect.forkChild(run), () => withLastStep, Fiber.interrupt)
+    return Effect.acquireUseRelease(Effect.forkChild(untraced(run)), () => withLastStep, Fiber.interrupt)
   }
 
   /**
@@ -161,7 +162,7 @@ export class OnDead<A> {
    * it.
    */
   stepAfter(tx: TxView): void {
-    const started = Effect.forkDetach(Effect.ignore(this.step))
+    const started = Effect.forkDetach(untraced(Effect.ignore(this.step)))
     // The cast is right, because a hook has the services of its transaction.
     tx.onCommit({ effect: started as Effect.Effect<unknown> })
   }
