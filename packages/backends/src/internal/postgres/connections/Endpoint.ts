@@ -196,12 +196,14 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     // Connections for calls are multiplexed, because only then does the driver send a statement before the response to
     // the last one (`Behind` in `Server.ts`). The listening connection has no need for that.
     const multiplex = listenerName === undefined
-    const made = yield* pg.make({
+    const make = pg.make({
       ...config,
       applicationName: listenerName ?? config.applicationName,
       multiplex,
       stream
     })
+    // Connecting is background work. And a server without TLS refuses the first attempt, which would show as an error.
+    const made = yield* Effect.withTracerEnabled(make, false)
     // `pin` reserves the driver's connection for the listener, for as long as the scope is open.
     const driver: PgConnection.PgConnection = listenerName === undefined ? made : yield* made.pin
     const { socket, tag, watched }: WatchedSocket = opened!
