@@ -104,7 +104,7 @@ export class GroupTake<A> {
           spanEnd = Latch.makeUnsafe()
           forkSpan(fiber.context, tracedCall(spanEnd.await, this.shape.engine.backend, "take"))
         }
-        const queued = this.waitInQueue(source)
+        const queued = this.waitInQueue(source, () => void (this.isTaking = isFirst = true))
         return Effect.flatMap(source.restore?.(queued) ?? queued, (result) => {
           if (result !== "first") return Exit.succeed(result)
           isFirst = true
@@ -124,8 +124,13 @@ export class GroupTake<A> {
     return Effect.map(ended, (items) => items[0]!)
   }
 
-  private waitInQueue(source: Source<A>): Effect.Effect<TakeResult<A>> {
+  private waitInQueue(source: Source<A>, becomeFirst: () => void): Effect.Effect<TakeResult<A>> {
     return Effect.callback((resume) => {
+      // The fiber may have yielded since it found the group. If that has ended meanwhile, nothing would wake it.
+      if (!this.isTaking) {
+        becomeFirst()
+        return resume(Exit.succeed("first"))
+      }
       let given: TakeResult<A> | undefined
       const position = this.waiting.push((result) => resume(Exit.succeed((given = result))))
       return Effect.suspend(() => {
