@@ -6,6 +6,8 @@
  * - ```` ```ts run postgres ````: run with `DATABASE_URL`, the address of an empty database.
  * - ```` ```ts continues ````: compiled together with the previous blocks.
  * - ```` ```ts sketch ````: ignored.
+ *
+ * A block whose first line is a name such as `// shop.mts` becomes that file, so other blocks can import it.
  */
 
 export interface Block {

@@ -12,18 +12,19 @@ import type { Block } from "./blocks.ts"
 const RUN_SECONDS_MAX = 150
 
 const nameOf = (block: Block): string =>
+  /^\n*\/\/ (\w+\.mts)\n/.exec(block.code)?.[1] ??
   `${block.document.replaceAll("/", "__").replace(/\.(md|ts)$/, "")}__${block.line}.ts`
 
-/** Writes each block to its own file. An empty export makes it a module even without imports. */
+/** Writes each block to its own file, and throws if two share a name. An empty export makes each one a module. */
 export const write = (blocks: ReadonlyArray<Block>, folder: string): void => {
   rmSync(folder, { recursive: true, force: true })
   mkdirSync(folder, { recursive: true })
-  for (const block of blocks) writeFileSync(join(folder, nameOf(block)), `${block.code}\nexport {}\n`)
+  for (const block of blocks) writeFileSync(join(folder, nameOf(block)), `${block.code}\nexport {}\n`, { flag: "wx" })
   const base = relative(folder, join(root, "tsconfig.base.json")).replaceAll("\\", "/")
   const options = { noEmit: true, typeRoots: [join(root, "node_modules", "@types")] }
   writeFileSync(
     join(folder, "tsconfig.json"),
-    JSON.stringify({ extends: base, compilerOptions: options, include: ["*.ts"] }, null, 2)
+    JSON.stringify({ extends: base, compilerOptions: options, include: ["*.ts", "*.mts"] }, null, 2)
   )
   writeFileSync(join(folder, "package.json"), `{ "type": "module", "private": true }\n`)
 }

@@ -18,7 +18,7 @@ const placeIn = (name: string, path: string): string => {
 
 /** Copies the documentation to the package in `to`. A link to a file that it lacks, such as a test, becomes text. */
 export const stageDocs = (name: string, to: string): void => {
-  // The guide "Your first service" shows only parts of these files.
+  // The guide "An HTTP service" shows only parts of these files.
   const example = "apps/billing/{README.md,src/*.ts,test/*.ts,web/*}"
   const paths = pathsOf(
     ["{README,CHANGELOG,CONTRIBUTING,SECURITY}.md", "packages/*/README.md", "docs/**", "deploy/**", example],

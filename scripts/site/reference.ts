@@ -22,8 +22,8 @@ const withHeadingsForNames = (page: string): string =>
 const parts =
   /^((Type )?Parameters|Returns|Examples?|\w+ Signature|Type Declaration|Inherited from|Overrides|Extends|Extended by|Implements|Properties|Methods|Accessors|Constructors?|Throws|See)$/
 
-/** The modules that the short path of the guide imports, by subject. The reference begins with them. */
-const shortPath: Readonly<Record<string, ReadonlyArray<string>>> = {
+/** The modules that most applications import, by subject. The reference begins with them. */
+const mainModules: Readonly<Record<string, ReadonlyArray<string>>> = {
   Transactions: ["domain/Store", "domain/Tx"],
   Data: ["domain/DMap", "domain/DCounter", "domain/DRef", "domain/Migrations"],
   Stores: ["backends/Backends", "backends/FileBackend", "backends/PostgresBackend"],
@@ -36,10 +36,10 @@ const shortPath: Readonly<Record<string, ReadonlyArray<string>>> = {
 const linkTo = (module: string): string => `[\`${module.split("/").at(-1)}\`](@weft/${module}.md)`
 
 /** Puts the list of these modules where `tools/reference.md` marks its place. */
-const withShortPath = (page: string): string =>
+const withMainModules = (page: string): string =>
   page.replace(
-    "<!-- short path -->",
-    Object.entries(shortPath)
+    "<!-- main modules -->",
+    Object.entries(mainModules)
       .map(([subject, modules]) => `- **${subject}**: ${modules.map(linkTo).join(", ")}`)
       .join("\n")
   )
@@ -63,6 +63,6 @@ export const referencePages = (work: string): ReadonlyArray<Source> => {
     .toSorted()
     .map((path) => ({
       path: `reference/${slashed(path)}`,
-      text: withShortPath(withHeadingsForNames(readFileSync(join(out, path), "utf8")))
+      text: withMainModules(withHeadingsForNames(readFileSync(join(out, path), "utf8")))
     }))
 }

@@ -2,9 +2,14 @@
  * Checks the documents: every TypeScript block compiles, blocks marked `run` print what they say, and every link finds
  * its file. The examples in docstrings are such blocks, too.
  */
+import { spawn } from "node:child_process"
+import { once } from "node:events"
 import { existsSync, rmSync } from "node:fs"
+import { connect } from "node:net"
 import { dirname, join } from "node:path"
-import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
+import { afterAll, assert, beforeAll, describe, expect, it } from "@effect/vitest"
+import { hangMillis } from "@weft/domain/test/patience"
+import { freePort } from "../../packages/backends/test/services/kit.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { startPostgres } from "../../packages/backends/test/services/postgres.ts"
 import { type Block, blocksOf, linksOf } from "../../scripts/docs/blocks.ts"
@@ -197,6 +202,28 @@ describe.skipIf(blocks.length === 0)("documents", () => {
         assert.deepStrictEqual(printed.get(block), block.expected))
     }
   })
+})
+
+it("the shop of rpc.md runs as a server, a worker and a client", async ({ onTestFinished }) => {
+  const port = await freePort()
+  const files = blocks
+    .filter(({ document }) => document === "docs/guide/rpc.md")
+    .map((block) => ({ ...block, code: block.code.replaceAll("7411", String(port)) }))
+  write(files, fixtureFolder)
+  const env = { ...process.env, WEFT_STORE: "file:shop.weft" }
+  for (const file of ["server.mts", "worker.mts"]) {
+    const child = spawn(process.execPath, [file], { cwd: fixtureFolder, env, stdio: "inherit" })
+    const closed = once(child, "close")
+    onTestFinished(async () => {
+      child.kill()
+      await closed
+    })
+  }
+  // A client that starts first logs a warning.
+  const probe = () => once(connect(port, "127.0.0.1").end().resume(), "close")
+  await expect.poll(probe, { timeout: hangMillis }).toBeDefined()
+  const client = files.at(-1)!
+  assert.deepStrictEqual(run(client, fixtureFolder), { exitCode: 0, printed: client.expected, errors: "" })
 })
 
 describe("docstrings", () => {

@@ -35,10 +35,10 @@ it("the navigation has every page of the guide and the manual, and a new one is 
   ])
 })
 
-it("the short path has at most ten pages and 15,000 words, and each page leads to the next", () => {
+it("Getting started has at most five pages and 5,000 words, and each page leads to the next", () => {
   const path = contents.guide[0]!.items.map(({ link }) => pages.find((page) => `/${page.path}` === link)!)
-  expect(path.length).toBeLessThanOrEqual(10)
-  expect(path.flatMap(({ text }) => text.split(/\s+/)).length).toBeLessThanOrEqual(15_000)
+  expect(path.length).toBeLessThanOrEqual(5)
+  expect(path.flatMap(({ text }) => text.split(/\s+/)).length).toBeLessThanOrEqual(5000)
   const next = path.map(({ text }) => `guide/${/\nNext: \[.+?\]\((.+?)\).*\n$/.exec(text)?.[1]}`)
   expect(next.slice(0, -1)).toEqual(path.slice(1).map((page) => page.path))
 })
@@ -46,7 +46,7 @@ it("the short path has at most ten pages and 15,000 words, and each page leads t
 it("llms.txt has the ten rules, and the pages of the guide and the manual", () => {
   const text = llmsTxt(contents, pages)
   expect(text.match(/^\d+\. \*\*/gm)).toHaveLength(10)
-  expect(text).toContain("## The short path\n\n- [Install](guide/install.md)\n")
+  expect(text).toContain("## Getting started\n\n- [Install](guide/install.md)\n")
   expect(text).toContain("- [Deployment](operations/deployment.md)\n")
 })
 

@@ -71,7 +71,7 @@ export const dashboardCommand = (store: string): string =>
 
 export const nextSteps = [
   "Next:",
-  "  docs/guide/README.md             the guide: ten short pages to begin with",
+  "  docs/guide/README.md             the guide: five short pages to begin with",
   "  npm start -- --full              index all of Effect (30 MB, about a minute)",
   "  npm start -- DIRECTORY           index your own files; --help has more"
 ].join("\n")

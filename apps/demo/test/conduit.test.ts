@@ -137,7 +137,9 @@ it("the feed and page 50 of each list decode only the articles that they show", 
 
 it("the guide quotes the example", () => {
   const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8")
-  const quotes = [...read("../../../docs/guide/modelling.md").matchAll(/```ts sketch\n\/\/ (.+)\n([^]+?)\n```/g)]
+  const quotes = [
+    ...read("../../../docs/guide/modelling-in-depth.md").matchAll(/```ts sketch\n\/\/ (.+)\n([^]+?)\n```/g)
+  ]
   expect(quotes).not.toHaveLength(0)
   for (const [, file, code] of quotes) expect(read(`../examples/conduit/${file}`)).toContain(code)
 })

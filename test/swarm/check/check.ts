@@ -70,7 +70,7 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
   const circumstances = {
     mayRequeue:
       hasOutages(plan) ||
-      // An allotment returns its items if the codec waits there for the first time (docs/guide/modelling.md).
+      // An allotment returns its items if the codec waits there for the first time (see modelling-in-depth.md).
       plan.schemas.value === "sometimesWaits" ||
       hasEvent(plan, "deploy", "drop") ||
       plan.calls.some(({ modifiers }) => modifiers.includes("interrupt")),

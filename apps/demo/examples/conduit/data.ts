@@ -1,4 +1,4 @@
-/** What Conduit stores. `docs/guide/modelling.md` explains the patterns. */
+/** What Conduit stores. `docs/guide/modelling-in-depth.md` explains the patterns. */
 import { Schema } from "effect"
 import { Model } from "effect/schema"
 import { DCounter, DMap } from "@weft/domain"

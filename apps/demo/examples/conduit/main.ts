@@ -1,5 +1,6 @@
 /**
- * Conduit, the blog of the RealWorld project, with Weft as its only database. `docs/guide/modelling.md` quotes it.
+ * Conduit, the blog of the RealWorld project, with Weft as its only database.
+ * `docs/guide/modelling-in-depth.md` quotes it.
  *
  * Run it with `node apps/demo/examples/conduit/main.ts`. It reads `PORT` and `WEFT_STORE`.
  */

@@ -120,8 +120,8 @@ const processTerm = (word, field) => {
 const boostDocument = (id) => {
   // These pages name nearly everything, but only to translate or to list it.
   if (/\/(from-python|from-bullmq|comparison|first-service)\.|\/#|#promises/.test(id)) return 0.6
-  // The short path has the common cases.
-  if (/\/guide\/(transactions|modelling|hot-keys|migrations|stores|rpc|locks|jobs)\./.test(id)) return 1.15
+  // These pages have the common cases.
+  if (/\/guide\/(transactions|modelling(-in-depth)?|hot-keys|migrations|stores|rpc|locks|jobs)\./.test(id)) return 1.15
   return /\/(guide|operations)\//.test(id) ? 1 : 0.35
 }
 
