@@ -21,11 +21,22 @@ export const readLines = (): ReadonlyArray<Line> =>
 const WIDE = 1.2
 
 /** The median of a ratio, or its range if the runs differ much. */
-const ratio = (figure: Figure | null | undefined): string => {
-  if (!figure) return ""
+const summaryOf = (figure: Figure | null | undefined): ReadonlyArray<number> => {
+  if (!figure) return []
   const { max, median, min } = figure
-  const shown = max > WIDE * min ? [min, max] : [median]
-  return shown.map((each) => `${each >= 10 ? number(each) : each.toPrecision(2)}x`).join(" to ")
+  return max > WIDE * min ? [min, max] : [median]
+}
+
+const times = (factor: number): string => `${factor >= 10 ? number(factor) : factor.toPrecision(2)}x`
+
+const ratio = (figure: Figure | null | undefined): string => summaryOf(figure).map(times).join(" to ")
+
+/** Says "2.0x slower" for a speed of 0.5. */
+const inWords = (speeds: ReadonlyArray<number>): string => {
+  const isSlower = speeds.some((speed) => speed < 1)
+  if (isSlower && speeds.some((speed) => speed >= 1)) return speeds.map((speed) => inWords([speed])).join(" to ")
+  const factors = (isSlower ? speeds.map((speed) => 1 / speed).toReversed() : speeds).map(times).join(" to ")
+  return factors === "1.0x" ? "on par" : `${factors} ${isSlower ? "slower" : "faster"}`
 }
 
 /** The details that the table shows. `latest.jsonl` has all. */
@@ -58,9 +69,9 @@ export const withSummary = (document: string, rows: ReadonlyArray<Row>, lines: R
     const found = workloads.flatMap((workload) => find(lines, benchmark, workload) ?? [])
     return found.length === workloads.length ? [{ text, found }] : []
   })
-  const speeds = (found: ReadonlyArray<Line>) => found.map(({ ratioPeer }) => ratio(ratioPeer))
+  const speeds = (found: ReadonlyArray<Line>) => found.map(({ ratioPeer }) => inWords(summaryOf(ratioPeer)))
   const days = filled.flatMap(({ found }) => found.map(({ measured }) => measured)).sort()
-  const table = `| work | Weft on | beside | Weft's speed |
+  const table = `| workload | store | compared with | Weft is |
 | --- | --- | --- | --- |
 ${filled.map(({ found, text }) => `| ${[...text, speeds(found).join("; ")].join(" | ")} |`).join("\n")}
 

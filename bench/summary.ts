@@ -6,8 +6,6 @@ export interface Row {
   readonly text: readonly [string, string, string]
   readonly benchmark: string
   readonly workloads: ReadonlyArray<string>
-  /** The guide has all rows. The README has those of what it begins with, wins and losses alike. */
-  readonly isInReadme?: true
 }
 
 const row = (text: Row["text"], benchmark: string, ...workloads: ReadonlyArray<string>): Row => ({
@@ -16,100 +14,84 @@ const row = (text: Row["text"], benchmark: string, ...workloads: ReadonlyArray<s
   workloads
 })
 
-const inReadme = (shown: Row): Row => ({ ...shown, isInReadme: true })
-
 const orders = (work: string, store: string, workload: string): Row =>
   row(
-    [work, store, "SQL by hand: `READ COMMITTED` with row locks; `SERIALIZABLE`"],
+    [work, store, "plain SQL: `READ COMMITTED` with row locks; `SERIALIZABLE`"],
     "orders",
     ...["READ COMMITTED", "SERIALIZABLE"].map((isolation) => `${workload}, beside ${isolation}`)
   )
 
 const quiet = (work: string, peer: string, workload: string, counts = [16, 64]): Row =>
   row(
-    [`quiet processes ${work}, with a sync of 5 ms: ${counts.join("; ")} of them`, "PostgreSQL", peer],
+    [`${work}, 5 ms fsync: ${counts.join("; ")} quiet processes`, "PostgreSQL", peer],
     "quiet-clients",
     ...counts.map((clients) => `${workload}, ${clients} clients`)
   )
 
 const mutex = (store: string, system: string): Row =>
-  row(["locks: 4 processes share a mutex", store, "a list in Redis, with `BLMOVE`"], "hand-overs", `${system}, a mutex`)
+  row(["locks: 4 processes share a mutex", store, "a Redis list with `BLMOVE`"], "hand-overs", `${system}, a mutex`)
 
 const idle = (store: string, peer: string): Row =>
   row(
-    ["100 idle tenants, each with a worker: their CPU time", store, peer],
+    ["100 idle tenants, each with a worker: CPU time", store, peer],
     "idle-tenants",
     `${store}, 100 tenants: CPU time in a second`
   )
 
-const rowLocks = "SQL by hand, with row locks"
+const rowLocks = "plain SQL with row locks"
 
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
-  inReadme(
-    row(
-      ["transactions: a transfer; a get; a set", "memory", "`Effect.tx`"],
-      "embedded",
-      ...["transfer", "get", "set"].map((work) => `memory, ${work}`)
-    )
+  row(
+    ["transactions: a transfer; a get; a set", "memory", "`Effect.tx`"],
+    "embedded",
+    ...["transfer", "get", "set"].map((work) => `memory, ${work}`)
   ),
   row(["16 fibers share a mutex", "memory", "`TxReentrantLock`"], "embedded", "memory, mutex, 16 callers"),
-  inReadme(
-    row(
-      ["transactions: transfers by 1 caller; by 64", "a file", "SQLite by hand"],
-      "embedded",
-      "a file, transfer",
-      "a file, transfer, 64 callers"
-    )
+  row(
+    ["transactions: transfers by 1 caller; by 64", "a file", "plain SQLite"],
+    "embedded",
+    "a file, transfer",
+    "a file, transfer, 64 callers"
   ),
-  inReadme(
-    row(
-      ["typed RPC: 64 callers get; set", "a served file", "`effect/rpc`, without order or deduplication"],
-      "embedded",
-      ...["get", "set"].map((work) => `typed calls, ${work}, 64 callers`)
-    )
+  row(
+    ["typed RPC: 64 callers get; set", "a served file", "`effect/rpc`, without ordering or deduplication"],
+    "embedded",
+    ...["get", "set"].map((work) => `typed calls, ${work}, 64 callers`)
   ),
-  inReadme(
-    row(
-      ["transactions: 4 processes transfer among 100,000 accounts", "PostgreSQL", rowLocks],
-      "transfers",
-      `Weft on PostgreSQL, ${far}, many accounts`
-    )
+  row(
+    ["transactions: 4 processes transfer among 100,000 accounts", "PostgreSQL", rowLocks],
+    "transfers",
+    `Weft on PostgreSQL, ${far}, many accounts`
   ),
-  inReadme(
-    row(
-      ["transactions: 4 processes transfer between 10 accounts", "PostgreSQL", rowLocks],
-      "transfers",
-      `Weft on PostgreSQL, ${far}, transactions`
-    )
+  row(
+    ["transactions: 4 processes transfer between 10 accounts", "PostgreSQL", rowLocks],
+    "transfers",
+    `Weft on PostgreSQL, ${far}, transactions`
   ),
-  inReadme(orders("transactions: orders of 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`)),
-  inReadme(orders("the same with 64 callers instead of 16", "PostgreSQL", `Weft on PostgreSQL, ${far}, 64 callers`)),
-  orders("orders, 4 processes that have just started", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, cold`),
+  orders("transactions: orders, 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`),
+  orders("the same with 64 callers instead of 16", "PostgreSQL", `Weft on PostgreSQL, ${far}, 64 callers`),
+  orders("orders, 4 cold processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, cold`),
   orders("orders, 4 warm processes", "Redis", `Redis, ${far}, plain, warm`),
-  orders("orders, 4 processes that have just started", "Redis", `Redis, ${far}, plain, cold`),
+  orders("orders, 4 cold processes", "Redis", `Redis, ${far}, plain, cold`),
   orders("the same with counters for sums", "Redis", `Redis, ${far}, tuned, cold`),
-  orders("orders, as functions of a server", "its server", `served, ${far}, functions`),
-  inReadme(row(["a burst of 600 on a hot key: the p99", "PostgreSQL", rowLocks], "burst", "600 at once, 3 processes")),
-  inReadme(mutex("Redis", "Redis")),
-  inReadme(mutex("PostgreSQL", "Weft on PostgreSQL")),
-  inReadme(
-    row(["Raft: 64 commands in flight, in memory", "3 nodes", "PySyncObj"], "raft-throughput", "10 bytes, 64 in flight")
+  orders("orders, as server functions", "a Weft server", `served, ${far}, functions`),
+  row(["a burst of 600 on a hot key: p99 latency", "PostgreSQL", rowLocks], "burst", "600 at once, 3 processes"),
+  mutex("Redis", "Redis"),
+  mutex("PostgreSQL", "Weft on PostgreSQL"),
+  row(["Raft: 64 commands in flight, in memory", "3 nodes", "PySyncObj"], "raft-throughput", "10 bytes, 64 in flight"),
+  row(
+    ["Raft: durable commands, one at a time; 64 in flight", "3 nodes", "etcd"],
+    "raft-durable",
+    ...[1, 64].map((count) => `100 bytes, ${count} in flight`)
   ),
-  inReadme(
-    row(
-      ["Raft: durable commands, one at a time; 64 in flight", "3 nodes", "etcd"],
-      "raft-durable",
-      ...[1, 64].map((count) => `100 bytes, ${count} in flight`)
-    )
-  ),
-  inReadme(idle("PostgreSQL", "pg-boss, with `LISTEN`")),
-  inReadme(idle("Redis", "BullMQ")),
+  idle("PostgreSQL", "pg-boss, with `LISTEN`"),
+  idle("Redis", "BullMQ"),
   quiet("add jobs", "pg-boss", "add a job"),
-  quiet("update entries", "SQL by hand", "an update"),
-  quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job", [16]),
-  quiet("do that by `PostgresTx`", "pg-boss", "a row and a job by PostgresTx", [16]),
+  quiet("update entries", "plain SQL", "an update"),
+  quiet("insert a row and a job with `add_job`", "pg-boss", "a row and a job by add_job", [16]),
+  quiet("the same with `PostgresTx`", "pg-boss", "a row and a job by PostgresTx", [16]),
   row(
     ["one busy process adds jobs, on a fast disk", "PostgreSQL", "pg-boss"],
     "postgres",
@@ -128,21 +110,41 @@ export const rows: ReadonlyArray<Row> = [
     "Redis, a backlog, 4 workers"
   ),
   row(
-    ["one request at a time: a session; a counter; a job; a rate limit; a lock", "Redis", "ioredis, BullMQ"],
+    ["latency of a session; a counter; a job; a rate limit; a lock", "Redis", "ioredis, BullMQ"],
     "requests",
     ...["session", "counter", "job", "rate limit", "lock"].map((request) => `Redis, ${request}`)
   ),
   row(["timelines, read by an index", "Redis", "ioredis"], "retwis", "Redis, by an index"),
   row(["timelines, read by an index", "a file", "SQLite"], "retwis", "file, by an index"),
   row(
-    ["a [new process](../operations/deployment.md#a-cold-start) adds a job: plain; bundled", "Redis", "BullMQ"],
+    ["[cold start](../operations/deployment.md#a-cold-start) latency to add a job: plain; bundled", "Redis", "BullMQ"],
     "cold-start",
     ...["plain", "bundled"].map((form) => `Redis, the guide's imports, ${form}`)
   )
 ]
 
+/** A selection of the workloads of `rows`, wins and losses alike. Each row has one figure. */
+const readmeRows: ReadonlyArray<Row> = [
+  row(["transfers, 1 caller", "memory", "`Effect.tx`"], "embedded", "memory, transfer"),
+  row(["transfers, 1 caller", "a file", "plain SQLite"], "embedded", "a file, transfer"),
+  row(["transfers, 64 callers", "a file", "plain SQLite"], "embedded", "a file, transfer, 64 callers"),
+  row(
+    ["transfers, 100,000 accounts", "PostgreSQL", rowLocks],
+    "transfers",
+    `Weft on PostgreSQL, ${far}, many accounts`
+  ),
+  row(["transfers, 10 hot accounts", "PostgreSQL", rowLocks], "transfers", `Weft on PostgreSQL, ${far}, transactions`),
+  row(
+    ["typed RPC writes, 64 callers", "a file", "`effect/rpc`, without ordering or deduplication"],
+    "embedded",
+    "typed calls, set, 64 callers"
+  ),
+  row(["adding jobs, 16 callers", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
+  row(["running jobs, 4 warm workers", "Redis", "BullMQ"], "jobs", "Redis, a backlog, 4 workers")
+]
+
 /** The rows of each document, by its path in the repository. */
 export const tables: Readonly<Record<string, ReadonlyArray<Row>>> = {
-  "README.md": rows.filter(({ isInReadme }) => isInReadme),
+  "README.md": readmeRows,
   "docs/guide/comparison.md": rows
 }

@@ -65,20 +65,23 @@ describe("bench", () => {
     assert.strictEqual(changeLine(result(15), undefined), "")
   })
 
-  it("a document shows the range of runs that differ much", () => {
+  it("a document says faster or slower, with the range of runs that differ much", () => {
     const rows = [{ text: ["work", "store", "peer"], benchmark: "r", workloads: [workload({}).name] }] as const
     const shown = (...ours: Array<number>) => {
       const reps = ours.map((each) => rep(each, 10))
       const line = { ...collect("r", workload({ peer: subject }), reps, run), measured: "2026-12-24" }
       return withSummary("<!-- speed -->\n\n\n\n<!-- speed -->", rows, [line])
     }
-    assert.include(shown(14, 15, 16), "| peer | 1.5x |")
-    assert.include(shown(10, 15, 17), "| peer | 1.0x to 1.7x |")
+    assert.include(shown(14, 15, 16), "| peer | 1.5x faster |")
+    assert.include(shown(10, 15, 17), "| peer | 1.0x to 1.7x faster |")
+    assert.include(shown(2, 4, 5), "| peer | 2.0x to 5.0x slower |")
+    assert.include(shown(5, 10, 15), "| peer | 2.0x slower to 1.5x faster |")
+    assert.include(shown(9.7, 9.8, 9.9), "| peer | on par |")
   })
 
   it.each(Object.entries(tables))("%s shows the latest results, of workloads that have a peer", async (path, rows) => {
     const text = readFileSync(new URL(`../../${path}`, import.meta.url), "utf8")
-    assert.strictEqual(withSummary(text.replace("| Weft's speed |", "| changed |"), rows, readLines()), text)
+    assert.strictEqual(withSummary(text.replace("| Weft is |", "| changed |"), rows, readLines()), text)
     for (const { benchmark, workloads } of rows) {
       const compared = (await benchmarks[benchmark]!.load()).filter(({ peer }) => peer !== undefined)
       assert.includeMembers(
