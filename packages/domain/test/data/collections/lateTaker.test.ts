@@ -1,0 +1,27 @@
+import { assert, it } from "@effect/vitest"
+import { Array, Effect, Exit, Latch, Scheduler } from "effect"
+import { GroupTake } from "../../../src/data/collections/queue/GroupTake.ts"
+import { Store } from "../../../src/stm/store/Store.ts"
+
+const sourceOf = (item: Effect.Effect<string>) => ({
+  take: () => Effect.map(item, Array.of),
+  requeue: () => Effect.void
+})
+
+it.effect.each(Array.range(3, 12))(
+  "a taker that yields every %i steps gets its item if the group ends meanwhile",
+  (steps) =>
+    Effect.gen(function* () {
+      const group = new GroupTake<string>(yield* Store, Store)
+      const take = (item: Effect.Effect<string>) => group.take(sourceOf(item)) as Effect.Effect<string>
+      const commit = Latch.makeUnsafe()
+      yield* Effect.forkChild(take(Effect.as(commit.await, "first")), { startImmediately: true })
+      const late = yield* take(Effect.succeed("late")).pipe(
+        Effect.provideService(Scheduler.MaxOpsBeforeYield, steps),
+        Effect.forkChild({ startImmediately: true })
+      )
+      commit.openUnsafe()
+      yield* Effect.repeat(Effect.yieldNow, { times: 100 })
+      assert.deepStrictEqual(late.pollUnsafe(), Exit.succeed("late"))
+    }).pipe(Effect.provide(Store.layerMemory))
+)
