@@ -39,21 +39,9 @@ export interface WindowRequest {
   readonly limit: number | undefined
 }
 
-/**
- * If a stored window ends more than this many milliseconds later than a new window would, it was opened under other
- * settings of the limit. It then no longer counts.
- */
-const maxExcessMillis = 60_000
-
-/** Whether a window still counts. Its tokens matter only without a limit. */
-export const isOpen = (
-  window: { readonly endMillis: number; readonly tokens?: number } | undefined,
-  now: number,
-  { limit, refillMillis }: WindowRequest
-): boolean =>
-  window !== undefined &&
-  window.endMillis > now &&
-  window.endMillis <= now + refillMillis * (limit ?? window.tokens ?? 0) + maxExcessMillis
+/** Whether a window still counts. It does so until its end, whichever settings have opened it. */
+export const isOpen = (window: { readonly endMillis: number } | undefined, now: number): boolean =>
+  window !== undefined && window.endMillis > now
 
 /** Answers with the tokens taken in this window, including these, and how long it still lasts. */
 export const takeFromWindow = (
@@ -62,7 +50,7 @@ export const takeFromWindow = (
   request: WindowRequest
 ): Step<Window, readonly [tokens: number, leftMillis: number]> => {
   const { limit, refillMillis, tokens } = request
-  const open = isOpen(before, now, request) ? before : undefined
+  const open = isOpen(before, now) ? before : undefined
   const { endMillis, tokens: taken } = open ?? { tokens: 0, endMillis: now }
   const sum = taken + tokens
   if (limit !== undefined && sum > limit) return { answer: [sum, endMillis - now] }

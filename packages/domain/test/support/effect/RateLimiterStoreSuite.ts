@@ -65,6 +65,14 @@ const windowLaws = (law: Law): void => {
     })
   )
 
+  law("requests with and without a limit share the window of their key", (a, b) =>
+    Effect.gen(function* () {
+      assert.deepStrictEqual(yield* take(a, 5, 100), [5, 100_000])
+      assert.deepStrictEqual(yield* take(b, 200), [205, 300_000])
+      assert.deepStrictEqual(yield* take(a, 1, 100), [206, 300_000])
+    })
+  )
+
   law("concurrent requests of all processes together stay within the limit", (a, b) =>
     Effect.gen(function* () {
       const all = Array.from({ length: 100 }, (_, i) => take(i % 2 === 0 ? a : b, 1, 30))
