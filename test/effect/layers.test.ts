@@ -130,6 +130,17 @@ describe("PersistedQueue", () => {
     }).pipe(Effect.provide(Layer.provideMerge(queues(), Store.layerMemory)))
   )
 
+  it.effect("an element that can't be decoded is set aside with the error of the Schema", () =>
+    Effect.gen(function* () {
+      const [numbers, queue] = [yield* PersistedQueue.make({ name: "mails", schema: Schema.Int }), yield* mails]
+      yield* numbers.offer(7)
+      yield* queue.offer("news")
+      yield* queue.take(() => Effect.void)
+      const jobs = DJobs.make("effect/queue/mails", { value: Schema.fromJsonString(Schema.Unknown) })
+      assert.include(JSON.stringify(yield* jobs.list("dead")), "Expected string")
+    }).pipe(Effect.provide(onStore(queues())))
+  )
+
   it.live("a take ends with its handler, even if its element was removed meanwhile", () =>
     Effect.gen(function* () {
       const queue = yield* mails
@@ -184,7 +195,7 @@ describe("RateLimiter", () => {
           const [kind, epoch, seconds] = [yield* between(0, 3), yield* between(0, 6), yield* between(1, 30)]
           const limit = (yield* between(0, 1)) === 0 ? undefined : 5
           const answers = yield* Effect.forEach(both, (store): Effect.Effect<unknown, unknown> => {
-            if (kind === 0) return store.fixedWindow({ key: `${key} ${limit}`, tokens, refillRate, limit })
+            if (kind === 0) return store.fixedWindow({ key, tokens, refillRate, limit })
             if (kind === 1) {
               const allowOverflow = limit === undefined
               return store.tokenBucket({ key, tokens, refillRate, limit: 5, allowOverflow })

@@ -23,6 +23,7 @@ import * as Inspectable from "effect/Inspectable"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as PersistedQueue from "effect/persistence/PersistedQueue"
+import * as Predicate from "effect/Predicate"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
@@ -175,9 +176,13 @@ const failedBy = Effect.fnUntraced(function* (
   { attempts }: Taken,
   { maxAttempts, name, retryDelay }: TakeOptions
 ) {
+  const error = Cause.squash(cause)
+  // Effect wraps the error of the Schema in a private class.
   if (PersistedQueue.isDeadLetterCause(cause) && !name.startsWith(prefixes.item))
-    return new Failed("it does not fit the Schema of the queue")
-  return new Failed(Cause.squash(cause), attempts < maxAttempts ? yield* retryDelay(attempts) : undefined)
+    return new Failed(
+      Predicate.hasProperty(error, "cause") && Cause.isCause(error.cause) ? Cause.squash(error.cause) : error
+    )
+  return new Failed(error, attempts < maxAttempts ? yield* retryDelay(attempts) : undefined)
 })
 
 /**
