@@ -62,7 +62,7 @@ export const newRequest = ({
 export const isOpen = ({ acknowledged, chunks, exit }: StoredRequest): boolean =>
   exit === null && acknowledged === chunks
 
-/** The messages that the entity gets for a request, in the order of their delivery. */
+/** The messages that the entity gets for a request. The request itself comes first. */
 export const messagesOf = (id: string, request: StoredRequest): ReadonlyArray<Json> => [
   { id, json: request.json },
   ...(request.acknowledgement === null ? [] : [request.acknowledgement]),

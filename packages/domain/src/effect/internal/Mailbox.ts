@@ -1,15 +1,12 @@
 /**
  * The maps that contain the requests to the entities of an Effect cluster, and their replies. `Messages.ts` works on
- * them. A request is *open* while it has no final reply, and all its chunks are acknowledged. `inbox` here is unrelated
- * to the inbox of job queues.
+ * them. A request is *open* while it has no final reply, and all its chunks are acknowledged.
  *
  * | map | key | value |
  * | --- | --- | --- |
  * | `requests` | request | the request with everything but the chunks of its stream |
  * | `chunks` | request, number | a chunk |
- * | `inbox` | shard, time, request | its entity and the ids of its messages, while the request is open |
- *
- * The time in the inbox is that of a delayed delivery, or 0.
+ * | `order` | see `MessageOrder.ts` | the header of a message |
  */
 import * as Snowflake from "effect/cluster/Snowflake"
 import * as Effect from "effect/Effect"
@@ -18,11 +15,11 @@ import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { removeByKeys } from "../../data/collections/base/removeByKeys.ts"
 import * as DMap from "../../data/collections/map/DMap.ts"
-import * as Requests from "../../core/effect/requests.ts"
+import type * as Requests from "../../core/effect/requests.ts"
 import type { Store } from "../../stm/store/Store.ts"
 import type { Transaction } from "../../stm/kernel/Transaction.ts"
 import * as Tx from "../../stm/Tx.ts"
-import { readMany } from "./readMany.ts"
+import { MessageOrder } from "./MessageOrder.ts"
 
 type StoredRequest = Requests.StoredRequest
 
@@ -40,11 +37,6 @@ const StoredRequest = Schema.Struct({
   interrupts: Schema.Array(Json),
   exit: Schema.NullOr(Json),
   late: Schema.Array(Json)
-})
-const InboxEntry = Schema.Struct({
-  entityType: Schema.String,
-  entityId: Schema.String,
-  messageIds: Schema.Array(Schema.String)
 })
 
 export type Mailbox = ReturnType<typeof make>
@@ -73,32 +65,15 @@ export const make = (name: string) => {
     value: Json,
     partitionBy: "local"
   })
-  const inbox = DMap.make(`${name}/inbox`, {
-    partitionBy: "local",
-    key: Schema.Tuple([Schema.String, Schema.Number, Schema.BigInt]),
-    value: InboxEntry
-  })
-
-  const inboxKeyOf = (id: bigint, { deliverAtMillis, shard }: StoredRequest) =>
-    [shard, deliverAtMillis ?? 0, id] as const
-
-  const storeRequest = (id: bigint, before: StoredRequest | undefined, after: StoredRequest) =>
-    Effect.gen(function* () {
-      yield* requests.set(id, after)
-      if (Requests.isOpen(after)) {
-        const messageIds = Requests.messagesOf(String(id), after).map((message) => message.id)
-        yield* inbox.set(inboxKeyOf(id, after), { entityType: after.entityType, entityId: after.entityId, messageIds })
-      } else if (before !== undefined && Requests.isOpen(before)) yield* inbox.removeMany([inboxKeyOf(id, after)])
-    })
+  const order = new MessageOrder(`${name}/order`)
 
   return {
     requests,
     chunks,
-    inbox: readMany(inbox).ranges,
-    getMany: readMany(requests).get,
+    order,
 
     /** Adds a request, within a transaction. */
-    add: (id: bigint, request: StoredRequest) => storeRequest(id, undefined, request),
+    add: (id: bigint, request: StoredRequest) => Effect.andThen(requests.set(id, request), order.add(id, request)),
 
     /** Changes a request. Does nothing if it was deleted, or if `f` returns `undefined`. */
     change: <E>(
@@ -109,15 +84,18 @@ export const make = (name: string) => {
         Effect.gen(function* () {
           const before = Option.getOrUndefined(yield* requests.get(id))
           const after = before === undefined ? undefined : yield* f(before)
-          if (after !== undefined) yield* storeRequest(id, before, after)
+          if (after === undefined) return
+          yield* requests.set(id, after)
+          yield* order.update(id, after)
         })
       ),
 
     /** Deletes requests with their replies, within a transaction. */
     removeAll: (all: ReadonlyArray<readonly [id: bigint, request: StoredRequest]>) =>
       Effect.gen(function* () {
-        yield* requests.removeMany(all.map(([id]) => id))
-        yield* inbox.removeMany(all.map(([id, request]) => inboxKeyOf(id, request)))
+        const ids = all.map(([id]) => id)
+        yield* requests.removeMany(ids)
+        yield* order.remove(ids)
         for (const [id, request] of all) if (request.chunks > 0) yield* removeByKeys(chunks, { prefix: [id] })
       })
   }

@@ -18,21 +18,18 @@ import type { Store } from "../../stm/store/Store.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { DeliveredMessages, entityKey } from "./DeliveredMessages.ts"
 import * as Mailbox from "./Mailbox.ts"
+import type { Header } from "./MessageOrder.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
 
 type Encoded = MessageStorage.Encoded
 type StoredRequest = Requests.StoredRequest
-type InboxKey = readonly [shard: string, time: number, request: bigint]
 
 /** A message for an entity, with its own id and its request. */
 type Message = Effect.Success<ReturnType<Encoded["unprocessedMessages"]>>[number] & {
   readonly id: string
   readonly request: StoredRequest
 }
-
-/** Open requests of one shard that are read at a time. */
-const requestsPerPage = 64
 
 // The cast is right, because only encoded replies are stored in these fields.
 const replyOf = ({ json }: Requests.Json): Reply.Encoded => JSON.parse(json) as Reply.Encoded
@@ -109,66 +106,49 @@ export class Messages {
     })
   }
 
-  /** Finds requests with messages that were not delivered yet, at least `limit` if there are so many. */
-  private open(
-    shards: ReadonlyArray<string>,
-    now: number,
-    { addresses, limit = Number.POSITIVE_INFINITY }: NonNullable<Parameters<Encoded["unprocessedMessages"]>[2]>
-  ) {
+  /** Loads the messages of these headers, if their requests are open and due. */
+  private load(headers: ReadonlyArray<Header>, now: number) {
     return Effect.gen({ self: this }, function* () {
-      const entities = addresses && new Set(addresses.map(entityKey))
-      const found: Array<bigint> = []
-      let positions = (yield* this.locks.heldShards(shards)).map((shard) => ({
-        shard,
-        after: undefined as InboxKey | undefined
-      }))
-      while (positions.length > 0 && found.length < limit) {
-        const pages = yield* this.mailbox.inbox(
-          positions.map(({ after, shard }) => ({
-            prefix: [shard],
-            after,
-            until: [shard, now + 1, 0n],
-            limit: requestsPerPage
-          }))
-        )
-        positions = pages.flatMap((page, i) => {
-          for (const [[, , id], entry] of page) {
-            const isWanted = entities === undefined || entities.has(entityKey(entry))
-            if (isWanted && entry.messageIds.some((message) => !this.delivered.has(message, now))) found.push(id)
-          }
-          return page.length < requestsPerPage ? [] : [{ shard: positions[i]!.shard, after: page.at(-1)![0] }]
-        })
-      }
-      return found
-    })
-  }
-
-  /** The messages of requests that are open, and whose time has come. */
-  messagesOf(ids: ReadonlyArray<bigint>, now: number) {
-    return Effect.gen({ self: this }, function* () {
-      const messages: Array<Message> = []
-      for (const [i, request] of (yield* this.mailbox.getMany(ids)).entries()) {
+      const requests = yield* this.mailbox.requests.getMany(headers.map(({ requestId }) => BigInt(requestId)))
+      const messages = new Map<string, Message>()
+      for (const [i, header] of headers.entries()) {
+        const request = Option.getOrUndefined(requests[i]!)
         if (request === undefined || !Requests.isOpen(request) || (request.deliverAtMillis ?? 0) > now) continue
-        const requestId = String(ids[i])
-        for (const message of Requests.messagesOf(requestId, request)) {
-          const last = message.id === requestId ? yield* this.chunk(ids[i]!, request.chunks - 1) : Option.none()
-          const lastSentReply = Option.map(last, replyOf)
-          messages.push({ id: message.id, request, envelope: envelopeOf(message), lastSentReply })
+        // If a request opens again between two pages, the search finds only its later messages. The entity would ignore
+        // them, so each message brings its request along.
+        for (const { id, json } of Requests.messagesOf(header.requestId, request)) {
+          const isRequest = id === header.requestId
+          if (messages.has(id) || (!isRequest && id !== header.id)) continue
+          const last = isRequest ? yield* this.chunk(BigInt(id), request.chunks - 1) : Option.none()
+          messages.set(id, { id, request, envelope: envelopeOf({ json }), lastSentReply: Option.map(last, replyOf) })
         }
       }
-      return messages
+      return [...messages.values()]
     })
   }
 
-  /** Hands out messages of shards that this process holds. */
+  /** Returns those of these requests that are open and due, oldest first. */
+  requestsById(ids: ReadonlyArray<bigint>, now: number) {
+    return Effect.flatMap(this.mailbox.order.sort(ids), (headers) => this.load(headers, now))
+  }
+
+  /** Hands out the due messages of shards that this process holds, oldest first. */
   takeMessages(
     shards: ReadonlyArray<string>,
     now: number,
-    options: Parameters<Encoded["unprocessedMessages"]>[2] = {}
+    { addresses, limit = Number.POSITIVE_INFINITY }: Parameters<Encoded["unprocessedMessages"]>[2] = {}
   ) {
+    const entities = addresses && new Set(addresses.map(entityKey))
+    const isWanted = (header: Header) =>
+      !this.delivered.has(header.id, now) && (entities === undefined || entities.has(entityKey(header)))
     return Effect.gen({ self: this }, function* () {
-      const all = yield* this.messagesOf(yield* this.open(shards, now, options), now)
-      const taken = all.filter(({ id }) => !this.delivered.has(id, now)).slice(0, options.limit)
+      let headers = yield* this.mailbox.order.oldest(new Set(shards), now, limit, isWanted)
+      if (headers.length === 0) return []
+      // A runner has hundreds of shards, and rarely loses one. So it first checks only those that have messages.
+      const used = [...new Set(headers.map(({ shard }) => shard))]
+      if ((yield* this.locks.heldShards(used)).length < used.length)
+        headers = yield* this.mailbox.order.oldest(new Set(yield* this.locks.heldShards(shards)), now, limit, isWanted)
+      const taken = (yield* this.load(headers, now)).filter(({ id }) => !this.delivered.has(id, now)).slice(0, limit)
       for (const { id, request } of taken) this.delivered.add(id, now, request)
       return taken
     })
@@ -221,7 +201,7 @@ export class Messages {
     return Effect.gen({ self: this }, function* () {
       const ids = requestIds.map(BigInt)
       const replies: Array<Requests.Json> = []
-      for (const [i, request] of (yield* this.mailbox.getMany(ids)).entries()) {
+      for (const [i, request] of (yield* this.mailbox.requests.getMany(ids)).map(Option.getOrUndefined).entries()) {
         if (request === undefined) continue
         const range = { from: [ids[i]!, first(request)], until: [ids[i]!, request.chunks] } as const
         if (first(request) < request.chunks) replies.push(...(yield* this.mailbox.chunks.values(range)))

@@ -8,6 +8,7 @@ import * as MessageStorage from "effect/cluster/MessageStorage"
 import * as Snowflake from "effect/cluster/Snowflake"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { removeByIndex } from "../../data/collections/base/removeByKeys.ts"
 import { independently } from "../../stm/interop/strayWrites.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { withOwnCommits } from "../../stm/operations/ownCommits.ts"
@@ -65,13 +66,19 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
     repliesFor: (ids) => run(messages.repliesOf(ids, ({ acknowledged }) => acknowledged)),
     repliesForUnfiltered: (ids) => run(messages.repliesOf(ids, () => 0)),
     unprocessedMessages: (shards, now, options) => run(messages.takeMessages(shards, now, options)),
-    unprocessedMessagesById: (ids, now) =>
-      run(Effect.map(messages.messagesOf(ids, now), (all) => all.filter(({ envelope }) => isRequest(envelope)))),
+    unprocessedMessagesById: (ids, now) => run(messages.requestsById(ids, now)),
     resetRequests: (ids) => Effect.sync(() => ids.forEach((id) => delivered.delete(String(id)))),
     resetAddresses: (addresses) => Effect.sync(() => delivered.deleteEntities(addresses)),
     resetShards: (shards) => Effect.sync(() => delivered.deleteShards(shards)),
-    clearAddress: ({ entityId, entityType }) =>
-      run(Tx.transact(Effect.flatMap(by.entity.get([entityType, entityId]), mailbox.removeAll))),
+    // An entity may have more requests than one commit can delete.
+    clearAddress: ({ entityId, entityType }) => {
+      const step = Effect.fnUntraced(function* (limit: number) {
+        const some = yield* by.entity.entries({ equals: [entityType, entityId], limit })
+        yield* mailbox.removeAll(some)
+        return [some.length, some.length] as const
+      })
+      return run(Effect.asVoid(removeByIndex((limit) => Tx.transact(step(limit)))))
+    },
     deleteProcessed: ({ completedBefore, entityType, limit }) => {
       if (Number.isNaN(completedBefore)) return Effect.succeed(0)
       const old = by.answered.entries({ prefix: [entityType], until: [entityType, completedBefore], limit })

@@ -37,6 +37,7 @@ export const suite = (name: string, options: Options<MessageStorage>): void => {
     const law = lawsFor(MessageStorage, options)
     requestLaws(law)
     readingLaws(law)
+    orderLaws(law)
     streamLaws(law)
     restartLaws(law)
     removalLaws(law)
@@ -150,6 +151,53 @@ const readingLaws = (law: Law): void => {
       )
       assert.deepStrictEqual(yield* b.unprocessedMessagesById([idOf(later)]), [])
       assert.strictEqual((yield* b.unprocessedMessagesById([idOf(due)])).length, 1)
+    })
+  )
+}
+
+const orderLaws = (law: Law): void => {
+  law(
+    "messages keep the order in which they were saved, after an acknowledgement, an interrupt and a restart",
+    (a, b) =>
+      Effect.gen(function* () {
+        // The ids are in the reverse order, as if the clocks of the senders differed.
+        const [five, four, three, two, one] = [
+          Make.plain(5),
+          Make.plain(4),
+          Make.plain(3),
+          Make.plain(2),
+          Make.count(1)
+        ]
+        yield* a.saveRequest(one)
+        yield* Effect.forEach([two, three, four], (request) => b.saveRequest(request))
+        const chunk = Make.chunk(one, 0)
+        yield* a.saveReply(chunk)
+        yield* a.saveReply(Make.exit(three, 0))
+        yield* b.saveEnvelope(Make.interrupt(two))
+        yield* a.saveRequest(five)
+        yield* b.saveEnvelope(Make.acknowledgement(one, chunk.reply.id))
+        yield* b.clearReplies(idOf(three))
+        assert.deepStrictEqual(yield* read(a, { limit: 3 }), ["Request 1", "Request 2", "Request 3"])
+        assert.deepStrictEqual(yield* read(a), ["Request 4", "Interrupt", "Request 5", "AckChunk"])
+        const chosen = yield* b.unprocessedMessagesById([five, two, four].map(idOf))
+        assert.deepStrictEqual(shown(chosen), ["Request 2", "Request 4", "Request 5"])
+      })
+  )
+
+  law("a transaction can answer, restart and interrupt the requests that it has saved", (a, b) =>
+    Effect.gen(function* () {
+      const [one, two, three] = [Make.plain(1), Make.plain(2), Make.plain(3)]
+      yield* a.withTransaction(
+        Effect.gen(function* () {
+          yield* Effect.forEach([one, two, three], (request) => a.saveRequest(request))
+          const exit = Make.exit(three, 0)
+          yield* Effect.forEach([Make.exit(one, 0), exit], (reply) => a.saveReply(reply))
+          yield* a.saveEnvelope(Make.interrupt(three))
+          yield* a.clearReplies(idOf(three), { expectedReplyId: exit.reply.id })
+        })
+      )
+      yield* b.saveRequest(Make.plain(4))
+      assert.deepStrictEqual(yield* read(b, { limit: 3 }), ["Request 2", "Request 3", "Interrupt"])
     })
   )
 }
