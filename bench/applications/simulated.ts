@@ -33,7 +33,7 @@ interface World {
 }
 
 const inWorld = async (processes: number, use: (world: World) => Promise<Measure>): Promise<Measure> => {
-  const sim = new Sim({ taskMillis: 0.001 })
+  const sim = new Sim({ taskDuration: 0.001 })
   const server = InprocBackend.make()
   const backend = Layer.succeed(Backend, {
     ...FarStore.uncached(server, { there: oneWay, back: oneWay }),

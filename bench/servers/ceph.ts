@@ -60,7 +60,7 @@ const guardedWrites = async (cluster: CephCluster) => {
     storeLabel: "the peer",
     client: "admin",
     namespace: "raw",
-    replySeconds: 3
+    responseTimeoutSeconds: 3
   }
   const objects = await Cluster.connect(options)
   const value = Buffer.alloc(100, 1)

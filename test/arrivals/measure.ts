@@ -18,7 +18,7 @@ const remote = Collections.remote<{}>(handles) as Handles
 
 /** Returns how many round trips each call has lasted, in the order of their arrival. */
 export const measure = (way: Way, row: Row, load: Load, seed: number): Promise<Array<number>> => {
-  const sim = new Sim({ taskMillis: 0.0001 })
+  const sim = new Sim({ taskDuration: 0.0001 })
   const random = new Prng(seed)
   const own = way.isTyped ? remote : handles
   const numbers = Array.range(0, load.processes + load.calls - 1)

@@ -127,11 +127,11 @@ it("a mounted server probes its store only while it has a client", () =>
       }
       return Store.layer(Layer.succeed(Backend, { ...backend, commit }))
     }
-    const failoverMillis = 200
-    const route = StoreServer.layerRoute(shop, { ...options, failoverMillis })
+    const failoverTimeout = 200
+    const route = StoreServer.layerRoute(shop, { ...options, failoverTimeout })
     const host = yield* http(Layer.provide(route, counting("mounted")))
     // The probes of this server, which has a client, are the test's clock.
-    const listening = Layer.provide(StoreServer.layerWith(shop, { port: 0, failoverMillis }), counting("listening"))
+    const listening = Layer.provide(StoreServer.layerWith(shop, { port: 0, failoverTimeout }), counting("listening"))
     const { address } = Context.get(yield* Layer.build(listening), SocketServer.SocketServer)
     yield* Effect.provideContext(visit, yield* Layer.build(Client.layer(shop, `weft://${address}`)))
     yield* until(() => probes.listening >= 3)
@@ -272,7 +272,7 @@ it.for([
   ["a layer with that store", { bills, layer: Billing.layer(MemoryBackend.layer()) }, undefined],
   ["a layer that needs a service", { visits, layer: Layer.effectDiscard(Missing) }, "Service not found: Missing"],
   ["a layer with another backend", { visits, layer: newStore() }, "a Store on another backend"],
-  ["a layer with options of the store", { visits, layer: Store.layer({ reportMillis: 0 }) }, undefined],
+  ["a layer with options of the store", { visits, layer: Store.layer({ reportInterval: 0 }) }, undefined],
   ["a function as its layer", { visits, layer: newStore }, "is no Layer"]
 ] as const)("weft serve checks a module with %s", ([name, exports, refusal]) => {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-module-"))

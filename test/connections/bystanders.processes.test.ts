@@ -202,7 +202,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
 const onPostgresAt = ({ fresh }: OnPostgres, isPooled: boolean) =>
   Effect.sync((): Place => {
     const { schema, url } = fresh()
-    return { url, layer: (at) => PostgresBackend.layer({ url: at, schema, ...(isPooled && { pollMillis: 10 }) }) }
+    return { url, layer: (at) => PostgresBackend.layer({ url: at, schema, ...(isPooled && { pollInterval: 10 }) }) }
   })
 
 onRedis("bystanders on Redis", ({ fresh }) =>

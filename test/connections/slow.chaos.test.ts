@@ -134,16 +134,16 @@ const onPostgres = (isPooled: boolean) => () => {
     })
   )
 
-  it.live("a commit that waits for its standby is never cancelled, and is sent again only after replyMillis", () =>
+  it.live("a commit that waits for its standby is never cancelled, and is sent again only after responseTimeout", () =>
     Effect.gen(function* () {
       const { entry, server } = yield* start
-      const opened = yield* openThrough(entry, "?replyMillis=5000")
+      const opened = yield* openThrough(entry, "?responseTimeout=5s")
       yield* Postgres.untilCommitsWait(server)
       const trouble = Effect.gen(function* () {
         yield* Postgres.untilRow(server, waitingForStandby)
         const first = yield* Postgres.ask(server, waitingForStandby)
-        yield* untilTrue("replyMillis", () => opened.network.warnings.length > 0)
-        assert.include(opened.network.warnings.pop(), "(replyMillis)")
+        yield* untilTrue("responseTimeout", () => opened.network.warnings.length > 0)
+        assert.include(opened.network.warnings.pop(), "(responseTimeout)")
         yield* untilSent(opened.network, "is_working", 2)
         assert.deepStrictEqual(yield* Postgres.ask(server, waitingForStandby), first)
         assert.strictEqual(yield* Effect.orDie(opened.client.version), opened.before)

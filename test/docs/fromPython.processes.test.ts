@@ -162,7 +162,7 @@ describe("distributed-python-collections", () => {
     ["ClusterNode", "node.start", "LINEARIZABLE", "consistency.mode", "consensus.leader_lease", "consensus.election"],
     function* () {
       const node = { id: "a", path: join(directory, "node"), members: { a: "a" }, transport: new LocalNetwork() }
-      const times = { leaderWaitMillis: 60_000, leaseDriftBound: 0.1, failoverMillis: 2000, tickMillis: 20 }
+      const times = { leaderWaitTimeout: 60_000, leaseDriftBound: 0.1, failoverTimeout: 2000, tickInterval: 20 }
       const raftLimits = { electionTicks: 12, heartbeatTicks: 2 }
       const store = Store.layer(RaftBackend.layer({ ...node, ...times, consistency: "quorum", raftLimits }))
       yield* Effect.provide(number.set(5), store)
@@ -194,7 +194,7 @@ describe("distributed-python-collections", () => {
     ],
     function* () {
       const [first, second, port, http] = yield* Effect.replicateEffect(Effect.promise(freePort), 4)
-      const address = `raft://:secret@a=127.0.0.1:${first}?id=a&cluster=shop&founderWaitMillis=0&path=${join(directory, "a")}`
+      const address = `raft://:secret@a=127.0.0.1:${first}?id=a&cluster=shop&founderWaitTimeout=0&path=${join(directory, "a")}`
       const weft = (...words: Array<string>) =>
         Effect.acquireRelease(
           Effect.sync(() => spawn(process.execPath, [join(root, "packages/server/src/weft.ts"), ...words])),
@@ -239,7 +239,7 @@ describe("distributed-python-collections", () => {
 
   translates(["tls"], function* () {
     const members = { a: `127.0.0.1:${yield* Effect.promise(freePort)}` }
-    const backend = RaftBackend.layer({ id: "a", members, founderWaitMillis: 0, tcp: { certificates } })
+    const backend = RaftBackend.layer({ id: "a", members, founderWaitTimeout: 0, tcp: { certificates } })
     equal(yield* Effect.provide(setAndGet, Store.layer(backend)), 1)
   })
 
@@ -295,8 +295,8 @@ describe("PySyncObj", () => {
     members: { a: "a" },
     transport: new LocalNetwork(),
     storage: MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk()),
-    tickMillis: 5,
-    leaderWaitMillis: 60_000
+    tickInterval: 5,
+    leaderWaitTimeout: 60_000
   })
 
   translates(
@@ -396,7 +396,7 @@ describe("PySyncObj", () => {
         return reason._tag === "Refused" && reason.because
       })
       equal(yield* refusalOf({ maxOpenCommands: 0 }), "Busy")
-      equal(yield* refusalOf({ members: { a: "a", b: "b" }, leaderWaitMillis: 0 }), "NotLeader")
+      equal(yield* refusalOf({ members: { a: "a", b: "b" }, leaderWaitTimeout: 0 }), "NotLeader")
       equal(yield* refusalOf({ limits: { maxCommandBytes: 10 } }), "TooLarge")
     }
   )
@@ -414,7 +414,7 @@ describe("PySyncObj", () => {
 
   translates(["addNodeToCluster"], function* () {
     // With short ticks, a stall of the process would depose the leader during the change.
-    const options = { ...alone(), tickMillis: 100, objects: { counter: Counter(0) } }
+    const options = { ...alone(), tickInterval: 100, objects: { counter: Counter(0) } }
     const { node } = yield* Replicated.make(options)
     const { members: _, ...rest } = { ...options, storage: alone().storage }
     yield* Replicated.make({ ...rest, id: "b", join: ["a"] })
@@ -426,7 +426,7 @@ describe("PySyncObj", () => {
   translates(["autoTick"], function* () {
     const { node, objects } = yield* Replicated.make({
       ...alone(),
-      tickMillis: 5,
+      tickInterval: 5,
       stepped: true,
       objects: { counter: Counter(0) }
     })

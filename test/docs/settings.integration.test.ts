@@ -42,9 +42,15 @@ it.each(Object.entries(schemas))("the guide lists the settings of %s", (store, s
 })
 
 it("the guide lists the limits of a server", () => {
-  type Limit = Extract<keyof StoreServer.Options, `max${string}` | "handshakeMillis">
-  const { limits } = new Workload({})
-  const all: Record<Limit, unknown> = { ...limits, maxSubscriptions: 0, maxConnections: 0, handshakeMillis: 0 }
+  type Limit = Extract<keyof StoreServer.Options, `max${string}` | "handshakeTimeout">
+  const { maxQueueMillis: maxQueueTime, ...limits } = new Workload({}).limits
+  const all: Record<Limit, unknown> = {
+    ...limits,
+    maxQueueTime,
+    maxSubscriptions: 0,
+    maxConnections: 0,
+    handshakeTimeout: 0
+  }
   const section = guide.split(/^## /m).find((each) => each.startsWith("`weft serve`"))!
   const listed = Array.from(section.matchAll(/^\| (`.*?`) \|/gm), ([, cell]) => cell!.replaceAll("`", "").split(", "))
   expect(listed.flat().toSorted()).toEqual(Object.keys(all).toSorted())
@@ -78,8 +84,8 @@ it.each([
   "cacheBytes=",
   "pageBytes=1000",
   "path=other.weft",
-  "pollMillis=1.5",
-  "pollMillis=soon"
+  "pollInterval=1.5ms",
+  "pollInterval=soon"
 ])("refuses %s", async (query) => {
   const error = await Effect.runPromise(Effect.flip(open(Backends.layer(`file:${join(directory, "b.weft")}?${query}`))))
   expect(error.reason._tag).toBe("InvalidInput")
@@ -95,10 +101,10 @@ it("certificates for an address without TLS are refused", async () => {
 
 it("the address of a Raft node sets consistency, timing and certificates", async () => {
   const certificates = `certificates.certificate=${cert}&certificates.key=${key}&certificates.authority=${ca}`
-  const address = `raft://a=127.0.0.1:0?id=a&consistency=quorum&failoverMillis=5000&raftLimits.keepEntries=7&maxConnections=9&${certificates}`
+  const address = `raft://a=127.0.0.1:0?id=a&consistency=quorum&failoverTimeout=5s&raftLimits.keepEntries=7&maxConnections=9&${certificates}`
   expect(await Effect.runPromise(raftOptionsOf(address))).toMatchObject({
     raftLimits: { keepEntries: 7 },
-    failoverMillis: 5000,
+    failoverTimeout: 5000,
     tcp: { maxConnections: 9, certificates: { certificate: ada.cert, authority } }
   })
   expect((await Effect.runPromise(open(Backends.layer(address)))).reads).toBe("local")

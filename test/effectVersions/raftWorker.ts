@@ -26,8 +26,8 @@ const program = Effect.gen(function* () {
     members,
     transport: yield* TcpTransport.make({ listen: members[id]!, password: Redacted.make("the same on all nodes") }),
     storage: MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk()),
-    tickMillis: 200,
-    leaderWaitMillis: 120_000,
+    tickInterval: 200,
+    leaderWaitTimeout: 120_000,
     objects: Record.map(samples, ({ schema }) => Objects.queue(schema))
   })
   const passes = (name: string) => {

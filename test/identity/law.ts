@@ -71,7 +71,7 @@ export const start = Effect.fnUntraced(function* <A>(layer: Layer.Layer<A, unkno
 
 const lossesIn = (text: string) => /^The store \w+ (gone back|emptied)/.exec(text)?.slice(1) ?? []
 
-export const processOn = (open: Opener) => start(Store.layer(open, { reportMillis: 0 }))
+export const processOn = (open: Opener) => start(Store.layer(open, { reportInterval: 0 }))
 
 export const problems = Effect.map(statusOf(administrator, [], [], awaitWorkers), (status) =>
   status.problems.flatMap(({ message }) => lossesIn(message))
@@ -184,4 +184,4 @@ export const identityLaw = (kind: keyof typeof table, makeSite: Effect.Effect<Si
   )
 
 /** A report is a commit, which a whole backup would lack. */
-const withoutReports = ConfigProvider.layer(ConfigProvider.fromUnknown({ WEFT_REPORT_MILLIS: 0 }))
+const withoutReports = ConfigProvider.layer(ConfigProvider.fromUnknown({ WEFT_REPORT_INTERVAL: 0 }))

@@ -107,7 +107,7 @@ let processes = 0
 
 /** Stores with other settings share no connection. */
 export const redisAt = (port: number) =>
-  Layer.suspend(() => RedisBackend.layer({ url: `redis://127.0.0.1:${port}`, replyMillis: 60_000 + ++processes }))
+  Layer.suspend(() => RedisBackend.layer({ url: `redis://127.0.0.1:${port}`, responseTimeout: 60_000 + ++processes }))
 
 const cloneOfRedis = Effect.fnUntraced(function* (server: RedisServer) {
   const copy = yield* Redis.serverOf()

@@ -82,7 +82,7 @@ export const callers = {
 }
 
 /** Reports would add reads of their own. */
-const options = { reportMillis: 0 }
+const options = { reportInterval: 0 }
 
 /** One process fills a new store with n numbers. Returns the cost of the calls in another one. */
 export const measure = (row: Row, n: number, connect: (server: Service) => Service, call: typeof callers.alone) => {

@@ -41,7 +41,7 @@ const at = <A, E>(millis: number, program: Effect.Effect<A, E, Store>) =>
       monotonicTimeNanos: Effect.sync(monotonic),
       sleep: (duration) => clock.sleep(duration)
     }
-    const store = Store.layer(Layer.effect(Backend, Backend), { reportMillis: 10_000 })
+    const store = Store.layer(Layer.effect(Backend, Backend), { reportInterval: 10_000 })
     return program.pipe(Effect.provide([store, Logger.layer([])]), Effect.provideService(Clock.Clock, past))
   })
 

@@ -27,7 +27,7 @@ const isAProblem = Effect.fnUntraced(function* (
   cause: string,
   setRefusal: (isOn: boolean) => Effect.Effect<unknown>
 ) {
-  const start = Effect.suspend(() => Layer.build(Store.layer(Backends.layer(address), { reportMillis: 0 })))
+  const start = Effect.suspend(() => Layer.build(Store.layer(Backends.layer(address), { reportInterval: 0 })))
   const running = yield* start
   yield* Effect.provide(visits.add(1), running)
   yield* setRefusal(true)
@@ -138,14 +138,14 @@ withPostgres("a PostgreSQL that refuses writes", () => {
 
   it.live("has turned read-only", () =>
     Effect.flatMap(Postgres.serverOf(), (server) =>
-      isAProblem(`${server.url}?patienceMillis=500`, "is read-only", (isOn) => setReadOnly(server, isOn))
+      isAProblem(`${server.url}?outageTimeout=500ms`, "is read-only", (isOn) => setReadOnly(server, isOn))
     )
   )
 
   it.live("gets each commit only once after the first has failed, so that no read waits behind retries", () =>
     Effect.gen(function* () {
       const server = yield* Postgres.serverOf()
-      const store = yield* Layer.build(Store.layer(Backends.layer(server.url), { reportMillis: 0 }))
+      const store = yield* Layer.build(Store.layer(Backends.layer(server.url), { reportInterval: 0 }))
       const add = Effect.provide(visits.add(1), store)
       yield* add
       yield* setReadOnly(server, true)

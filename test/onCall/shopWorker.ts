@@ -10,7 +10,7 @@ const [url, name] = process.argv.slice(2)
 // The pipe closes when the test ends, however it does.
 process.stdin.on("end", () => process.exit(0)).resume()
 
-const store = Store.layer(PostgresBackend.layer({ url: url! }), { reportMillis: 500 })
+const store = Store.layer(PostgresBackend.layer({ url: url! }), { reportInterval: 500 })
 
 const settings = Layer.mergeAll(Layer.succeed(Sessions.Owner, name), longLease, Logger.layer([]))
 

@@ -294,7 +294,7 @@ for (const [name, fault] of Object.entries({
   it(
     `migrate and a scan go on where they were, after ${name}`,
     onStage(function* (stage) {
-      const process = yield* open(Store.layer(stage.faulty, { commitGraceMillis: 0 }))
+      const process = yield* open(Store.layer(stage.faulty, { commitGracePeriod: 0 }))
       const before = DMap.make("prices", { key: value, value: Schema.String })
       const prices = DMap.make("prices", {
         key: value,

@@ -29,7 +29,7 @@ export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome", S
 export const silent: Fault = { read: "silence", commit: "silence", outcome: "silence" }
 
 export const away = unavailable("The store is away.")
-export const busy = overloaded("The store is busy.", { limit: "maxQueueMillis", max: 1 })
+export const busy = overloaded("The store is busy.", { limit: "maxQueueTime", max: 1 })
 export const unknown = commitUnknown("No response came.", { client: "", sequence: 0 })
 
 export const everywhere = (error: StoreError): Fault => ({ read: error, commit: error, outcome: error, changes: error })
@@ -50,7 +50,7 @@ export class Stage {
   private readonly options: StoreOptions
 
   /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
-  constructor(options: StoreOptions = { commitGraceMillis: 300 }) {
+  constructor(options: StoreOptions = { commitGracePeriod: 300 }) {
     this.options = options
   }
 

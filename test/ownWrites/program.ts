@@ -112,5 +112,5 @@ export const run = (program: Program, expected?: Results): Promise<Results> => {
   const inProcess = Effect.flatMap(FarStore.openProcess(backend), (process) => process.run(Effect.scoped(all)))
   const quietly: Step = Effect.provideService(Effect.scoped(inProcess), References.MinimumLogLevel, "Error")
   // The cast is right: a step needs only a store and a scope.
-  return Sim.make({ taskMillis: 0, idleIterations: 2 }).run(quietly as Effect.Effect<Results, unknown>)
+  return Sim.make({ taskDuration: 0, idleIterations: 2 }).run(quietly as Effect.Effect<Results, unknown>)
 }

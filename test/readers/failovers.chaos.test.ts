@@ -75,7 +75,7 @@ withPostgres("PostgreSQL", () => {
 it.live("readers keep their snapshots when Raft elects another leader, and when their own node is partitioned", () =>
   Effect.gen(function* () {
     const network = new PromptNetwork(3)
-    const settings = { ...quick, transport: network, leaderWaitMillis: 600_000, raftLimits: { electionTicks: 50 } }
+    const settings = { ...quick, transport: network, leaderWaitTimeout: 600_000, raftLimits: { electionTicks: 50 } }
     const nodes = yield* makeCluster(["a", "b", "c"], () => settings)
     const [a, b] = nodes.map((node) => Layer.succeed(Backend, Context.get(node, Backend)))
     const world = yield* World.make({ backend: b!, readersBackend: a! }, subjects)

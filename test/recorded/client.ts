@@ -27,9 +27,9 @@ const server = Effect.gen(function* () {
   // A replay is no live client, so the server must not give up on it.
   const patient = StoreServer.layer({
     port: 0,
-    failoverMillis: 120_000,
-    handshakeMillis: 120_000,
-    maxQueueMillis: 120_000
+    failoverTimeout: 120_000,
+    handshakeTimeout: 120_000,
+    maxQueueTime: 120_000
   })
   const { address } = Context.get(yield* Layer.build(Layer.provide(patient, backend)), SocketServer)
   const version = () => Effect.runSync(read({ keys: [], ranges: [] })).version

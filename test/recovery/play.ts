@@ -179,6 +179,6 @@ const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
 })
 
 export const play = (plan: Plan) => {
-  const sim = new Sim({ seed: plan.seed, taskMillis: 0.0001, idleIterations: 1 })
+  const sim = new Sim({ seed: plan.seed, taskDuration: 0.0001, idleIterations: 1 })
   return sim.run(Effect.provideService(Effect.scoped(history(sim, plan)), References.MinimumLogLevel, "None"))
 }

@@ -90,8 +90,8 @@ const resultOf = (call: Step, maxMicros = 40) =>
 const play = Effect.fnUntraced(function* (race: Race, order: Order, schema?: ValueSchema) {
   const { calls, subject } = race
   const [server, store] = [MemoryBackend.make(), new OvertakenStore()]
-  const first = yield* FarStore.openProcess(FarStore.remote(store.around(server), route), { reportMillis: 0 })
-  const second = yield* FarStore.openProcess(FarStore.remote(server, route), { reportMillis: 0 })
+  const first = yield* FarStore.openProcess(FarStore.remote(store.around(server), route), { reportInterval: 0 })
+  const second = yield* FarStore.openProcess(FarStore.remote(server, route), { reportInterval: 0 })
   const [mine, theirs] = [subject.make(new Prng(race.seed), schema), subject.make(new Prng(race.seed), schema)]
   const callOf = ({ call, seed }: Instruction, handle: unknown = mine) => call(handle, new Prng(seed))
   for (const step of race.before) yield* first.run(step.name === "sleep" ? callOf(step) : resultOf(callOf(step)))
@@ -124,5 +124,5 @@ export const run = (race: Race, order: Order, schema?: ValueSchema): Promise<Out
     "Error"
   )
   // The cast is right: a step needs only a store and a scope.
-  return Sim.make({ taskMillis: 0, idleIterations: 1 }).run(quietly as Effect.Effect<Outcome, unknown>)
+  return Sim.make({ taskDuration: 0, idleIterations: 1 }).run(quietly as Effect.Effect<Outcome, unknown>)
 }

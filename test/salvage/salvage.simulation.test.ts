@@ -88,7 +88,7 @@ const laws: Record<string, Effect.Effect<ReadonlyArray<number>, unknown, Store>>
   })
 }
 
-const storeIn = (path: string) => Store.layer(FileBackend.layer({ path, pageBytes: 1024 }), { reportMillis: 0 })
+const storeIn = (path: string) => Store.layer(FileBackend.layer({ path, pageBytes: 1024 }), { reportInterval: 0 })
 
 const filled = Effect.gen(function* () {
   const file = `${yield* memoryDirectory}/sound`

@@ -26,7 +26,7 @@ const setUp = Effect.gen(function* () {
   const tenants = new TenantStores(directory, { backend: stores.backend })
   /** Runs an effect in a new process. */
   const script = <A, E, R>(self: Effect.Effect<A, E, R>) =>
-    Effect.provide(self, Shared.layer(stores.backend("shared"), { reportMillis: 0 }), { local: true })
+    Effect.provide(self, Shared.layer(stores.backend("shared"), { reportInterval: 0 }), { local: true })
   const inTenant = <A>(name: string, self: Effect.Effect<A, StoreError, Store>) =>
     script(Effect.provide(self, tenants.layer(name)))
   return {

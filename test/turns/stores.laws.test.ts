@@ -31,7 +31,7 @@ const openProcess = Effect.fnUntraced(function* (layer: Layer.Layer<Backend, unk
       counts.fetches++
     return backend.read(request)
   }
-  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, { ...backend, read }), { reportMillis: 0 }))
+  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, { ...backend, read }), { reportInterval: 0 }))
   return { backend, counts, stats: Context.get(context, Store).engine.stats, run: Effect.provideContext(context) }
 })
 

@@ -10,25 +10,28 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { feed } from "@weft/domain/core/machine/MachineReads"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
+import { CephStore, responseTimeoutSecondsOf, type Settings } from "./internal/ceph/CephStore.ts"
 import { defaultLimits } from "./internal/ceph/defaultLimits.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
 import { identityOf, originKey, originOf } from "@weft/domain/core/StoreIdentity"
 import { otherStore } from "@weft/domain/internal/client"
-import { DefaultLimits } from "@weft/domain/internal/DefaultLimits"
+import { convertOptions } from "@weft/domain/internal/durations"
+import { DefaultLimits, givenLimits, type LimitOptions } from "@weft/domain/internal/DefaultLimits"
 
 export interface Options extends Settings {
-  readonly limits?: Partial<Limits> | undefined
+  readonly limits?: LimitOptions | undefined
 }
 
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
-  const limits = { ...(yield* DefaultLimits), ...options.limits }
+  yield* convertOptions(() => responseTimeoutSecondsOf(options))
+  const ownLimits = yield* convertOptions(() => givenLimits(options.limits))
+  const limits = { ...(yield* DefaultLimits), ...ownLimits }
   const store = yield* open({ ...options, limits }, yield* MayCreate)
-  yield* Effect.tryPromise({ try: () => keepToOwnStore(store, options), catch: asStoreError })
+  yield* Effect.tryPromise({ try: () => keepToOwnStore(store, { ...options, limits }), catch: asStoreError })
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   return Backend.of({
     capabilities: {
@@ -60,7 +63,9 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
-const connect = (options: Options, mayCreate: boolean): Promise<CephStore> =>
+type Resolved = Settings & { readonly limits: Partial<Limits> }
+
+const connect = (options: Resolved, mayCreate: boolean): Promise<CephStore> =>
   CephStore.open({ ...options, limits: MachineLimits.make({ ...defaultLimits, ...options.limits }) }, mayCreate)
 
 const identityIn = async (store: CephStore): Promise<string> => {
@@ -72,7 +77,7 @@ const identityIn = async (store: CephStore): Promise<string> => {
  * Makes the store refuse another store that later appears under its name. The cells of that other store must not get
  * into this process's `LocalState`. So a second, temporary `CephStore` reads its identity.
  */
-const keepToOwnStore = async (store: CephStore, options: Options): Promise<void> => {
+const keepToOwnStore = async (store: CephStore, options: Resolved): Promise<void> => {
   const identity = await identityIn(store)
   store.logReader.requireOwnStore = async () => {
     const found = await connect(options, false)
@@ -81,7 +86,7 @@ const keepToOwnStore = async (store: CephStore, options: Options): Promise<void>
   }
 }
 
-const open = (options: Options, mayCreate: boolean) =>
+const open = (options: Resolved, mayCreate: boolean) =>
   Effect.acquireRelease(
     Effect.tryPromise({
       try: () => connect(options, mayCreate),

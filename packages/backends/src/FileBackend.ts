@@ -1,6 +1,7 @@
 /** Opens a store in one SQLite file. `public/FileBackend.ts` documents these functions, and loads them on demand. */
 import { existsSync } from "node:fs"
 import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
@@ -12,8 +13,9 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as Version from "@weft/domain/core/commits/Version"
 import { feed, withProgress } from "@weft/domain/core/machine/MachineReads"
 import { ReadCacheBytes } from "@weft/domain/internal/client"
+import { convertOptions, wholeMillis } from "@weft/domain/internal/durations"
 import type * as StoreError from "@weft/domain/StoreError"
-import { DefaultLimits } from "@weft/domain/internal/DefaultLimits"
+import { DefaultLimits, givenLimits, type LimitOptions } from "@weft/domain/internal/DefaultLimits"
 import type { FileStore } from "./internal/file/FileStore.ts"
 import { open, retryWhileBusy } from "./internal/file/openStore.ts"
 import type { Journal } from "./internal/file/Presence.ts"
@@ -49,9 +51,12 @@ export interface Options {
   readonly pageBytes?: number | undefined
   /** Pages in the write-ahead log that trigger a checkpoint. 1,000 by default. */
   readonly walPages?: number | undefined
-  /** How often to check for commits of other processes if no file event arrives, in milliseconds. 250 by default. */
-  readonly pollMillis?: number | undefined
-  readonly limits?: Partial<Limits> | undefined
+  /**
+   * How often to check for commits of other processes if no file event arrives. A shorter interval costs CPU while
+   * idle, and a longer one adds latency where file events are lost. Default: 250 ms.
+   */
+  readonly pollInterval?: Duration.Input | undefined
+  readonly limits?: LimitOptions | undefined
 }
 
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
@@ -60,13 +65,17 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreEr
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   if (!(yield* MayCreate) && !existsSync(options.path)) return yield* noStore(`the file ${options.path}`)
-  const limits = MachineLimits.make({ ...(yield* DefaultLimits), ...options.limits })
+  const pollMillis = yield* convertOptions(() => wholeMillis("pollInterval", options.pollInterval ?? defaultPollMillis))
+  const ownLimits = yield* convertOptions(() => givenLimits(options.limits))
+  const limits = MachineLimits.make({ ...(yield* DefaultLimits), ...ownLimits })
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))
   const cacheBytes = options.cacheBytes ?? (yield* ReadCacheBytes)
   const atMillis = Math.floor(yield* Clock.currentTimeMillis)
   const writer = yield* Effect.acquireRelease(
-    Effect.flatMap(open({ ...options, cacheBytes }, limits), (store) => startWriter(store, options, warn)),
+    Effect.flatMap(open({ ...options, cacheBytes }, limits), (store) =>
+      startWriter(store, options.path, pollMillis, warn)
+    ),
     (writer) => Effect.promise(() => writer.close())
   )
   const { store } = writer
@@ -95,7 +104,8 @@ const capabilities = (limits: Limits): Capabilities => ({
 /** Creates the `Writer`, which opens the files by which processes wake each other. If that fails, closes the store. */
 const startWriter = (
   store: FileStore,
-  { path, pollMillis = defaultPollMillis }: Options,
+  path: string,
+  pollMillis: number,
   warn: (message: string) => void
 ): Effect.Effect<Writer, StoreError.StoreError> =>
   Effect.try({

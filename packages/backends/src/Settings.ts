@@ -4,12 +4,14 @@
  * This is the entry `@weft/backends/unstable`, for authors of stores. Its names may change in any version.
  */
 import { accessSync, constants, readFileSync, statSync } from "node:fs"
+import type { Input } from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaIssue from "effect/SchemaIssue"
 import * as Struct from "effect/Struct"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { durationSyntax, millisOfText, signedMillis } from "@weft/domain/internal/durations"
 import { reveal } from "./internal/shared/urlSecrets.ts"
 
 /**
@@ -40,6 +42,23 @@ export const Count = number.pipe(Schema.decodeTo(Schema.Int.check(Schema.isGreat
 
 /** A whole number from 1 on. */
 export const Whole = number.pipe(Schema.decodeTo(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))))
+
+const durationText = {
+  decode: SchemaGetter.transform<Input, string>(millisOfText),
+  encode: SchemaGetter.transform((given: Input) => {
+    const millis = signedMillis(given)
+    return millis === Infinity ? "Infinity" : `${millis}ms`
+  })
+}
+
+const durationInput = Schema.declare((given): given is Input => signedMillis(given as Input) >= 0, {
+  expected: durationSyntax,
+  // `Config.schema` reads this form. It has only strings, so it must not take one of them for a number.
+  toCodecJson: () => Schema.link<Input>()(Schema.String, durationText)
+})
+
+/** A duration from 0 on: a `Duration.Input`, or text with a unit, such as `5s`. */
+export const Duration = Schema.Union([Schema.String.pipe(Schema.decodeTo(durationInput, durationText)), durationInput])
 
 /** `true` or `false`. */
 export const Flag = Schema.Union([
@@ -111,7 +130,10 @@ export const groupOf = <Name extends string, S extends Schema.Top>(defaults: Rec
   group(Object.fromEntries(Object.keys(defaults).map((name) => [name, schema])) as Record<Name, S>)
 
 /** The limits of a store. */
-export const StoreLimits = groupOf(Limits.defaults, Whole)
+export const StoreLimits = Schema.Struct({
+  ...groupOf(Struct.omit(Limits.defaults, ["recentMillis"]), Whole).fields,
+  ...optional({ logRetention: Duration })
+})
 
 /** Reads `a=1&b.c=2` as `{ a: "1", b: { c: "2" } }`. A plus sign stays one: it is common in passwords. */
 export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {

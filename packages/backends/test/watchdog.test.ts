@@ -5,7 +5,7 @@ import { Watchdog } from "../src/internal/shared/Watchdog.ts"
 it("after a slow response, an equally slow one needs no probe, and a much slower one does", async () => {
   let probes = 0
   const isWorkingFor = async () => ++probes > 0
-  const options = { leaseMillis: 2_000, replyMillis: 600_000, warn: () => {} }
+  const options = { leaseMillis: 2_000, responseTimeoutMillis: 600_000, warn: () => {} }
   const watchdog = new Watchdog("a server", () => ({ isWorkingFor, send: async () => {}, close: () => {} }), options)
   // The watchdog must not forget the first response, however long this machine takes.
   Object.assign(watchdog.timeouts, { leaseMillis: 600_000 })

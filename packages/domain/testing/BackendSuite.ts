@@ -13,6 +13,7 @@
  * is described in docs/internals/CONTRACT.md.
  */
 import * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
@@ -40,6 +41,7 @@ import type { Law, Store, LawContext } from "./backend/Law.ts"
 import { appendLaws, counterLaws, limitLaws } from "./backend/writeLaws.ts"
 import { chooseSeed } from "./Prng.ts"
 import { isFullScale } from "./scale.ts"
+import { wholeMillis } from "../src/backend/input/durations.ts"
 
 /** A store that can be closed and opened again. */
 export interface Location<E = unknown> {
@@ -59,8 +61,11 @@ export interface Options<E = unknown> {
   readonly themes?: ReadonlyArray<string> | undefined
   /** Factor for the number of random steps and repetitions. Default 1, or 20 with `WEFT_SCALE=full`. */
   readonly scale?: number | undefined
-  /** Time limit of one law in milliseconds. Default 180,000, or 20 times that with `WEFT_SCALE=full`. */
-  readonly timeoutMillis?: number | undefined
+  /**
+   * Time limit of one law. If it is too short, a slow store fails. If it is too long, a hang is reported late. Default:
+   * 3 minutes, or 20 times that with `WEFT_SCALE=full`.
+   */
+  readonly timeout?: Duration.Input | undefined
 }
 
 /** Some laws need a store that forgets. So run the suite a second time, on a store with these limits. */
@@ -135,7 +140,8 @@ const register = <E>(
   tally: Tally
 ): void => {
   for (const law of lawsOfTheme) {
-    it(law.name, { timeout: options.timeoutMillis ?? 180_000 * defaultScale }, async (context) => {
+    const timeout = wholeMillis("timeout", options.timeout ?? 180_000 * defaultScale)
+    it(law.name, { timeout }, async (context) => {
       const skipped = await Effect.runPromise(Effect.scoped(runLaw(law, methods, options, context.task.file.name)))
       if (skipped === undefined) tally.run++
       else {

@@ -17,12 +17,16 @@ import { withDigest } from "../src/stm/interop/idempotencyKeys.ts"
 import { SimulatedTimeSlices, TimeSlices } from "../src/data/sessions/TimeSlices.ts"
 import { fromRandom, SessionNames } from "../src/backend/SessionNames.ts"
 import { Prng } from "./Prng.ts"
+import { millisOption } from "../src/backend/input/durations.ts"
 
 export interface Options {
   /** Seed for the order of tasks. Without one, tasks run in the order in which they were scheduled. */
   readonly seed?: number | undefined
-  /** Simulated duration of a task in milliseconds, so that time moves even if a program never waits. Default 0.01. */
-  readonly taskMillis?: number | undefined
+  /**
+   * Simulated duration of a task. With 0, time stands still while a program never waits. A long one simulates a slow
+   * CPU, on which leases can expire. Default: 10 microseconds.
+   */
+  readonly taskDuration?: Duration.Input | undefined
   /** Called when no task can run, before time moves. Returns whether it made one runnable. */
   readonly onIdle?: (() => boolean) | undefined
   /**
@@ -82,7 +86,8 @@ export class Sim implements Scheduler.Scheduler {
     this.seed = options.seed ?? 0
     this.prng = options.seed === undefined ? undefined : new Prng(options.seed)
     this.onIdle = options.onIdle ?? (() => false)
-    this.taskMillis = options.taskMillis ?? 0.01
+    this.taskMillis = millisOption("taskDuration", options.taskDuration ?? 0.01)
+    if (this.taskMillis === Infinity) throw new RangeError("taskDuration cannot be Infinity")
     this.maxIdleIterations = options.idleIterations ?? 3
     this.clock = this.makeClock()
   }

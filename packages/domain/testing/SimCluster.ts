@@ -18,6 +18,7 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -33,6 +34,7 @@ import { badNetwork, type Fault, Faults } from "./FaultyBackend.ts"
 import { withStoreClock } from "./internal/withStoreClock.ts"
 import { Prng } from "./Prng.ts"
 import { Sim } from "./Sim.ts"
+import { wholeMillis } from "../src/backend/input/durations.ts"
 
 export interface Options {
   /**
@@ -50,8 +52,11 @@ export interface Options {
   readonly cuts?: number | undefined
   /** Probability of each fault per message. Default: `FaultyBackend.badNetwork`. */
   readonly network?: Partial<Record<Fault, number>> | undefined
-  /** Simulated time after which nodes that still run count as hung, in milliseconds. Default: one hour. */
-  readonly maxMillis?: number | undefined
+  /**
+   * Simulated time after which nodes that still run count as hung. If it is too short, a correct program fails. If it
+   * is too long, a hang takes long to simulate. Default: 1 hour.
+   */
+  readonly timeout?: Duration.Input | undefined
 }
 
 /** What happened in a run. */
@@ -129,7 +134,8 @@ export const search = async (
 }
 
 const runCluster = Effect.fnUntraced(function* (options: Options & { readonly seed: number }, sim: Sim) {
-  const { cuts = 2, kills = 3, maxMillis = 3_600_000, network = badNetwork, nodes = 3, seed } = options
+  const { cuts = 2, kills = 3, network = badNetwork, nodes = 3, seed } = options
+  const timeoutMillis = wholeMillis("timeout", options.timeout ?? "1 hour", 1, Infinity)
   const prng = new Prng(seed)
   const faults = new Faults({ seed, rates: network })
   const backends = new Map<string, BackendService>()
@@ -153,11 +159,11 @@ const runCluster = Effect.fnUntraced(function* (options: Options & { readonly se
   )
   yield* Effect.forEach(clusterNodes, (node) => node.run, { concurrency: "unbounded", discard: true }).pipe(
     Effect.timeoutOrElse({
-      duration: maxMillis,
+      duration: timeoutMillis,
       orElse: () => {
         const failed = clusterNodes.find(({ lastFailure }) => lastFailure !== undefined)?.lastFailure
         const why = failed === undefined ? "" : `. A node started again and again, because it failed: ${failed}`
-        return Effect.die(new Error(`a node still runs after ${maxMillis / 1000} simulated seconds${why}`))
+        return Effect.die(new Error(`a node still runs after ${timeoutMillis / 1000} simulated seconds${why}`))
       }
     }),
     // Otherwise the nodes that still run would keep this process busy.

@@ -20,6 +20,7 @@
 import { randomInt } from "node:crypto"
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
@@ -54,6 +55,7 @@ import { stopInOrder } from "./node/stopping.ts"
 import { warningFor } from "./node/warnings.ts"
 import { RaftError, Stopped } from "./RaftError.ts"
 import type { Connections, Transport } from "./Transport.ts"
+import { type Times, timesOf } from "./node/times.ts"
 
 export type { NodeEvent } from "./node/NodeEvents.ts"
 export type { NodeStatus } from "./node/NodeStatus.ts"
@@ -93,27 +95,33 @@ export interface Options extends Pick<
   readonly observer?: boolean
   /** The voter that this node replaces when it joins. */
   readonly replaces?: NodeId
-  /** Length of a tick in milliseconds, the same on all nodes. `limits` counts time in ticks. Default 50. */
-  readonly tickMillis?: number
-  /** How long a request waits for a leader, in milliseconds. Default 10,000. */
-  readonly leaderWaitMillis?: number
   /**
-   * How long a node with an empty log and only itself in `members` waits before it starts a new cluster, in
-   * milliseconds. Such a node may have had a cluster, and lost its disk. The other nodes of that cluster try to reach
-   * it each second, so it hears of them during this wait. Only on TCP. Default 1,500.
+   * Length of a tick, the same on all nodes. `limits` counts time in ticks. If it is too short, a pause or a slow
+   * network causes elections. If it is too long, failovers are slow. Default: 50 ms.
    */
-  readonly founderWaitMillis?: number
+  readonly tickInterval?: Duration.Input | undefined
+  /**
+   * How long a request waits for a leader. If it is too short, requests fail during an election. If it is too long,
+   * callers learn of a lost majority late. Default: 10 seconds.
+   */
+  readonly leaderWaitTimeout?: Duration.Input | undefined
+  /**
+   * How long a node with an empty log and only itself in `members` waits before it starts a new cluster. Such a node
+   * may have had a cluster, and lost its disk. The other nodes of that cluster try to reach it each second, so with a
+   * shorter wait it may start a second cluster. A longer one delays the first start. Only on TCP. Default: 1.5 seconds.
+   */
+  readonly founderWaitTimeout?: Duration.Input | undefined
   /**
    * The node works only in `step`, which your own loop calls at least once per tick. So its state never changes between
    * two steps. A node that gets no steps is silent, as a paused process is. It starts and stops by itself. Default false.
    */
   readonly stepped?: boolean
   /**
-   * How long an orderly stop may take to save a snapshot, in milliseconds. A node saves one at its stop if it has
-   * replicated objects, or a state machine with `wantsSnapshot`. If the time is not enough, the next start applies the
-   * log again, as after a crash. Default 10,000.
+   * How long an orderly stop may take to save a snapshot. A node saves one at its stop if it has replicated objects, or
+   * a state machine with `wantsSnapshot`. If it is too short, the next start applies the log again, as after a crash.
+   * If it is too long, a slow disk delays the stop. Default: 10 seconds.
    */
-  readonly stopSnapshotMillis?: number
+  readonly stopSnapshotTimeout?: Duration.Input | undefined
   /**
    * Is told the leader's time of day. That comes with the leader's answers to reads, so a follower that makes no reads
    * asks the leader every 5 seconds.
@@ -187,8 +195,6 @@ export interface RaftNode {
   /** Waits until the node has stopped. Fails if it had to stop by itself, for example because its disk has failed. */
   readonly stopped: Effect.Effect<void, RaftError>
 }
-
-const defaultTickMillis = 50
 
 /** Room for the other fields of a message, besides its data, in bytes. */
 const maxFieldBytes = 64 * 1024
@@ -275,8 +281,8 @@ interface Running {
 }
 
 /** Opens what the driver needs: storage, transport and timer. They outlive the driver, because it needs them to stop. */
-const openResources = Effect.fnUntraced(function* (options: Options, cluster: string, running: Running) {
-  const { id, limits = {}, tickMillis = defaultTickMillis } = options
+const openResources = Effect.fnUntraced(function* (options: Options & Times, cluster: string, running: Running) {
+  const { id, limits = {}, tickMillis } = options
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
   // Finalizers run in reverse order. So the last snapshot is saved after the connections have closed, and the other
   // nodes don't count on this one while it does that.
@@ -354,7 +360,7 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
 const meetOthers = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
-  { founderWaitMillis, id, join: seeds, members = {} }: Options,
+  { founderWaitMillis, id, join: seeds, members = {} }: Options & Times,
   running: Running,
   { stop, warn }: Record<"stop" | "warn", (why: string) => void>
 ) {
@@ -391,13 +397,14 @@ const open = Effect.fnUntraced(function* (
   options: Options,
   { closeScope, stepper }: { readonly closeScope: Effect.Effect<void>; readonly stepper: Stepper }
 ): Effect.fn.Return<Omit<RaftNode, "step" | "stop">, RaftError | LogStorageError, Scope.Scope> {
-  const { cluster = "weft", id, leaderWaitMillis = 10_000, machine, members, tickMillis = defaultTickMillis } = options
-  if (!(tickMillis > 0 && tickMillis < Infinity)) return yield* startError(id, `tickMillis cannot be ${tickMillis}`)
+  const { cluster = "weft", id, machine, members } = options
+  const times = yield* timesOf(options)
+  const { leaderWaitMillis, tickMillis } = times
   const clock = systemClock(tickMillis, yield* NodeClockSources)
   const now = clock.ticks()
   const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
   const running: Running = {}
-  const { connections, net, storage } = yield* openResources(options, cluster, running)
+  const { connections, net, storage } = yield* openResources({ ...options, ...times }, cluster, running)
   const events = new NodeEvents()
   const stopped = yield* Deferred.make<void, RaftError>()
   let stopReason = "the node was stopped. Start it again, or use another node"
@@ -420,7 +427,7 @@ const open = Effect.fnUntraced(function* (
     }
   }
   const stop = Effect.fnUntraced(function* (driver: Driver) {
-    const save = yield* stopInOrder(driver, connections, { ...options, tickMillis, warn })
+    const save = yield* stopInOrder(driver, connections, { ...times, machine, warn })
     events.end()
     // A node that has failed saves nothing.
     if (yield* Deferred.succeed(stopped, undefined)) running.beforeClose = save
@@ -428,7 +435,7 @@ const open = Effect.fnUntraced(function* (
   const raft = raftOptions(options, { cluster, seed })
   const resources = { net, storage, clock, probe, ...portsOf(options, stepper) }
   const driver = yield* Effect.acquireRelease(startDriverOf({ raft, machine, ...resources }), stop)
-  const finder = yield* meetOthers(driver, connections, options, running, { warn, stop: probe.fatal })
+  const finder = yield* meetOthers(driver, connections, { ...options, ...times }, running, { warn, stop: probe.fatal })
   const requests = new NodeRequests(driver, connections, { tickMillis, leaderWaitMillis, stopReason: () => stopReason })
   running.requests = requests
   yield* Effect.forkScoped(becomeMember(driver, connections, finder, options))
@@ -462,7 +469,7 @@ const open = Effect.fnUntraced(function* (
 /**
  * Starts a node, which stops at the end of the scope. Fails if the options are wrong, its log cannot be opened, or the log
  * belongs to another cluster than the nodes that the options name. It waits up to 2 s for named nodes that don't
- * answer. On TCP, a node with an empty log that is the only one in `members` also waits `founderWaitMillis`, in case it
+ * answer. On TCP, a node with an empty log that is the only one in `members` also waits `founderWaitTimeout`, in case it
  * has lost its disk and the other nodes of its cluster call.
  */
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>

@@ -154,7 +154,7 @@ export interface Replicated<Objects extends Definitions> {
   readonly objects: { readonly [Name in keyof Objects]: Handle<Objects[Name]> }
   /**
    * The same objects, but a command returns only when every voter has applied it. Then `read("local")` of each shows it.
-   * If a voter does not run, commands take effect, but fail with `NotApplied` after `leaderWaitMillis`.
+   * If a voter does not run, commands take effect, but fail with `NotApplied` after `leaderWaitTimeout`.
    */
   readonly all: { readonly [Name in keyof Objects]: Handle<Objects[Name]> }
   /**
@@ -184,7 +184,7 @@ export interface Replicated<Objects extends Definitions> {
  * - Conflicts: none.
  * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory. If the objects have
  *   changed since the node's last start, it waits up to 2 s until the cluster has recorded the new ones. The stop takes
- *   up to `stopSnapshotMillis` for its snapshot.
+ *   up to `stopSnapshotTimeout` for its snapshot.
  *
  * @example
  * ```ts run

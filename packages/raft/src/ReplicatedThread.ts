@@ -51,7 +51,7 @@ export interface ReplicatedThread<Objects extends Definitions>
 
 /**
  * How long a thread may take to stop its node, in milliseconds. Then it is ended by force, even if it is still saving
- * its snapshot and `stopSnapshotMillis` is longer.
+ * its snapshot and `stopSnapshotTimeout` is longer.
  */
 const stopMillis = 30_000
 

@@ -12,24 +12,21 @@ import * as Layer from "effect/Layer"
 import { inRealTime } from "./node/NodeRequests.ts"
 import * as LogStorage from "./LogStorage.ts"
 import type { LogStorageError } from "./LogStorageError.ts"
-import { openWorker, type SqliteLogOptions } from "./storage/openSqliteLog.ts"
+import { closeMillisOf, openWorker, type SqliteLogOptions } from "./storage/openSqliteLog.ts"
 
 export type { SqliteLogOptions }
 
 /**
- * Closes a log, but does not wait longer than `maxCloseMillis` for a disk that hangs. The log's thread then keeps
+ * Closes a log, but does not wait longer than `closeTimeout` for a disk that hangs. The log's thread then keeps
  * running, and keeps the file locked until it has ended. So no other process can use the file too early.
  */
-const closeInTime = (
-  storage: LogStorage.LogStorage,
-  { maxCloseMillis = 10_000 }: SqliteLogOptions
-): Effect.Effect<void> =>
+const closeInTime = (storage: LogStorage.LogStorage, closeMillis: number): Effect.Effect<void> =>
   Effect.callback<void>((resume) => storage.close(() => resume(Effect.void))).pipe(
     Effect.timeoutOrElse({
-      duration: maxCloseMillis,
+      duration: closeMillis,
       orElse: () =>
         Effect.logWarning(
-          `The disk has not answered for ${maxCloseMillis} ms, so "${storage.name}" was not closed. Nothing acknowledged is lost. Check the disk. The log can be opened again when this process has ended`
+          `The disk has not answered for ${closeMillis} ms, so "${storage.name}" was not closed. Nothing acknowledged is lost. Check the disk. The log can be opened again when this process has ended`
         )
     }),
     inRealTime
@@ -38,8 +35,12 @@ const closeInTime = (
 /** Provides a node's log, in its own thread, and closes it with the scope. */
 export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStorageFactory> =>
   Layer.succeed(LogStorage.LogStorageFactory, {
-    open: Effect.acquireRelease(
-      Effect.tryPromise({ try: () => openWorker(options), catch: (error) => error as LogStorageError }),
-      (storage) => closeInTime(storage, options)
+    open: Effect.flatMap(
+      Effect.try({ try: () => closeMillisOf(options), catch: (error) => error as LogStorageError }),
+      (closeMillis) =>
+        Effect.acquireRelease(
+          Effect.tryPromise({ try: () => openWorker(options), catch: (error) => error as LogStorageError }),
+          (storage) => closeInTime(storage, closeMillis)
+        )
     )
   })

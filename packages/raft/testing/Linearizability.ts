@@ -46,7 +46,7 @@ export type Verdict<I, O> =
   | {
       readonly _tag: "Undecided"
       /** The limit that was reached. */
-      readonly limit: "maxSteps" | "maxConfigurations" | "maxMillis"
+      readonly limit: "maxSteps" | "maxConfigurations" | "timeout"
       /** Partitions without a verdict. All others are linearizable. */
       readonly partitions: ReadonlyArray<string | undefined>
       readonly text: string

@@ -15,7 +15,7 @@ import * as RemoteStore from "./RemoteStore.ts"
 import type { ServerUrls } from "./protocol/connection/url.ts"
 
 export interface Options
-  extends RemoteOptions, LoginOptions, Pick<RemoteStore.Options, "failoverMillis" | "tls" | "token"> {}
+  extends RemoteOptions, LoginOptions, Pick<RemoteStore.Options, "failoverTimeout" | "tls" | "token"> {}
 
 /**
  * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `weft://` or `ws://`, or

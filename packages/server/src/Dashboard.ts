@@ -67,7 +67,7 @@ const maxCallBytes = ByteSize.mebibytes(8)
 
 /** Opens a `Store` that writes no reports, so that the page shows the work of the application, and not its own. */
 const storeOn = (backend: Backend["Service"]) =>
-  Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend), { reportMillis: 0 })), Context.get(Store))
+  Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend), { reportInterval: 0 })), Context.get(Store))
 
 /** Returns the RPC servers of each user. Each has a store with only that user's rights. */
 const serversOf = Effect.fnUntraced(function* (

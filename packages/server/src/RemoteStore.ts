@@ -30,7 +30,7 @@ export interface Options extends RemoteBackend.Options {
   /**
    * `weft://host:7411`, or `wefts://` for TLS. Separate several servers of one store by commas. The client uses one,
    * and the next one if the connection breaks, or the server is silent or can't reach the store. Settings may
-   * follow, such as `?failoverMillis=5000&tls.ca=ca.pem`. An option beside the address overrides them.
+   * follow, such as `?failoverTimeout=5s&tls.ca=ca.pem`. An option beside the address overrides them.
    */
   readonly url: string | Redacted.Redacted
   /** The token of the server. It can also be in the address: `weft://token@host`. */
@@ -74,7 +74,7 @@ export interface Options extends RemoteBackend.Options {
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(withUrl(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
-interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverMillis"> {
+interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverTimeout"> {
   /** Settings may follow only a single address. */
   readonly url: ServerUrls
 }
@@ -90,10 +90,10 @@ export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClie
     ? Layer.unwrap(Effect.map(withUrl({ ...options, url: options.url }), connect))
     : connect(options)
 
-/** The settings that may follow the address of a server. `timeout` is in milliseconds. */
+/** The settings that may follow the address of a server. */
 export const UrlSettings = Settings.group({
-  failoverMillis: Settings.Whole,
-  timeout: Settings.Whole,
+  failoverTimeout: Settings.Duration,
+  timeout: Settings.Duration,
   tls: Settings.ClientTls
 } satisfies Settings.FieldsFor<Options, "url" | "token" | "retry" | "headers">)
 
@@ -109,10 +109,10 @@ const withUrl = (given: Options): Effect.Effect<Options, StoreError> => {
         const message = `The settings after the address of the server are invalid. Nothing was opened. ${why}`
         return invalidInput(message)
       },
-      onSuccess: ({ failoverMillis, timeout, tls }) => ({
+      onSuccess: ({ failoverTimeout, timeout, tls }) => ({
         ...given,
         url,
-        failoverMillis: given.failoverMillis ?? failoverMillis,
+        failoverTimeout: given.failoverTimeout ?? failoverTimeout,
         timeout: given.timeout ?? timeout,
         tls:
           tls === undefined
@@ -129,14 +129,14 @@ const withUrl = (given: Options): Effect.Effect<Options, StoreError> => {
 
 const connect = ({
   credentials,
-  failoverMillis,
+  failoverTimeout,
   tls,
   token: given,
   url
 }: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
   Layer.unwrap(
     Effect.gen(function* () {
-      yield* checkFailover(failoverMillis)
+      const failoverMillis = yield* checkFailover(failoverTimeout)
       const { isSecure, isWebSocket, servers, token: inUrl } = yield* parseUrl(url)
       // A caller who gives `tls` expects encryption, so an address without it is refused.
       if (!isSecure && tls !== undefined) {

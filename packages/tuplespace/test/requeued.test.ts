@@ -38,7 +38,7 @@ it.live("an interrupted takeAll returns tuples that are too large for one commit
 })
 
 it("a lease whose request arrives late is held by nobody", () => {
-  const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelayMillis: 5, maxLateMillis: 200 })
+  const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelay: 5, maxLateDelay: 200 })
   faults.heal()
   return Effect.gen(function* () {
     yield* space.out(["a", "1"])
@@ -50,7 +50,7 @@ it("a lease whose request arrives late is held by nobody", () => {
     faults.heal()
     while (faults.inFlight > 0) yield* Effect.sleep(5)
     yield* waitForCount(1)
-  }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })), (program) =>
+  }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGracePeriod: 20 })), (program) =>
     new Sim().run(program)
   )
 })
@@ -80,7 +80,7 @@ it("a tuple that was due to a take which then fails is free again", () => {
     yield* Fiber.join(waiting)
     isRefusing = false
     assert.deepStrictEqual(yield* space.take(["a", any]), ["a", "1"])
-  }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 20 })), (program) =>
+  }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGracePeriod: 20 })), (program) =>
     new Sim().run(program)
   )
 })

@@ -33,7 +33,7 @@ for (const [name, backend] of [
   const test = (title: string, body: Effect.Effect<void, unknown, Store>) =>
     it.live(title, () =>
       Effect.scoped(
-        Effect.flatMap(Layer.build(Store.layer(backend(), { reportMillis: 0 })), (context) =>
+        Effect.flatMap(Layer.build(Store.layer(backend(), { reportInterval: 0 })), (context) =>
           Effect.provideContext(body, context)
         )
       )

@@ -37,7 +37,7 @@ const isExplained = ({ application, history, plan }: Actor, error: unknown): boo
     case "Undecodable":
       return reason.code === "ResultOfWrite" && mayLoseStore
     case "LimitExceeded":
-      return reason.limit === "maxPriorityMillis"
+      return reason.limit === "maxPriorityTime"
         ? mayLoseStore
         : ["maxSnapshotBytes", "recentCommits"].includes(reason.limit) && mayLoseSnapshot
     case "InvalidInput":

@@ -36,7 +36,7 @@ const backendAt = (url: string): Effect.Effect<() => Layer.Layer<Backend, unknow
 const run = Effect.fnUntraced(function* (plan: Plan, history: History, urls: ReadonlyArray<string>) {
   const backends = yield* Effect.forEach(urls, backendAt, { concurrency: "unbounded" })
   let opened = 0
-  const store = () => Store.layer(backends[opened++ % backends.length]!(), plan.hasReports ? {} : { reportMillis: 0 })
+  const store = () => Store.layer(backends[opened++ % backends.length]!(), plan.hasReports ? {} : { reportInterval: 0 })
   const stage: Stage = {
     store,
     events: {},

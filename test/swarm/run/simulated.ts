@@ -71,7 +71,7 @@ const makeStage = Effect.fnUntraced(function* (plan: Plan, history: History, wor
   const target = yield* simulatedStore(plan, history, faults, world.prng)
   const options = {
     ...Object.fromEntries(plan.limits.filter(([name]) => name === "maxSnapshotBytes")),
-    ...(!plan.hasReports && { reportMillis: 0 })
+    ...(!plan.hasReports && { reportInterval: 0 })
   }
   const storeOver = (link: Link, backend: Layer.Layer<Backend, unknown> = origin.backend(link)) =>
     Store.layer(options).pipe(

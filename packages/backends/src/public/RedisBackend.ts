@@ -5,7 +5,7 @@
  * the next batch. The settings of the server determine what an acknowledged commit survives.
  * `capabilities.durability` is "disk" only if every reply follows a sync of the append-only file.
  *
- * All stores of a process that have the same address, user and `replyMillis` share their connections.
+ * All stores of a process that have the same address, user and `responseTimeout` share their connections.
  *
  * Needs the package `@redis/client` and Redis 7.0 or later. docs/internals/REDIS.md has the settings.
  */

@@ -22,7 +22,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
   it("names stay in memory until the library has copied them", async () => {
     setFlagsFromString("--expose-gc")
     const collect: () => void = runInNewContext("gc")
-    const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", replySeconds: 60 }
+    const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 60 }
     const [objects, closed] = await Promise.all([Cluster.connect(options), Cluster.connect(options)])
     const one = Buffer.from("1")
     // Optimized code keeps nothing that it does not need any more.
@@ -74,7 +74,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
               })
             )
           )
-        const client = new Client(yield* CephBackend.make({ ...fresh(), replySeconds: 1 }))
+        const client = new Client(yield* CephBackend.make({ ...fresh(), responseTimeout: "1 second" }))
         yield* client.set("a", "x".repeat(1_000_000))
         yield* Effect.addFinalizer(() => setFull(0.95, false))
         yield* setFull(1e-6, true)
@@ -89,7 +89,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
   )
 
   it("a client without answers connects again, because the library can miss that an osd is back", async () => {
-    const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", replySeconds: 1 }
+    const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 1 }
     const objects = await Cluster.connect(options)
     const write = () => objects.write(notifiedObject, { create: true, expect: [], put: [] })
     await write()

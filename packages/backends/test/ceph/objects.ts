@@ -1,6 +1,6 @@
 /** Reads and replaces the objects of a store in Ceph, as another tool would. */
 import { assert } from "@effect/vitest"
-import { Effect } from "effect"
+import { Duration, Effect } from "effect"
 import type * as CephBackend from "../../src/CephBackend.ts"
 import { Cluster, locking, type QueryResult } from "../../src/internal/ceph/Cluster.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
@@ -8,10 +8,25 @@ import { decodeHead } from "../../src/internal/ceph/headCodec.ts"
 import { headName } from "../../src/internal/ceph/omapKeys.ts"
 
 /** A connection to the objects of a store. */
-export const objects = ({ client = "admin", key, monitors, name, pool, replySeconds = 30 }: CephBackend.Options) =>
+export const objects = ({
+  client = "admin",
+  key,
+  monitors,
+  name,
+  pool,
+  responseTimeout = "30 seconds"
+}: CephBackend.Options) =>
   Effect.acquireRelease(
     Effect.promise(() =>
-      Cluster.connect({ storeLabel: "a test", client, key, monitors, pool, namespace: `weft/${name}`, replySeconds })
+      Cluster.connect({
+        storeLabel: "a test",
+        client,
+        key,
+        monitors,
+        pool,
+        namespace: `weft/${name}`,
+        responseTimeoutSeconds: Duration.toSeconds(responseTimeout)
+      })
     ),
     (cluster) => Effect.promise(() => cluster.close())
   )

@@ -38,8 +38,8 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         const options = fresh()
         const client = yield* open(options)
         // These give up after a second, so a busy machine needs several tries.
-        const raw = yield* objects({ ...options, replySeconds: 1 })
-        const hasty = yield* Effect.retry(open({ ...options, replySeconds: 1, retries: 0 }), { times: 30 })
+        const raw = yield* objects({ ...options, responseTimeout: "1 second" })
+        const hasty = yield* Effect.retry(open({ ...options, responseTimeout: "1 second", retries: 0 }), { times: 30 })
         const base = yield* Effect.retry(hasty.version, { times: 30 })
         const resume = Effect.sync(() => cluster().resume("osd.0"))
         yield* Effect.addFinalizer(() => resume)
@@ -248,7 +248,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         Effect.gen(function* () {
           const options = fresh()
           if (isFullScale) {
-            const raw = yield* objects({ ...options, replySeconds: 20 })
+            const raw = yield* objects({ ...options, responseTimeout: "20 seconds" })
             const put = [["x", new Uint8Array(91 * 1024 * 1024)]] as const
             assert.strictEqual(yield* Effect.promise(() => raw.write("o", { create: true, expect: [], put })), -90)
           }
@@ -292,7 +292,10 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
       const options = fresh()
       assert.match(yield* refusal({ ...options, pool: "nowhere" }), /^Unavailable: The pool .*"nowhere" does not exist/)
       const key = `${options.key.slice(0, 20)}AAAA${options.key.slice(24)}`
-      assert.match(yield* refusal({ ...options, key, replySeconds: 1 }), /^Unavailable: No monitor at .* and its key/)
+      assert.match(
+        yield* refusal({ ...options, key, responseTimeout: "1 second" }),
+        /^Unavailable: No monitor at .* and its key/
+      )
     })
   )
 })

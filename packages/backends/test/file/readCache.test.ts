@@ -34,7 +34,11 @@ const open = (file: string, flushCells?: number) =>
     Layer.build(
       Layer.fresh(
         Store.layer(
-          FileBackend.layer({ path: file, pollMillis: 3_600_000, ...(flushCells === undefined ? {} : { flushCells }) })
+          FileBackend.layer({
+            path: file,
+            pollInterval: 3_600_000,
+            ...(flushCells === undefined ? {} : { flushCells })
+          })
         )
       )
     ),
@@ -183,7 +187,7 @@ it.live("a read that loads its block needs no second check, and a cached one sti
     const file = path.join(yield* directory, "desk.weft")
     const first = yield* open(file)
     yield* first(shelf.setMany(Array.from({ length: 3000 }, (_, i) => [`k${1000 + i}`, 1])))
-    const backend = yield* FileBackend.make({ path: file, pollMillis: 3_600_000 })
+    const backend = yield* FileBackend.make({ path: file, pollInterval: 3_600_000 })
     let reads = 0
     const read: typeof backend.read = (request) => {
       reads++

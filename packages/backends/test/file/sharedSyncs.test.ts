@@ -25,7 +25,7 @@ const onSlowDisk = Effect.fnUntraced(function* () {
         disk.syncs++
       })
     )
-  const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }), { reportMillis: 0 })
+  const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }), { reportInterval: 0 })
   const run = Effect.runPromiseWith(yield* Effect.provideService(Layer.build(layer), Clock.Clock, clock))
   for (let n = 0; n < 20; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
   return { disk, run }

@@ -62,7 +62,7 @@ withPostgres("what PostgreSQL does for Weft", () => {
       ] as const) {
         const stores = yield* Effect.forEach([1, 2], () =>
           Layer.build(
-            patientStore(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })), { reportMillis: 0 })
+            patientStore(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })), { reportInterval: 0 })
           )
         )
         // A job with a given id has a further cell.

@@ -59,7 +59,7 @@ export const testOn =
       const place = placeAt(url())
       return Effect.flatMap(toolsAt(place), (tools) => Effect.gen(() => body(tools))).pipe(
         Effect.scoped,
-        Effect.provide(storeLayer({ ...place, pollMillis: 10 }))
+        Effect.provide(storeLayer({ ...place, pollInterval: 10 }))
       )
     })
 

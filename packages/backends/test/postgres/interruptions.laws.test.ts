@@ -18,7 +18,7 @@ const register =
         yield* Effect.promise(() => query(postgres().url, setDefault))
         const config = { url: Redacted.make(url()), host: "127.0.0.1", port: Number(new URL(url()).port) }
         const endpoint = yield* Endpoint.make([config], "the server", patientMillis)
-        const server = yield* Server.make({ endpoint, maxConnections: 1, patienceMillis: patientMillis })
+        const server = yield* Server.make({ endpoint, maxConnections: 1, outageTimeoutMillis: patientMillis })
         for (let n = 0; n < 4; n++) {
           for (const [name, sql] of Object.entries(statements)) {
             yield* server.query("select")

@@ -34,7 +34,7 @@ onPostgres("notifications", ({ fresh, url }) => {
       Effect.gen(function* () {
         const options = { ...fresh(), namespace }
         const writer = new Client(yield* PostgresBackend.make(options))
-        const reader = yield* PostgresBackend.make({ ...options, pollMillis: 3_600_000 })
+        const reader = yield* PostgresBackend.make({ ...options, pollInterval: 3_600_000 })
         for (const start of [mails, users]) {
           const ranges = [{ start, end: prefixEnd(start) }]
           const commits = yield* reader.changes({ from: yield* writer.version, ranges, values: false }).pipe(
@@ -70,7 +70,7 @@ onPostgres("notifications", ({ fresh, url }) => {
   it.live("a process listens to at most 256 names, asks for them together, and leaves unused ones together", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())
-      const options = { ...tap.options, schema: fresh().schema, pollMillis: 3_600_000 }
+      const options = { ...tap.options, schema: fresh().schema, pollInterval: 3_600_000 }
       const staying = new Client(yield* PostgresBackend.make({ ...options, namespace }))
       const commits = yield* follow(staying, [users])
       const closing = yield* Scope.fork(yield* Effect.scope)
@@ -101,7 +101,7 @@ onPostgres("notifications", ({ fresh, url }) => {
       const { schema } = fresh()
       const nameOf = (start: string) => listenNameOf(schema, channelTagOf(namespace, start))
       const twin = maps(5000).find((start) => nameOf(start) === nameOf(users))!
-      const reader = yield* PostgresBackend.make({ ...tap.options, schema, namespace, pollMillis: 3_600_000 })
+      const reader = yield* PostgresBackend.make({ ...tap.options, schema, namespace, pollInterval: 3_600_000 })
       const writer = new Client(yield* PostgresBackend.make({ url: url(), schema, namespace }))
       const commits = yield* follow(new Client(reader), [users])
       const reads = Effect.gen(function* () {
@@ -145,7 +145,7 @@ onPostgres("notifications", ({ fresh, url }) => {
     Effect.gen(function* () {
       const tap = new Wiretap(url())
       const client = new Client(
-        yield* PostgresBackend.make({ ...tap.options, schema: fresh().schema, pollMillis: 3_600_000 })
+        yield* PostgresBackend.make({ ...tap.options, schema: fresh().schema, pollInterval: 3_600_000 })
       )
       const ranges = [{ start: users, end: prefixEnd(users) }]
       const commits = yield* client.store.changes({ from: yield* client.version, ranges, values: false }).pipe(

@@ -35,7 +35,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
   const setUp = Effect.gen(function* () {
     const { schema } = fresh()
     const options = { schema, limits: { recentCommits: 4 } }
-    const [writer, other] = [yield* open(url(), { ...options, patienceMillis: 0 }), yield* open(url(), options)]
+    const [writer, other] = [yield* open(url(), { ...options, outageTimeout: 0 }), yield* open(url(), options)]
     yield* ask(server(), neverAlone(schema))
     /** Commits as a writer that dies before its receipt. */
     const orphan = Effect.fnUntraced(function* (...writes: ReadonlyArray<Write>) {
@@ -129,7 +129,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
   it.live("does not make PostgresTx lose for ever", () =>
     Effect.gen(function* () {
       const { schema } = yield* setUp
-      const inProcess = Effect.provide([storeLayer({ url: url(), schema }, { reportMillis: 0 }), clientLayer(url())])
+      const inProcess = Effect.provide([storeLayer({ url: url(), schema }, { reportInterval: 0 }), clientLayer(url())])
       yield* inProcess(Effect.andThen(names.set("a", 1), names.set("a", 2)))
       yield* ask(server(), `delete ${receiptsOf(schema)}`)
       const seen: Array<number> = []
@@ -179,7 +179,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
   it.live("don't use up the sessions of the server with their copies while the standby is away", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
-      const client = yield* Effect.retry(open(server.url, { replyMillis: 500 }), { times: 20 })
+      const client = yield* Effect.retry(open(server.url, { responseTimeout: 500 }), { times: 20 })
       yield* ask(server, neverAlone("weft"))
       yield* untilCommitsWait(server)
       yield* Effect.forkChild(client.set("a", "new"))
@@ -191,7 +191,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
   it.live("are unknown, and not refused, if their receipt can't notify", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
-      const client = yield* open(server.url, { patienceMillis: 0, limits: { recentCommits: 2 } })
+      const client = yield* open(server.url, { outageTimeout: 0, limits: { recentCommits: 2 } })
       yield* ask(server, neverAlone("weft"))
       // A transaction that notifies makes all others wait that do.
       yield* untilCommitsWait(server, "notify others")

@@ -17,7 +17,7 @@ const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBacke
         ? undefined
         : ["takes", "changes", "old commits", "channels", "epochs", "turns"],
     layer: () => {
-      const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollMillis: 10 }
+      const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollInterval: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))
       // As a crash does.
       const loseSentinels = Effect.promise(() => server().ask("delete from weft.crash_sentinels"))

@@ -11,12 +11,12 @@ export class Wiretap {
   /** For each statement with `LISTEN` or `UNLISTEN`, those that it has, with their names. */
   readonly listens: Array<ReadonlyArray<string>> = []
   /** Options of a store. Without prepared statements, each call has its SQL. A slow machine sends none twice. */
-  readonly options: { readonly client: { readonly config: object }; readonly replyMillis: number }
+  readonly options: { readonly client: { readonly config: object }; readonly responseTimeout: number }
   private readonly sockets = new Set<net.Socket>()
 
   constructor(url: string) {
     const config = { url: Redacted.make(url), prepare: false, stream: () => this.connect(new URL(url)) }
-    this.options = { client: { config }, replyMillis: patientMillis }
+    this.options = { client: { config }, responseTimeout: patientMillis }
   }
 
   /** The open connections read nothing until `releaseResponses`. */

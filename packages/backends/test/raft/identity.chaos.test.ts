@@ -40,7 +40,7 @@ const site = Effect.fnUntraced(function* (given: (id: string) => Options = () =>
   const optionsOf = (id: string, more: Options = {}): RaftBackend.Options => {
     const own = { ...given(id), ...more }
     const members = own.join === undefined && { members: { a: "a", b: "b", c: "c" } }
-    return { tickMillis: 25, id, path: log(id), ...members, ...(own.tcp === undefined && { transport }), ...own }
+    return { tickInterval: 25, id, path: log(id), ...members, ...(own.tcp === undefined && { transport }), ...own }
   }
   const startAll = (some = ids, more?: Options) =>
     Effect.forEach(some, (id) => start(optionsOf(id, more)), { concurrency: "unbounded" })
@@ -107,7 +107,7 @@ describe("a lost disk", () => {
       const identity = yield* fill("kept")
       lose("c")
       // The empty node may have acknowledged a commit that only the third one has now.
-      const briefly = { leaderWaitMillis: 1000, openMillis: 1 }
+      const briefly = { leaderWaitTimeout: 1000, openTimeout: 1 }
       const refusals = yield* Effect.all([refusal("a", briefly), refusal("c", briefly)], { concurrency: 2 })
       for (const text of refusals) assert.include(text, "no leader")
       const [a, , c] = yield* startAll()
@@ -130,7 +130,7 @@ describe("a lost disk", () => {
       yield* fill("kept")
       lose("a")
       yield* startAll(["b", "c"])
-      const { members: _, ...options } = optionsOf("a", { tcp: { listen: at.a }, founderWaitMillis: 120_000 })
+      const { members: _, ...options } = optionsOf("a", { tcp: { listen: at.a }, founderWaitTimeout: 120_000 })
       const a = yield* start({ ...options, ...(how === "members" ? { members: { a: at.a } } : { join: [at.b] }) })
       assert.strictEqual(yield* a.get, "kept")
     }).pipe(Effect.scoped)
@@ -143,7 +143,7 @@ describe("a lost majority", () => {
       const { fill, lose, refusal } = yield* site()
       yield* fill("kept")
       lose("b", "c")
-      const briefly = { leaderWaitMillis: 1500, openMillis: 1 }
+      const briefly = { leaderWaitTimeout: 1500, openTimeout: 1 }
       const refusals = yield* Effect.all([refusal("b", briefly), refusal("c", briefly)], { concurrency: 2 })
       for (const text of refusals) assert.include(text, 'It waits for node "a" at a (does not answer)')
     }).pipe(Effect.scoped)

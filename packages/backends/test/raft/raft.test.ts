@@ -180,7 +180,7 @@ describe("the store on Raft", () => {
 
   it.live("a commit without a majority is unknown, and takes effect once when it is sent again", () =>
     Effect.gen(function* () {
-      const { backends, network } = yield* cluster({ leaderWaitMillis: 50, raftLimits: { requestTicks: 20 } })
+      const { backends, network } = yield* cluster({ leaderWaitTimeout: 50, raftLimits: { requestTicks: 20 } })
       const [a] = backends
       yield* Effect.retry(a!.commit([setting(0, "first")]), { times: 100 })
       for (const id of ids) network.isolated.add(id)
@@ -295,7 +295,7 @@ describe("the store on Raft", () => {
   it.live("a node that finds no cluster by multicast says so, and advises no recovery", () =>
     Effect.gen(function* () {
       const options = { id: "b", transport: new LocalNetwork(), tcp: { multicast: {} } }
-      const { message } = yield* Effect.flip(RaftBackend.make({ ...options, leaderWaitMillis: 1, openMillis: 1 }))
+      const { message } = yield* Effect.flip(RaftBackend.make({ ...options, leaderWaitTimeout: 1, openTimeout: 1 }))
       assert.include(message, "Multicast has found no running cluster")
       assert.notInclude(message, "recover")
     }).pipe(Effect.scoped)
@@ -358,7 +358,7 @@ describe("the store on Raft", () => {
             setTimeout(() => network.isolated.clear(), 500)
           }
         }))
-      yield* makeCluster(ids, () => ({ ...raft.quick, transport: network, leaderWaitMillis: 0 }))
+      yield* makeCluster(ids, () => ({ ...raft.quick, transport: network, leaderWaitTimeout: 0 }))
       assert.isTrue(isLost)
     }).pipe(Effect.scoped)
   )
@@ -385,7 +385,7 @@ describe("the store on Raft", () => {
       yield* Effect.retry(Context.get(a!, Replica).node.remove("c"), Schedule.spaced(10))
       if (when === "long ago") yield* forgotten([a!, b!], "c")
       const error = yield* Effect.flip(
-        RaftBackend.make({ ...optionsOf("c"), id: "c", leaderWaitMillis: 100, openMillis: 100 })
+        RaftBackend.make({ ...optionsOf("c"), id: "c", leaderWaitTimeout: 100, openTimeout: 100 })
       )
       assert.match(error.message, /was removed/)
     }).pipe(Effect.scoped)

@@ -9,7 +9,7 @@ import { raiseEpoch } from "../raiseEpoch.ts"
 import { makeCluster } from "../support/raftCluster.ts"
 
 /** Short ticks, so that a leader is elected soon. */
-export const quick = { tickMillis: 10 }
+export const quick = { tickInterval: 10 }
 
 export interface Place {
   readonly nodes: 1 | 3

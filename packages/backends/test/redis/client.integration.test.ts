@@ -95,7 +95,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
           Effect.gen(function* () {
             yield* open({ url: one.url })
             // With other settings, it needs a connection of its own.
-            const second = yield* Effect.forkDetach(Effect.scoped(open({ url: one.url, replyMillis: 4000 })))
+            const second = yield* Effect.forkDetach(Effect.scoped(open({ url: one.url, responseTimeout: 4000 })))
             yield* Effect.sleep(500)
             return second
           })
@@ -122,7 +122,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
         const raw = createClient({ url: shared().url, socket: { socketTimeout: 100 } }).on("error", () => {})
         // On a busy machine, the time limit may already end the handshake.
         yield* Effect.promise(() => raw.connect().catch((error) => assert.instanceOf(error, SocketTimeoutError)))
-        const client = yield* open({ ...fresh(), replyMillis: 300 })
+        const client = yield* open({ ...fresh(), responseTimeout: 300 })
         yield* Effect.promise(() => until("a closed client", async () => (raw.isOpen ? undefined : true)))
         yield* Effect.sleep(700)
         yield* client.set("a", "1")

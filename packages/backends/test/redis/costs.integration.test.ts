@@ -113,7 +113,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     const { connection } = yield* connectionTo(shared().url, namespace)
     const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
     const learned = { cache: new ReadCache(), clock: yield* StoreClock.make("") }
-    const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, ...learned }
+    const settings = { storeLabel: "", failoverMillis: 60_000, outageTimeoutMillis: 60_000, ...learned }
     const server = new Server(connection, settings, empty, empty)
     const call: Call = { script: counting, write: (to) => writeBatch(to, requests, []), ...(asked && { asked }) }
     const response = yield* server.call(call, identity, String)

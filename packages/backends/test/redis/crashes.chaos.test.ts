@@ -37,7 +37,7 @@ const register = (): void => {
             await sleep(isFullScale ? 1500 : 500)
           }
         })
-        const redis = { url: server.url, replyMillis: 1000, failoverMillis: 4000 }
+        const redis = { url: server.url, responseTimeout: 1000, failoverTimeout: 4000 }
         const { refused, unknown } = yield* underTrouble({ redis }, kill)
         assert.deepStrictEqual({ refused, unknown }, { refused: 0, unknown: 0 }, "the workers notice nothing")
       }).pipe(Effect.scoped),
@@ -58,8 +58,8 @@ const register = (): void => {
             await sleep(isFullScale ? 3000 : 500)
           }
         })
-        const redis = { url: server.url, replyMillis: 300, patienceMillis: 600, failoverMillis: 1000 }
-        const { refused, unknown } = yield* underTrouble({ redis, store: { commitGraceMillis: 500 } }, stop)
+        const redis = { url: server.url, responseTimeout: 300, outageTimeout: 600, failoverTimeout: 1000 }
+        const { refused, unknown } = yield* underTrouble({ redis, store: { commitGracePeriod: 500 } }, stop)
         assert.isAbove(refused + unknown, 0, "no worker was left without a response")
       }).pipe(Effect.scoped),
     600_000
@@ -85,7 +85,7 @@ const register = (): void => {
             yield* Effect.scoped(losesNoTrust(client, { url: server.url }, "a", lost))
           }
         })
-        yield* underTrouble({ redis: { url: server.url, replyMillis: 1000 }, mayLose: Infinity }, cut)
+        yield* underTrouble({ redis: { url: server.url, responseTimeout: 1000 }, mayLose: Infinity }, cut)
       }).pipe(Effect.scoped),
     600_000
   )

@@ -65,7 +65,7 @@ describeUnless(without, "a Redis Cluster", () => {
         assert.include(await from.ask("EVAL", "return 1", 2, keys[0]!, absent).catch(String), "ASK")
         await end()
       })
-      yield* underTrouble({ redis: { url: cluster.url, namespace, replyMillis: 1000 } }, move)
+      yield* underTrouble({ redis: { url: cluster.url, namespace, responseTimeout: 1000 } }, move)
     })
   )
 
@@ -114,7 +114,7 @@ describeUnless(without, "a Redis Cluster", () => {
           usual.destroy()
           await sleep(1000)
         })
-        const redis = { url: cluster.url, namespace, replyMillis: 1000 }
+        const redis = { url: cluster.url, namespace, responseTimeout: 1000 }
         const client = yield* open(redis)
         yield* client.set("before", "1")
         const before = yield* client.version

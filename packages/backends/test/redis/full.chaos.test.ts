@@ -62,7 +62,7 @@ withRedis("a full Redis server", () => {
     Effect.gen(function* () {
       const server = yield* serverOf()
       const inProcess = <A, E>(work: Effect.Effect<A, E, Store>) =>
-        Effect.provide(work, Store.layer(RedisBackend.layer({ url: server.url }), { reportMillis: 10 }))
+        Effect.provide(work, Store.layer(RedisBackend.layer({ url: server.url }), { reportInterval: 10 }))
       // The store stays open until the report has its outcome, which is one more batch.
       const report = Effect.fnUntraced(function* (label: string) {
         const { groupCommit, stats } = (yield* Store).engine

@@ -49,7 +49,7 @@ onRedis("large calls", ({ fresh }) => {
         const version = yield* client.version
         const topology = yield* Effect.acquireRelease(
           Effect.promise(() =>
-            discover({ urls: [options.url], replyMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })
+            discover({ urls: [options.url], responseTimeoutMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })
           ),
           ({ close }) => Effect.sync(close)
         )

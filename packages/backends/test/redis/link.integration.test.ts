@@ -17,7 +17,12 @@ withRedis("the subscriptions of a link", () => {
       Effect.gen(function* () {
         const [server, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
         const create = () => nodeClient(redis, server.url, {})
-        const options = { replyMillis: patientMillis, leaseMillis: patientMillis, warn: ignore, logs: new Set<never>() }
+        const options = {
+          responseTimeoutMillis: patientMillis,
+          leaseMillis: patientMillis,
+          warn: ignore,
+          logs: new Set<never>()
+        }
         const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
         const link = new Link(endpoint)
         yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))
@@ -40,7 +45,12 @@ withRedis("a client whose queue has a limit", () => {
       const settings = { url, RESP: 2, disableClientInfo: true, commandsQueueMaxLength: 1 } as const
       // The cast drops the type arguments of the client, which a store does not use.
       const create = () => redis.createClient(settings).on("error", ignore) as unknown as NodeClient
-      const options = { replyMillis: patientMillis, leaseMillis: patientMillis, warn: ignore, logs: new Set<never>() }
+      const options = {
+        responseTimeoutMillis: patientMillis,
+        leaseMillis: patientMillis,
+        warn: ignore,
+        logs: new Set<never>()
+      }
       const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
       const link = new Link(endpoint)
       yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))

@@ -87,7 +87,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
 
   it.live("a commit goes to the socket without an iteration of the event loop", () =>
     Effect.gen(function* () {
-      const client = yield* open({ ...fresh(), failoverMillis: 3_600_000 })
+      const client = yield* open({ ...fresh(), failoverTimeout: 3_600_000 })
       const base = yield* client.version
       const created: Array<string> = []
       const hook = createHook({ init: (_, type) => void created.push(type) }).enable()

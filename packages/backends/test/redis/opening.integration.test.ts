@@ -15,7 +15,7 @@ withRedis("the opening of a store", () =>
       yield* Effect.addFinalizer(() => Effect.sync(() => silent.close()))
       yield* Effect.promise(() => once(silent, "listening"))
       const url = `redis://127.0.0.1:${(silent.address() as AddressInfo).port}`
-      const opening = yield* Effect.forkChild(Effect.scoped(RedisBackend.make({ url, replyMillis: 3_600_000 })))
+      const opening = yield* Effect.forkChild(Effect.scoped(RedisBackend.make({ url, responseTimeout: 3_600_000 })))
       const socket = yield* Effect.callback<Socket>((resume) => {
         silent.once("connection", (first) => resume(Effect.succeed(first)))
       })

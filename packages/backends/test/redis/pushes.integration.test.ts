@@ -20,8 +20,10 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
   yield* ask(server, "ACL", "SETUSER", "default", channels)
   const url = `redis://127.0.0.1:${server.port}`
   // With settings of its own, each store has connections of its own, like a process.
-  let replyMillis = 3000
-  const open = Effect.suspend(() => Layer.build(patientStore(RedisBackend.layer({ url, replyMillis: replyMillis++ }))))
+  let responseTimeout = 3000
+  const open = Effect.suspend(() =>
+    Layer.build(patientStore(RedisBackend.layer({ url, responseTimeout: responseTimeout++ })))
+  )
   const done = yield* Queue.unbounded<number>()
   const untilCancelled = (n: number) =>
     Effect.onInterrupt(Effect.andThen(Queue.offer(done, n), Effect.never), () => Queue.offer(done, n))
@@ -107,7 +109,7 @@ withRedis("pushed changes", () => {
     Effect.gen(function* () {
       const server = yield* serverOf()
       const users = encode(["users"])
-      const options = { url: server.url, replyMillis: 120_000 }
+      const options = { url: server.url, responseTimeout: 120_000 }
       const [reader, writer] = [yield* openClient(options), yield* openClient(options)]
       yield* Effect.asVoid(following(reader, writer))
       const from = yield* reader.version

@@ -77,7 +77,7 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
         yield* ask(primary, "SET", "raw", "new")
         assert.strictEqual(yield* ask(replica, "GET", "raw"), "old")
         assert.include(yield* refusal(replica, "SET", "raw", "1"), "READONLY")
-        const error = yield* Effect.flip(open({ url: replica.url, patienceMillis: 500 }))
+        const error = yield* Effect.flip(open({ url: replica.url, outageTimeout: 500 }))
         assert.match(error.message, /^Unavailable: .*this server is a replica/)
       })
     )
@@ -121,7 +121,7 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
           Effect.promise(async () => {
             const topology = await discover({
               urls: [url],
-              replyMillis: patientMillis,
+              responseTimeoutMillis: patientMillis,
               leaseMillis: 10_000,
               warn: () => {}
             })

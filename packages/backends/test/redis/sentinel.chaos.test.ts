@@ -167,7 +167,7 @@ withRedis("Sentinel failovers", () => {
       const group = yield* groupOf(1, 60_000)
       const [primary, replica] = group.servers
       const patiently = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 10 })
-      const client = yield* patiently(open({ url: group.url, patienceMillis: 5000 }))
+      const client = yield* patiently(open({ url: group.url, outageTimeout: 5000 }))
       // Longer than any evidence counts.
       const untilStale = Effect.sleep(3100)
       yield* Effect.promise(() => group.sentinels[0]!.stop())

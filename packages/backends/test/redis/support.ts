@@ -61,7 +61,9 @@ export const open = (options: RedisBackend.Options): Effect.Effect<Client, Store
 /** Connects to the keys of a store for the scope, without opening the store. */
 export const connectionTo = Effect.fnUntraced(function* (url: string, namespace: string, keyPrefix = "") {
   const topology = yield* Effect.acquireRelease(
-    Effect.promise(() => discover({ urls: [url], replyMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })),
+    Effect.promise(() =>
+      discover({ urls: [url], responseTimeoutMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })
+    ),
     ({ close }) => Effect.sync(close)
   )
   return { topology, connection: yield* Effect.promise(() => connect(topology, keysOf(namespace, keyPrefix))) }

@@ -22,7 +22,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
       Effect.gen(function* () {
         const a = yield* serverOf()
         const b = yield* serverOf()
-        const client = yield* open({ url: a.url, failoverMillis: 1000 })
+        const client = yield* open({ url: a.url, failoverTimeout: 1000 })
         yield* client.set("kept", "1")
         yield* follow(b, a)
         yield* ask(b, "REPLICAOF", "NO", "ONE")
@@ -44,10 +44,10 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
       Effect.scoped(
         Effect.gen(function* () {
           const one = yield* serverOf()
-          const options = { url: one.url, failoverMillis: 1000, replyMillis: 500 }
+          const options = { url: one.url, failoverTimeout: 1000, responseTimeout: 500 }
           // A busy machine can exceed these limits without a pause.
           const patiently = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 20 })
-          const client = yield* patiently(open({ ...options, patienceMillis: 1500 }))
+          const client = yield* patiently(open({ ...options, outageTimeout: 1500 }))
           yield* patiently(client.set("a", "before"))
           const raw = yield* Effect.promise(() => createClient({ url: one.url }).connect())
           const base = yield* patiently(client.version)

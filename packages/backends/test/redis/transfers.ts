@@ -55,7 +55,7 @@ export type Options = Place & {
 /** The same place with the usual limits, whatever those of the workers are. */
 const patient = (place: Place): Place => {
   if ("redis" in place) return { redis: { url: place.redis.url, namespace: place.redis.namespace } }
-  return { ceph: { ...place.ceph, replySeconds: undefined, retries: undefined } }
+  return { ceph: { ...place.ceph, responseTimeout: undefined, retries: undefined } }
 }
 
 /**

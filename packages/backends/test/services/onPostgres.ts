@@ -57,7 +57,7 @@ export const runsAllSuites = process.env["WEFT_SUITES"] === "all" || isFullScale
  */
 export const onBothWays = (name: string, register: (address: () => string) => void): void => {
   let namespaces = 0
-  const suite = ({ url }: OnPostgres) => register(() => `${url()}?pollMillis=10&namespace=test${++namespaces}`)
+  const suite = ({ url }: OnPostgres) => register(() => `${url()}?pollInterval=10ms&namespace=test${++namespaces}`)
   onPostgres(name, suite)
   if (runsAllSuites) onPgBouncer(`${name}, behind PgBouncer`, suite)
 }

@@ -1,8 +1,30 @@
-/** Lets the caller that opens a store choose other default limits. `Tenants` does, because it sees only a store's Layer. */
+/** Where the limits of a store come from: its option `limits`, and the defaults of the caller that opens it. */
 import * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
 import type { Limits } from "../core/commits/Limits.ts"
+import { unlimited } from "../core/commits/LogAge.ts"
+import { wholeMillis } from "./input/durations.ts"
 
-/** A store reads this when it opens. Its own option `limits` takes precedence. */
+/**
+ * Other default limits, for a caller that sees only a store's Layer, such as that of a tenant. A store reads this when
+ * it opens. Its own option `limits` takes precedence.
+ */
 export const DefaultLimits = Context.Reference<Partial<Limits>>("@weft/domain/DefaultLimits", {
   defaultValue: () => ({})
 })
+
+/** The option `limits` of a store. */
+export interface LimitOptions extends Partial<Omit<Limits, "recentMillis">> {
+  /**
+   * How long commits stay in the log. The last 256 always stay. If it is too short, streams of changes that fall behind
+   * get a `Gap`. A longer time takes more space, up to `recentCommits`. Default: 1 day for a tenant, and otherwise
+   * `Infinity`.
+   */
+  readonly logRetention?: Duration.Input | undefined
+}
+
+/** Returns the limits in the form that is stored and sent. Throws `RangeError` for an invalid `logRetention`. */
+export const givenLimits = ({ logRetention, ...limits }: LimitOptions = {}): Partial<Limits> =>
+  logRetention === undefined
+    ? limits
+    : { ...limits, recentMillis: Math.min(wholeMillis("limits.logRetention", logRetention, 1, Infinity), unlimited) }

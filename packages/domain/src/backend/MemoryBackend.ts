@@ -15,20 +15,20 @@ import { feed, type Log, read } from "../core/machine/MachineReads.ts"
 import { type Wanted, WaitingStreams } from "../core/machine/WaitingStreams.ts"
 import type { ChangesRequest, Change } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
-import { DefaultLimits } from "./DefaultLimits.ts"
+import { DefaultLimits, givenLimits, type LimitOptions } from "./DefaultLimits.ts"
 import { epochAfter } from "./epochAfter.ts"
 import { closedError } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 import { sharedByCopies } from "./copies.ts"
 
 export interface Options {
-  readonly limits?: Partial<Limits> | undefined
+  readonly limits?: LimitOptions | undefined
   /** The version to start from. `Version.make(n, 0)` starts epoch n, as after n losses of commits. */
   readonly version?: Version | undefined
 }
 
 /** Makes a store in memory. Throws `RangeError` if a limit is not a whole number of at least 1. */
-export const make = (options: Options = {}): Backend["Service"] => of(new Machine(options))
+export const make = (options: Options = {}): Backend["Service"] => of(machineWith({}, options))
 
 /** Wraps existing data. `Machine` holds the cells and the recent commits, and decides which commits succeed. */
 export const of = (machine: Machine): Backend["Service"] => ({
@@ -48,7 +48,7 @@ export const of = (machine: Machine): Backend["Service"] => ({
 })
 
 const machineWith = (defaults: Partial<Limits>, options: Options): Machine =>
-  new Machine({ ...options, limits: { ...defaults, ...options.limits } })
+  new Machine({ ...options, limits: { ...defaults, ...givenLimits(options.limits) } })
 
 /**
  * Makes a Layer with its own store in memory.

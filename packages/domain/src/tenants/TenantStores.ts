@@ -146,7 +146,7 @@ export class TenantStores<E, R, D> {
   }
 }
 
-const asTool: StoreOptions = { reportMillis: 0 }
+const asTool: StoreOptions = { reportInterval: 0 }
 
 /** Rewords an error from the middle of a removal. The original says that nothing was changed. */
 const unfinished = (name: string) => (cause: StoreError) =>

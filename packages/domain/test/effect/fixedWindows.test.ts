@@ -52,7 +52,7 @@ it("with 8 processes on one key, a token costs one round trip, a refusal writes 
       ranges: [{ start: name, end: prefixEnd(name) }]
     })
     expect(ranges[0]!.filter(({ key }) => key.includes("api"))).toEqual([])
-  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program)))
+  }).pipe(Effect.scoped, (program) => new Sim({ taskDuration: 0.001 }).run(program)))
 
 it("a token from a known window is one commit of one addition, even without a read cache", () =>
   Effect.gen(function* () {
@@ -84,7 +84,7 @@ it("a token does not wait for a fiber that rewrites the window all the time", ()
     yield* Effect.forkScoped(Effect.replicateEffect(take(2), 200))
     const [time] = yield* Effect.delay(Effect.timed(take(1)), 21)
     expect(Duration.toMillis(time) / 2).toBeLessThan(3)
-  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program)))
+  }).pipe(Effect.scoped, (program) => new Sim({ taskDuration: 0.001 }).run(program)))
 
 it("lost replies let no more tokens pass than the limit", () =>
   Effect.gen(function* () {

@@ -37,7 +37,7 @@ it("refuses writers from the copy on, serves readers and backups, and opens agai
       const onProgress = during("copy", Effect.andThen(isClosed, Effect.sleep("3 minutes")))
       yield* Bank.copyFrom(old, { collections, leave: ["mails"], onProgress })
       yield* isClosed
-      const inNewProcess = Effect.provide(Layer.fresh(Store.layer(old, { reportMillis: 5000 })))
+      const inNewProcess = Effect.provide(Layer.fresh(Store.layer(old, { reportInterval: 5000 })))
       assert.include(yield* messageOf(inNewProcess(visits.add(1))), "closed for writes")
       for (const use of [inOld, inNewProcess]) {
         assert.deepStrictEqual(yield* use(balances.entries()), [[1, 1]])
@@ -143,7 +143,7 @@ it("notices a writer of a source in memory, but no report, no expiry and no writ
     Effect.gen(function* () {
       const { Bank, servers } = yield* setUp
       const old = servers.layer("in memory")
-      const inOld = Effect.provide(Store.layer(old, { reportMillis: 5000 }))
+      const inOld = Effect.provide(Store.layer(old, { reportInterval: 5000 }))
       const copyDuring = (self: Effect.Effect<unknown, unknown>) =>
         Bank.copyFrom(old, { collections, leave: ["visits"], onProgress: during("copy", self) })
       yield* inOld(balances.set(1, 1, { timeToLive: "1 minute" }))

@@ -63,6 +63,6 @@ const check = Effect.gen(function* () {
 
 it("each job that a transaction sends arrives exactly once", { timeout: 3_600_000 }, async () => {
   const runs = isFullScale ? 100 : 3
-  const reports = await SimCluster.search({ node, check, kills: 8, runs, maxMillis: 300_000 })
+  const reports = await SimCluster.search({ node, check, kills: 8, runs, timeout: 300_000 })
   assert.isAbove(sum(reports.map(({ kills }) => kills)), runs * 2)
 })

@@ -9,7 +9,7 @@ import * as Sim from "../../testing/Sim.ts"
 
 /** Items taken in a simulated second. */
 const run = async (fibers: number, rounds: number) => {
-  const faults = FaultyBackend.make({ seed: 1, rates: { delayRequest: 1 }, maxDelayMillis: 9 })
+  const faults = FaultyBackend.make({ seed: 1, rates: { delayRequest: 1 }, maxDelay: 9 })
   const sim = Sim.make({ seed: 1 })
   const cost = await sim.run(
     Effect.provide(ConcurrentTakers.measureTakes(fibers, rounds), Store.layer(faults.layer(MemoryBackend.layer())))

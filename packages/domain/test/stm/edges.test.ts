@@ -97,7 +97,7 @@ describe("an outage in which a process uses more ids than the store remembers", 
   })
 })
 
-test("a process whose round trips outlast priorityLeaseMillis does not starve", function* () {
+test("a process whose round trips outlast priorityLease does not starve", function* () {
   const open = farStore()
   const [near, far] = [yield* open({ hasCache: true }), yield* open({ hasCache: true, millis: () => 600 })]
   const increment = numbers.update(0, (n) => n + 1)

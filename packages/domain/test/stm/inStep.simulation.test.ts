@@ -38,7 +38,7 @@ const besideWriters = Effect.fnUntraced(function* (sim: Sim, syncMillis: () => n
 })
 
 const simulate = (test: (sim: Sim) => Effect.Effect<void, unknown, Scope.Scope>) => () => {
-  const sim = new Sim({ taskMillis: 0.0001, idleIterations: 1 })
+  const sim = new Sim({ taskDuration: 0.0001, idleIterations: 1 })
   return sim.run(Effect.scoped(test(sim)))
 }
 

@@ -83,7 +83,7 @@ const interruptAt = (at: number, options: { readonly sync: boolean; readonly han
         () => points,
         () => hanging
       )
-  const layer = Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: options.hangs ? 10 : 1_000 })
+  const layer = Store.layer(Layer.succeed(Backend, backend), { commitGracePeriod: options.hangs ? 10 : 1_000 })
   return Effect.runPromise(
     Effect.gen(function* () {
       yield* raw.set("a", 1)

@@ -29,7 +29,7 @@ interface Plan {
 
 /** Eight processes serve a plan. Returns its requests. One that stays open takes for ever. */
 const requestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }: Plan) => {
-  const [sim, random] = [new Sim({ seed, taskMillis: 0.0001, idleIterations: 1 }), new Prng(seed)]
+  const [sim, random] = [new Sim({ seed, taskDuration: 0.0001, idleIterations: 1 }), new Prng(seed)]
   const times = Array.makeBy(burst + (perSecond * millis) / 1000, (i) => (i < burst ? 500 : random.below(millis)))
   const requests = times.toSorted((a, b) => a - b).map((at, id) => ({ at, id, millis: Infinity }))
   let start = Infinity

@@ -40,7 +40,7 @@ it("a transaction that got no reply to its request for priority has written noth
       Effect.provide(
         Store.layer(
           Layer.sync(Backend, () => withoutReplies(MemoryBackend.make())),
-          { commitGraceMillis: 10 }
+          { commitGracePeriod: 10 }
         )
       )
     )
@@ -77,7 +77,7 @@ it("the outcome of a commit that was answered too late is known as long as its c
           expect((yield* Store.outcome(error.reason))._tag).toBe("Committed")
         }
       })
-      const store = Store.layer(Layer.succeed(Backend, slow), { commitGraceMillis: 10 })
+      const store = Store.layer(Layer.succeed(Backend, slow), { commitGracePeriod: 10 })
       yield* Effect.provide(program, store)
     })
   ))
@@ -110,7 +110,7 @@ it("a commit that is sent again, alone, keeps its id, because its interrupted ca
         while ((yield* raw.get("a")) === 0) yield* Effect.sleep(1)
         expect((yield* Store.outcome(error.reason))._tag).toBe("Committed")
       })
-      yield* Effect.provide(program, Store.layer(Layer.succeed(Backend, refusing), { commitGraceMillis: 10 }))
+      yield* Effect.provide(program, Store.layer(Layer.succeed(Backend, refusing), { commitGracePeriod: 10 }))
     })
   ))
 
@@ -138,7 +138,7 @@ for (const [what, isApplied] of [
           expect(batches).toBeGreaterThan(1)
           expect(yield* raw.run((tx) => [tx.counter("a"), tx.counter("b")])).toEqual([1, 1])
         })
-        yield* Effect.provide(program, Store.layer(Layer.succeed(Backend, refusing), { commitGraceMillis: 100 }))
+        yield* Effect.provide(program, Store.layer(Layer.succeed(Backend, refusing), { commitGracePeriod: 100 }))
       })
     ))
 }
@@ -158,6 +158,6 @@ it("a transaction that is interrupted while it asks for priority does not delay 
         for (let i = 0; i < 1_000 && (yield* countCells) > 0; i++) yield* Effect.sleep(1)
         expect(yield* countCells).toBe(0)
       })
-      yield* Effect.provide(program, Store.layer(Layer.succeed(Backend, slow), { priorityLeaseMillis: 1e9 }))
+      yield* Effect.provide(program, Store.layer(Layer.succeed(Backend, slow), { priorityLease: 1e9 }))
     })
   ))

@@ -25,7 +25,7 @@ const prices = DMap.make("prices", { key: Schema.Int, value: Cents, migrations }
 const writeOrders = (length: number) => oldOrders.setMany(Array.from({ length }, (_, id) => [id, { shop: 1 }] as const))
 const keepDoing = (work: Work) => Effect.forever(Effect.delay(work, 5))
 
-/** Runs a test with two processes. It must end long before `maxPriorityMillis`. */
+/** Runs a test with two processes. It must end long before `maxPriorityTime`. */
 const test = (name: string, body: (one: Run, other: Run) => Effect.gen.Return<void, unknown>) =>
   it(name, () =>
     Effect.gen(function* () {

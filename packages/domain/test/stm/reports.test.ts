@@ -38,8 +38,8 @@ import { openProcess, remote } from "../support/FarStore.ts"
 type Service = Backend["Service"]
 
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
-const reportMillis = 10_000
-const open = (backend: Service) => openProcess(backend, { reportMillis })
+const reportInterval = 10_000
+const open = (backend: Service) => openProcess(backend, { reportInterval })
 
 const buy = Tx.fn("buy")(function* (item: string, between: Effect.Effect<unknown> = Effect.void) {
   const isThere = yield* stock.has(item)
@@ -84,7 +84,7 @@ describe("a report", () => {
       yield* Effect.flip(near.run(buy("")))
       const interfere = yield* Effect.cached(Effect.promise(() => Effect.runPromise(near.run(stock.set("apples", 5)))))
       yield* inTime(far.run(buy("apples", Effect.andThen(interfere, Effect.sleep(50)))))
-      yield* TestClock.adjust(2 * reportMillis)
+      yield* TestClock.adjust(2 * reportInterval)
       const { times, ...stats } = (yield* reported(server)).get("buy")!
       assert.deepInclude(stats, { calls: 3, errors: 1, detail: "NoItem", conflicts: 1, roundTrips: 4 })
       assert.deepStrictEqual(stats.lost, [[encode(["stock", true, "apples"]), 1]])
@@ -105,7 +105,7 @@ describe("a report", () => {
       yield* run(mails.addMany([1, 2, 3].map((value) => ({ value }))))
       const handle = Effect.exit(mails.process((n) => (n === 2 ? Effect.die(new RangeError("secret")) : Effect.void)))
       yield* run(Effect.replicateEffect(handle, 3)).pipe(Effect.provide(Logger.layer([])))
-      yield* TestClock.adjust(reportMillis)
+      yield* TestClock.adjust(reportInterval)
       const stats = yield* reported(server)
       assert.isBelow(Histogram.percentile(stats.get("wait")!.times, 1)!, 1)
       assert.deepInclude(stats.get("mails"), { kind: "queue", calls: 3, errors: 1, detail: "RangeError" })
@@ -118,7 +118,7 @@ describe("a report", () => {
       const { run } = yield* open(server)
       const hang = (timeout: number) => run(Tx.transactWith(Effect.never, { label: "hang", timeout }))
       yield* inTime(Effect.all([Effect.flip(hang(5)), Effect.timeoutOption(hang(50), 5)]))
-      yield* TestClock.adjust(reportMillis)
+      yield* TestClock.adjust(reportInterval)
       assert.deepInclude((yield* reported(server)).get("hang"), { calls: 1, errors: 1, detail: "TransactionTimeout" })
     })
   )
@@ -129,7 +129,7 @@ describe("a report", () => {
       const { run, stats } = yield* open(backend)
       yield* inTime(run(buy("apples")))
       yield* Effect.forkChild(run(Tx.transact(Effect.flatMap(stock.has("plums"), Tx.check))))
-      yield* TestClock.adjust(reportMillis)
+      yield* TestClock.adjust(reportInterval)
       const attempts = stats.attempts
       batches.length = 0
       yield* inTime(run(stock.set("pears", 1)))
@@ -165,7 +165,7 @@ describe("a report", () => {
           )
         }
         // A rollup has a round trip of its own, so this process never does one.
-        const { run, stats } = yield* openProcess(remote({ ...server, commit }), { reportMillis: millis }).pipe(
+        const { run, stats } = yield* openProcess(remote({ ...server, commit }), { reportInterval: millis }).pipe(
           Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 })
         )
         yield* inTime(run(Effect.replicateEffect(buy("apples"), 60)))
@@ -197,16 +197,16 @@ describe("a report", () => {
 
   it.live("is on by default, unless the option or the variable switches it off, and is no data", () =>
     Effect.gen(function* () {
-      const namesWith = Effect.fnUntraced(function* (env: Record<string, string>, reportMillis?: number) {
+      const namesWith = Effect.fnUntraced(function* (env: Record<string, string>, reportInterval?: number) {
         const server = MemoryBackend.make()
-        const visit = Effect.flatMap(openProcess(server, { reportMillis }), ({ run }) =>
+        const visit = Effect.flatMap(openProcess(server, { reportInterval }), ({ run }) =>
           run(Tx.transactWith(Effect.void, { label: "visit" }))
         )
         yield* Effect.provide(Effect.scoped(visit), ConfigProvider.layer(ConfigProvider.fromEnv({ env })))
         assert.isFalse(yield* (yield* openProcess(server)).run(Operation.make(Store, "isUsed", hasData)))
         return [...(yield* reported(server)).keys()]
       })
-      const off = { WEFT_REPORT_MILLIS: "0" }
+      const off = { WEFT_REPORT_INTERVAL: "0" }
       const all = yield* Effect.all([namesWith({}), namesWith(off), namesWith({}, 0), namesWith(off, 5_000)])
       assert.deepStrictEqual(all, [["visit"], [], [], ["visit"]])
     })
@@ -221,7 +221,7 @@ describe("the history", () => {
       const visit = Tx.transactWith(Effect.void, { label: "visit" })
       for (let round = 1; round <= 30; round++) {
         for (const { run } of processes) yield* run(visit)
-        yield* TestClock.adjust(2 * reportMillis)
+        yield* TestClock.adjust(2 * reportInterval)
         if (round === 5)
           yield* inTime(
             Effect.forEach(processes, ({ engine }, i) => Effect.delay(rollUp(engine), i), { concurrency: 4 })
@@ -239,8 +239,8 @@ describe("the history", () => {
       const processes = yield* Effect.replicateEffect(open(remote(server)), 64)
       const round = Effect.forEach(processes, ({ run }, i) => run(buy(`item ${i}`)), { concurrency: 64 })
       yield* inTime(Effect.forEach(processes, ({ run }, i) => run(stock.set(`item ${i}`, 0))))
-      for (let i = 0; i < 3; i++) yield* Effect.andThen(inTime(round), TestClock.adjust(reportMillis))
-      yield* TestClock.adjust(reportMillis)
+      for (let i = 0; i < 3; i++) yield* Effect.andThen(inTime(round), TestClock.adjust(reportInterval))
+      yield* TestClock.adjust(reportInterval)
       assert.deepInclude((yield* reported(server)).get("buy"), { calls: 3 * 64, conflicts: 0 })
       assert.isBelow(server.sync!.range(Cells.newReports).length, 64)
     }).pipe(Random.withSeed(1))
@@ -251,7 +251,7 @@ describe("the history", () => {
       const { engine, run } = yield* open(MemoryBackend.make())
       const read = InspectHistory.reader()
       const calls = Effect.map(run(read("week")), ({ steps }) => Stats.sumByName(steps.flat())[0]?.calls)
-      const work = Effect.andThen(run(buy("apples")), TestClock.adjust(reportMillis))
+      const work = Effect.andThen(run(buy("apples")), TestClock.adjust(reportInterval))
       yield* Effect.all([work, rollUp(engine), work])
       const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
       yield* Effect.all([work, rollUp(engine)])
@@ -328,7 +328,7 @@ describe("a store that closes", () => {
       let fire: (() => void) | undefined
       // An overdue timer of the host fires between any two steps of the scheduler.
       const sleep: Clock.Clock["sleep"] = (duration) =>
-        Duration.toMillis(duration) === reportMillis
+        Duration.toMillis(duration) === reportInterval
           ? Effect.callback((resume) => void (fire = () => resume(Effect.void)))
           : clock.sleep(duration)
       for (let steps = 0; steps < 5; steps++) {
@@ -354,7 +354,7 @@ describe("a store that closes", () => {
       // The report is due after 20 ms, and leaves alone 5 ms later.
       for (let millis = 18; millis < 32; millis++) {
         yield* TestClock.setTime(1_000 * millis)
-        const opened = openProcess(remote(server), { reportMillis: 20 })
+        const opened = openProcess(remote(server), { reportInterval: 20 })
         yield* inTime(
           Effect.scoped(Effect.flatMap(opened, ({ run }) => Effect.andThen(run(visit), Effect.sleep(millis))))
         )

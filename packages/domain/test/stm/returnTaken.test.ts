@@ -201,7 +201,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
   it("return even if replies are lost or late", () => {
     const seed = chooseSeed()
     const rates = { dropRequest: 0.1, dropReply: 0.1, lateRequest: 0.05, duplicateRequest: 0.05, refuse: 0.1 }
-    const faults = new Faults({ seed, rates, maxDelayMillis: 3 })
+    const faults = new Faults({ seed, rates, maxDelay: 3 })
     const random = new Prng(seed)
     const queue = DQueue.make("queue", { value: Schema.Int })
     const sturdy = <A>(self: Effect.Effect<A, StoreError, Store>) => Effect.retry(self, Schedule.spaced("1 millis"))

@@ -35,7 +35,7 @@ it("a program that holds a lock and an item ends soon after its store has gone s
         commit: (requests) => orSilence(backend.commit(requests))
       }
       const scope = yield* Scope.make()
-      const layer = Store.layer(Layer.succeed(Backend, silent), { commitGraceMillis: 20 })
+      const layer = Store.layer(Layer.succeed(Backend, silent), { commitGracePeriod: 20 })
       const store = Context.get(yield* Layer.buildWithScope(layer, scope), Store)
       yield* Effect.provideService(queue.offer(1), Store, store)
       let started = 0

@@ -9,7 +9,7 @@ import { Sim } from "../../testing/Sim.ts"
 const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema.Int })
 const [stock, prices, log] = [mapOf("stock"), mapOf("prices"), mapOf("log")]
 const mails = DJobs.make("mails", { value: Schema.Int })
-const maxPriorityMillis = 4_000
+const maxPriorityTime = 4_000
 
 const add = (map: typeof stock, key: number, millis: number) =>
   Tx.transact(
@@ -19,8 +19,8 @@ const add = (map: typeof stock, key: number, millis: number) =>
 for (const processes of [1, 2]) {
   const setUp = Effect.gen(function* () {
     const server = MemoryBackend.make()
-    const mine = yield* openProcess(remote(server), { maxPriorityMillis })
-    const theirs = processes === 1 ? mine : yield* openProcess(remote(server), { maxPriorityMillis })
+    const mine = yield* openProcess(remote(server), { maxPriorityTime })
+    const theirs = processes === 1 ? mine : yield* openProcess(remote(server), { maxPriorityTime })
     yield* mine.run(stock.setMany(Array.makeBy(600, (key) => [key, 0])))
     /** Repeats an effect in the other process. `longest` is the time of its slowest run. */
     const repeat = Effect.fnUntraced(function* (effect: Effect.Effect<unknown, unknown, Store>) {
@@ -48,13 +48,13 @@ for (const processes of [1, 2]) {
       expect(number).toBeLessThanOrEqual(4)
     })
 
-    test("a body that outlasts maxPriorityMillis fails, and the others wait no longer", function* ({ mine, repeat }) {
+    test("a body that outlasts maxPriorityTime fails, and the others wait no longer", function* ({ mine, repeat }) {
       const sales = yield* repeat(add(stock, 0, 0))
       const error = yield* Effect.flip(mine.run(Tx.transact(Effect.andThen(log.set(1, 1), add(stock, 0, 6_000)))))
-      expect(error.reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxPriorityMillis", max: maxPriorityMillis })
-      expect(error.message).toContain("raise maxPriorityMillis")
+      expect(error.reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxPriorityTime", max: maxPriorityTime })
+      expect(error.message).toContain("raise maxPriorityTime")
       expect(yield* mine.run(log.has(1))).toBe(false)
-      expect(Math.round(sales.longest / 1_000) * 1_000).toBe(maxPriorityMillis)
+      expect(Math.round(sales.longest / 1_000) * 1_000).toBe(maxPriorityTime)
     })
 
     const reads = {

@@ -57,7 +57,7 @@ for (const [name, backend] of Object.entries(backends)) {
     })
 
     it("a Layer that requires a backend has one store for each that it is given", async () => {
-      const [store, shared] = [Store.layer({ keyHoldMillis: 9 }), backend()]
+      const [store, shared] = [Store.layer({ keyHoldTime: 9 }), backend()]
       await Effect.runPromise(
         Effect.gen(function* () {
           yield* raw.set("a", 1)
@@ -71,8 +71,8 @@ for (const [name, backend] of Object.entries(backends)) {
 
     it("each call has its own options, and stores with other options share the data", async () => {
       const shared = backend()
-      const [plain, small] = [Store.layer(shared), Store.layer(shared, { maxQueuedRequests: 2, keyHoldMillis: 9 })]
-      expect(Store.layer(shared, { keyHoldMillis: 9, maxQueuedRequests: 2 })).toBe(small)
+      const [plain, small] = [Store.layer(shared), Store.layer(shared, { maxQueuedRequests: 2, keyHoldTime: 9 })]
+      expect(Store.layer(shared, { keyHoldTime: 9, maxQueuedRequests: 2 })).toBe(small)
       expect(Store.layer(shared, { maxQueuedRequests: undefined as never })).toBe(plain)
       const look = Effect.all([Store.useSync(({ engine }) => engine.options.maxQueuedRequests), raw.get("a")])
       const both = Effect.all([Effect.andThen(raw.set("a", 1), look), Effect.provide(look, small)])
@@ -83,7 +83,7 @@ for (const [name, backend] of Object.entries(backends)) {
     })
 
     it("an unknown or invalid option is refused", () => {
-      for (const options of [{ maxQueued: 2 }, { maxQueuedRequests: 0 }, { keyHoldMillis: Number.NaN }])
+      for (const options of [{ maxQueued: 2 }, { maxQueuedRequests: 0 }, { keyHoldTime: Number.NaN }])
         expect(() => Store.layer(backend(), options)).toThrow(RangeError)
     })
 
@@ -124,7 +124,7 @@ for (const [name, backend] of Object.entries(backends)) {
       Effect.runPromise(
         Effect.gen(function* () {
           const scope = yield* Scope.make()
-          const options = { keyHoldMillis: 1e9, maxPriorityMillis: 1e9 }
+          const options = { keyHoldTime: 1e9, maxPriorityTime: 1e9 }
           const store = Context.get(yield* Layer.buildWithScope(Store.layer(backend(), options), scope), Store)
           const { keyQueues, localPriority } = store.engine
           const start = <A, E>(self: Effect.Effect<A, E, Store>) =>

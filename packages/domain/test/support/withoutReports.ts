@@ -6,4 +6,4 @@ import * as Effect from "effect/Effect"
  * counts calls or compares cells would fail now and then.
  */
 export const withoutReports = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.provide(self, ConfigProvider.layer(ConfigProvider.fromEnvRecord({ WEFT_REPORT_MILLIS: "0" })))
+  Effect.provide(self, ConfigProvider.layer(ConfigProvider.fromEnvRecord({ WEFT_REPORT_INTERVAL: "0" })))

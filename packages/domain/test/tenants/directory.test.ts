@@ -84,7 +84,7 @@ describe("get", () => {
         )
       const store = MemoryBackend.make()
       const backend = () => wrapped(store, counted)
-      const options = { directory: Shared, backend, idleTimeToLive: "1 day", store: { reportMillis: 0 } } as const
+      const options = { directory: Shared, backend, idleTimeToLive: "1 day", store: { reportInterval: 0 } } as const
       class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
       const directory = wrapped(MemoryBackend.make(), (call) =>
         Effect.suspend(() => (isDown ? unavailable("down") : call))
@@ -99,7 +99,7 @@ describe("get", () => {
         isDown = true
         yield* write("a")
         expect((yield* Effect.flip(write("b"))).isOutage).toBe(true)
-      }).pipe(Effect.provide(Layer.provideMerge(Orgs.layer, Shared.layer(directory, { reportMillis: 0 }))))
+      }).pipe(Effect.provide(Layer.provideMerge(Orgs.layer, Shared.layer(directory, { reportInterval: 0 }))))
     }))
 
   test("tries a tenant that fails to open again with a backoff", (backend) =>
@@ -258,7 +258,7 @@ describe("remove", () => {
 
   test("keeps out the reports that a process still has to write", (backend) =>
     Effect.gen(function* () {
-      const options = { directory: Shared, backend, store: { reportMillis: 1000 } }
+      const options = { directory: Shared, backend, store: { reportInterval: 1000 } }
       class Orgs extends Tenants.Service<Orgs>()("Tenants", options) {}
       const work = Tx.transactWith({ label: "work" })(tickets.set("a", "a"))
       yield* Orgs.create("a")

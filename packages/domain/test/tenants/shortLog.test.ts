@@ -32,7 +32,7 @@ it("the limit of a day is only a default, and only for the tenant's own store", 
   const found: Array<number> = []
   const note = Effect.map(recentMillis, (millis) => found.push(millis))
   class Orgs extends Tenants.Service<Orgs>()("Tenants", {
-    backend: (name: string) => MemoryBackend.layer(name === "patient" ? { limits: { recentMillis: 7 * day } } : {}),
+    backend: (name: string) => MemoryBackend.layer(name === "patient" ? { limits: { logRetention: 7 * day } } : {}),
     layer: Layer.effectDiscard(Effect.provide(note, Store.layer(MemoryBackend.layer())))
   }) {}
   const test = Effect.forEach(["acme", "patient"], (name) => Effect.provide(note, Orgs.get(name)))

@@ -248,7 +248,7 @@ describe("the options", () => {
 
   test("of the store hold without a directory, and a script writes no reports", (stores) =>
     Effect.gen(function* () {
-      const options = { backend: stores.backend, store: { reportMillis: 1000 } }
+      const options = { backend: stores.backend, store: { reportInterval: 1000 } }
       class Plain extends Tenants.Service<Plain>()("Plain", options) {}
       class Orgs extends Tenants.Service<Orgs>()("Tenants", { ...options, directory: Shared }) {}
       const hasReport = (name: string) => Effect.map(keysIn(stores.backend(name)), (keys) => /report/.test(keys.join()))

@@ -90,7 +90,7 @@ describe("SimCluster", () => {
         yield* times.set(1, yield* DateTime.now)
         yield* Effect.logWarning("stored")
       }).pipe(Effect.provide(counting))
-    const options = { node, check: Effect.void, network: {}, maxMillis: 60_000 }
+    const options = { node, check: Effect.void, network: {}, timeout: 60_000 }
     await SimCluster.search({ ...options, runs: 3 })
     expect(lines).toBe(0)
     await SimCluster.run({ ...options, seed: 1 })
@@ -99,14 +99,14 @@ describe("SimCluster", () => {
 
   it("says why a node starts again and again", async () => {
     const node = () => Effect.fail("no such account")
-    const failed = SimCluster.run({ node, check: Effect.void, seed: 1, maxMillis: 60_000 })
+    const failed = SimCluster.run({ node, check: Effect.void, seed: 1, timeout: 60_000 })
     await expect(failed).rejects.toThrow("because it failed: no such account")
   })
 
   it("ends the nodes of a run that has failed", async () => {
     let steps = 0
     const node = () => Effect.forever(Effect.map(Effect.sleep("1 second"), () => steps++))
-    const failed = SimCluster.run({ node, check: Effect.void, seed: 1, maxMillis: 60_000 })
+    const failed = SimCluster.run({ node, check: Effect.void, seed: 1, timeout: 60_000 })
     await expect(failed).rejects.toThrow("a node still runs after 60 simulated seconds")
     const sequence = async () => {
       for (let i = 0; i < 100; i++) await new Promise((resolve) => setImmediate(resolve))

@@ -12,7 +12,7 @@ export interface Options {
   /** Time from the start of a connection until it must have authenticated, in milliseconds. Bytes don't prolong it. */
   readonly handshakeMillis: number
   /** Called for each connection that is closed here, with the name of the limit. */
-  readonly onClosed: (limit: "maxConnections" | "handshakeMillis", address: string, message: string) => void
+  readonly onClosed: (limit: "maxConnections" | "handshakeTimeout", address: string, message: string) => void
 }
 
 interface Pending {
@@ -21,7 +21,7 @@ interface Pending {
 }
 
 /** The longest delay of `setTimeout`. With a longer one, Node fires the timer after 1 ms. */
-const maxTimerMillis = 2 ** 31 - 1
+export const maxTimerMillis = 2 ** 31 - 1
 
 type Name = string | Socket
 
@@ -55,7 +55,7 @@ export class Unauthenticated {
     if (this.size >= maxConnections) this.closeOne()
     const name = nameOf(socket)
     const late = () =>
-      this.close(address, name, "handshakeMillis", `it did not authenticate within ${handshakeMillis} ms`)
+      this.close(address, name, "handshakeTimeout", `it did not authenticate within ${handshakeMillis} ms`)
     this.remove(address, name)?.destroy()
     const pending = { socket, timer: setTimeout(late, Math.min(handshakeMillis, maxTimerMillis)).unref() }
     this.byAddress.set(address, (this.byAddress.get(address) ?? new Map<Name, Pending>()).set(name, pending))
@@ -92,7 +92,7 @@ export class Unauthenticated {
     this.close(most.address, oldest!, "maxConnections", message)
   }
 
-  private close(address: string, name: Name, limit: "maxConnections" | "handshakeMillis", message: string): void {
+  private close(address: string, name: Name, limit: "maxConnections" | "handshakeTimeout", message: string): void {
     const socket = this.remove(address, name)
     if (socket !== undefined) this.closed.add(socket.destroy())
     this.options.onClosed(limit, address, message)

@@ -136,7 +136,7 @@ export class NodeRequests {
     return this.retryUntilLeader(operation, requestFromLeader(this.driver, this.connections, request))
   }
 
-  /** If there is no leader, retries the request until `leaderWaitMillis` are over. */
+  /** If there is no leader, retries the request until `leaderWaitTimeout` are over. */
   private retryUntilLeader<A>(operation: RaftError["operation"], attempt: Outcome<A>): Effect.Effect<A, RaftError> {
     const fail = (reason: RaftErrorReason): Effect.Effect<never, RaftError> =>
       Effect.fail(new RaftError({ node: this.driver.raft.id, operation, reason }))
@@ -159,7 +159,7 @@ export class NodeRequests {
   /**
    * The pause before a retry. It lasts one tick if a leader is known. Without a leader, it lasts `leaderlessTicks`, or
    * until there is one. Many requests may wait then, and if they all retried each tick, they would slow down the
-   * election. It never lasts longer than `leaderWaitMillis`.
+   * election. It never lasts longer than `leaderWaitTimeout`.
    */
   private readonly backoff: Effect.Effect<void> = Effect.callback((resume) => {
     const forget = (): void => {

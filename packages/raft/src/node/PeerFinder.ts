@@ -21,8 +21,8 @@ export interface FinderOptions {
   readonly members: AddressBook
   /** The option `join`. */
   readonly seeds: ReadonlyArray<string> | undefined
-  /** The option `founderWaitMillis`. */
-  readonly founderWaitMillis: number | undefined
+  /** The option `founderWaitTimeout`. */
+  readonly founderWaitMillis: number
   readonly warn: (message: string) => void
   /** Stops the node. */
   readonly refuse: (why: string) => void
@@ -157,7 +157,7 @@ export class PeerFinder {
   private awaitJoiners(): Effect.Effect<void> {
     const { id, lineage, voters } = this.profile
     const isAlone = lineage === undefined && voters.length === 1 && voters[0] === id
-    const { founderWaitMillis = 1.5 * intervalMillis } = this.options
+    const { founderWaitMillis } = this.options
     // Only a transport between processes has `discover`. With a transport inside one process, the program knows which
     // nodes it has started, so there is no wait.
     return isAlone && this.connections.discover !== undefined

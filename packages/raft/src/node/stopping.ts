@@ -60,7 +60,8 @@ const saveSnapshot = (driver: Driver, maxMillis: number, warn: (text: string) =>
   Effect.map(
     within(maxMillis, (done) => driver.saveAfterEnd(done)),
     (result) => {
-      const failure = result._tag === "Some" ? result.value : `it took longer than stopSnapshotMillis (${maxMillis})`
+      const failure =
+        result._tag === "Some" ? result.value : `it took longer than stopSnapshotTimeout (${maxMillis} ms)`
       if (failure === undefined) return
       warn(`it has stopped without a snapshot, so its next start applies the log again: ${errorText(failure)}`)
     }
@@ -69,7 +70,7 @@ const saveSnapshot = (driver: Driver, maxMillis: number, warn: (text: string) =>
 interface StopOptions {
   readonly machine: StateMachine
   readonly tickMillis: number
-  readonly stopSnapshotMillis?: number
+  readonly stopSnapshotMillis: number
   readonly warn: (text: string) => void
 }
 
@@ -77,7 +78,7 @@ interface StopOptions {
 export const stopInOrder = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
-  { machine, stopSnapshotMillis = 10_000, tickMillis, warn }: StopOptions
+  { machine, stopSnapshotMillis, tickMillis, warn }: StopOptions
 ) {
   const wantsSnapshot = () => stopSnapshotMillis > 0 && machine.wantsSnapshot?.("stop") === true
   if (wantsSnapshot()) yield* catchUp(driver, connections, tickMillis)

@@ -97,7 +97,7 @@ export class CommandSender {
     this.context = context
   }
 
-  /** Retries a request while it is refused with `Busy`, for at most `leaderWaitMillis`. */
+  /** Retries a request while it is refused with `Busy`, for at most `leaderWaitTimeout`. */
   private retryWhileBusy<A>(request: Effect.Effect<A, RaftError>): Effect.Effect<A, RaftError> {
     const schedule = Schedule.spaced(BUSY_BACKOFF_MILLIS).pipe(
       Schedule.upTo({ duration: this.options.leaderWaitMillis })

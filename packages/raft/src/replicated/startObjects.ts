@@ -3,6 +3,7 @@
  * and `ReplicatedThread.serve` call it. Before it returns, the node has applied its log, checked the resulting state,
  * and told the cluster which objects its release has.
  */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
@@ -14,6 +15,7 @@ import { declare, replay } from "./declare.ts"
 import type { Commands, Definition } from "./Definition.ts"
 import { encodeNotice } from "./Notice.ts"
 import { ObjectsMachine } from "./ObjectsMachine.ts"
+import { timesOf } from "../node/times.ts"
 
 export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>>
 
@@ -22,8 +24,11 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
   readonly objects: Objects
   /** Most commands of this node that wait for a response. Further ones are refused with `Busy`. Default 100,000. */
   readonly maxOpenCommands?: number
-  /** How often the nodes compare their states while these change, in milliseconds. Default 5,000. */
-  readonly digestMillis?: number
+  /**
+   * How often the nodes compare their states while these change. A shorter interval costs more CPU, and a longer one
+   * finds a divergence later. Default: 5 seconds.
+   */
+  readonly digestInterval?: Duration.Input | undefined
   /**
    * After a crash, a node computes its state from its log again. By default, it does not start if the result differs from
    * the state before the crash. With `true`, it logs a warning and keeps the result, **although that may contradict
@@ -47,10 +52,11 @@ export const machineOf = (options: MakeOptions<Definitions>) => {
 }
 
 export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<Definitions>) {
-  const { digestMillis = 5000, leaderWaitMillis = 10_000, limits = {}, maxOpenCommands = 100_000 } = options
+  const { digestMillis, leaderWaitMillis } = yield* timesOf(options)
+  const { limits = {}, maxOpenCommands = 100_000 } = options
   const { machine, supports } = machineOf(options)
   const { agreement, checks, instances } = machine
-  const bare = yield* RaftNode.make({ ...options, leaderWaitMillis, machine, supports })
+  const bare = yield* RaftNode.make({ ...options, machine, supports })
   // After a `drop`, the next release may lack the object, and could not apply its old commands. So compact the log.
   machine.onDrop = () => bare.driver.hint({ _tag: "Compact" })
   const status = Effect.map(bare.status, (known) =>

@@ -4,6 +4,7 @@
  * `node:sqlite` is synchronous, so `openWorker` runs it in its own thread. `openInline` blocks the event loop until each
  * sync is done (typically 0.1 to 1 ms, unbounded on a bad disk), so a hung disk cannot be detected. Tests use it.
  */
+import type * as Duration from "effect/Duration"
 import * as Result from "effect/Result"
 import type { ArrivedChunk, IndexRange, Install, PersistWork, Restored, SnapshotMeta } from "../core/Types.ts"
 import { chunkTooLarge, workRefusal } from "./logExtent.ts"
@@ -14,17 +15,30 @@ import { openOnThisThread, type LogThread, openInWorker } from "./sqliteThreads.
 import { type FilePorts, nodePorts } from "./sqlitePorts.ts"
 import * as LogStorage from "../LogStorage.ts"
 import { LogStorageError } from "../LogStorageError.ts"
+import { millisOption } from "../node/durations.ts"
 
 export interface SqliteLogOptions {
   /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
   readonly path: string
   readonly limits?: Partial<LogStorage.StorageLimits>
-  /** How long `layer` waits for the last writes at the end of its scope, in milliseconds. Default 10,000. */
-  readonly maxCloseMillis?: number
+  /**
+   * How long `layer` waits for the last writes at the end of its scope. If it is too short, the file may still be
+   * locked afterwards. If it is too long, a hung disk delays the stop. Default: 10 seconds.
+   */
+  readonly closeTimeout?: Duration.Input | undefined
 }
 
 const errorOf = (storage: string, operation: LogStorage.Operation, reason: FailureReason): LogStorageError =>
   new LogStorageError({ storage, operation, reason: LogStorage.reasonOf(reason) })
+
+/** Throws `LogStorageError` (`Refused`) if `closeTimeout` is not a duration, or is negative. */
+export const closeMillisOf = ({ closeTimeout = "10 seconds", path }: SqliteLogOptions): number => {
+  try {
+    return millisOption("closeTimeout", closeTimeout)
+  } catch (error) {
+    throw errorOf(path, "open", { _tag: "Refused", rule: "closeTimeout", detail: (error as RangeError).message })
+  }
+}
 
 const limitsOf = (options: SqliteLogOptions): LogStorage.StorageLimits => ({
   ...LogStorage.defaultStorageLimits,

@@ -196,7 +196,7 @@ describe("clusters under load", () => {
       yield* Effect.scoped(
         Effect.gen(function* () {
           const storage = layer(new MemoryDisk())
-          const options = { id: "o", transport, storage, join: ["a"], observer: true, tickMillis: 20, objects }
+          const options = { id: "o", transport, storage, join: ["a"], observer: true, tickInterval: 20, objects }
           yield* (yield* Replicated.make(options)).objects.counter.add(350)
         })
       )

@@ -10,7 +10,7 @@ import { LogStorageFactory } from "../../src/LogStorage.ts"
 import { requestedChange } from "../../src/node/AdminRequest.ts"
 import type { NodeStatus } from "../../src/RaftNode.ts"
 import { openInline } from "../../src/storage/openSqliteLog.ts"
-import { awaitEvent, awaitLeader, startNode, type TestNode, tickMillis } from "../support/nodes.ts"
+import { awaitEvent, awaitLeader, startNode, type TestNode, tickInterval } from "../support/nodes.ts"
 import { corruptPageIn, corruptRecordsIn, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
 
 const members = { a: "a", b: "b", c: "c" }
@@ -69,7 +69,7 @@ describe("nodes", () => {
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const transport = network
-      const node = yield* startNode({ id: "a", transport, members, leaderWaitMillis: 100 })
+      const node = yield* startNode({ id: "a", transport, members, leaderWaitTimeout: 100 })
       const error = yield* Effect.flip(node.add(1))
       assert.deepInclude(error.reason, { _tag: "Refused", because: "NotLeader" })
       assert.isFalse((yield* node.status).hasQuorum)
@@ -244,10 +244,10 @@ describe("nodes", () => {
 
   it.live("do not start with a tick that is no time", () =>
     Effect.gen(function* () {
-      for (const tickMillis of [0, -1, NaN, Infinity]) {
-        const options = { id: "a", transport: new LocalNetwork(), members: { a: "a" }, tickMillis }
+      for (const tickInterval of [0, -1, NaN, Infinity]) {
+        const options = { id: "a", transport: new LocalNetwork(), members: { a: "a" }, tickInterval }
         const error = yield* Effect.flip(startNode(options))
-        assert.include(error.message, `tickMillis cannot be ${tickMillis}`)
+        assert.include(error.message, `tickInterval cannot be ${tickInterval}`)
       }
     })
   )
@@ -351,7 +351,7 @@ describe("members", () => {
       yield* leader.remove(lost!.id)
       // The leader tries to inform it for a while.
       const isForgotten = ({ peers }: NodeStatus) => peers.every(({ id }) => id !== lost!.id)
-      yield* Effect.repeat(leader.status, { until: isForgotten, schedule: Schedule.spaced(tickMillis) })
+      yield* Effect.repeat(leader.status, { until: isForgotten, schedule: Schedule.spaced(tickInterval) })
       yield* awaitEvent(lost!, "RoleChanged", ({ leader }) => leader === undefined)
       transport.isolated.delete(lost!.id)
       const error = yield* Effect.flip(lost!.add(1))

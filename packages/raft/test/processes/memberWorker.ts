@@ -60,8 +60,8 @@ const main = Effect.gen(function* () {
     machine,
     storage,
     transport,
-    tickMillis: 25,
-    leaderWaitMillis: 60_000,
+    tickInterval: 25,
+    leaderWaitTimeout: 60_000,
     // Small enough that snapshots are made and sent during the test.
     limits: { snapshotEntries: 200, keepEntries: 50 }
   })

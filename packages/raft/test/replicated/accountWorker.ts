@@ -12,7 +12,7 @@ export interface Settings {
   readonly canClose?: boolean
   readonly join?: ReadonlyArray<string>
   readonly acceptRecomputedState?: boolean
-  readonly stopSnapshotMillis?: number
+  readonly stopSnapshotTimeout?: number
 }
 
 const { canClose, fee, path, ...options } = JSON.parse(process.argv[2]!) as Settings
@@ -23,10 +23,10 @@ await ReplicatedThread.serve(
     objects: accountWith(fee, canClose),
     transport,
     storage: SqliteLogStorage.layer({ path }),
-    tickMillis: 200,
-    digestMillis: 100,
-    leaderWaitMillis: 60_000,
-    founderWaitMillis: 0,
+    tickInterval: 200,
+    digestInterval: 100,
+    leaderWaitTimeout: 60_000,
+    founderWaitTimeout: 0,
     ...(options.join === undefined && { members: { [options.id]: transport.address } })
   }))
 )

@@ -71,22 +71,24 @@ describe("a replica decodes what the sender decodes, after a check has changed i
   )
 })
 
-it.live.each([0, 10_000])("a narrower check refuses only new payloads (stopSnapshotMillis: %d)", (stopSnapshotMillis) =>
-  Effect.gen(function* () {
-    const upTo = (max: number) => {
-      const Small = Schema.Int.check(Schema.isLessThan(max))
-      const sum = Replicated.define({
-        state: Small,
-        initial: 0,
-        commands: { add: { payload: Small, success: Small } },
-        apply: { add: (self, by) => (self.state += by) }
-      })
-      return { sum }
-    }
-    const { start } = yield* soleNode({ stopSnapshotMillis })
-    assert.deepStrictEqual(yield* Effect.forEach([7, 7], (yield* start(upTo(10))).objects.sum.add), [7, 14])
-    const { sum } = (yield* start(upTo(5))).objects
-    assert.strictEqual((yield* Effect.flip(sum.add(7))).reason._tag, "InvalidPayload")
-    assert.strictEqual(yield* sum.add(1), 15)
-  })
+it.live.each([0, 10_000])(
+  "a narrower check refuses only new payloads (stopSnapshotTimeout: %d)",
+  (stopSnapshotTimeout) =>
+    Effect.gen(function* () {
+      const upTo = (max: number) => {
+        const Small = Schema.Int.check(Schema.isLessThan(max))
+        const sum = Replicated.define({
+          state: Small,
+          initial: 0,
+          commands: { add: { payload: Small, success: Small } },
+          apply: { add: (self, by) => (self.state += by) }
+        })
+        return { sum }
+      }
+      const { start } = yield* soleNode({ stopSnapshotTimeout })
+      assert.deepStrictEqual(yield* Effect.forEach([7, 7], (yield* start(upTo(10))).objects.sum.add), [7, 14])
+      const { sum } = (yield* start(upTo(5))).objects
+      assert.strictEqual((yield* Effect.flip(sum.add(7))).reason._tag, "InvalidPayload")
+      assert.strictEqual(yield* sum.add(1), 15)
+    })
 )

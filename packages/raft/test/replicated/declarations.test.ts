@@ -149,7 +149,7 @@ describe("a node does not start", () => {
 
   it.live("with other limits of sessions", () =>
     Effect.gen(function* () {
-      const options = { transport: new LocalNetwork(), disk: new MemoryDisk(), members: { a: "a" }, tickMillis: 2 }
+      const options = { transport: new LocalNetwork(), disk: new MemoryDisk(), members: { a: "a" }, tickInterval: 2 }
       yield* Effect.scoped(Effect.flatMap(startNode("a", before, options), ({ objects }) => objects.users.set(eve)))
       const error = yield* Effect.flip(startNode("a", before, { ...options, limits: { maxSessions: 5 } }))
       assert.include(error.message, "maxSessions of the limits is 5")
@@ -163,7 +163,7 @@ describe("a node does not start", () => {
         const Small = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode, encode: SchemaGetter.passthrough() }))
         return { x: Objects.set(Small) }
       }
-      const { start } = yield* soleNode({ stopSnapshotMillis: 0 })
+      const { start } = yield* soleNode({ stopSnapshotTimeout: 0 })
       yield* Effect.forEach([7, 1], (yield* start(below(10))).objects.x.add)
       assert.include((yield* Effect.flip(start(below(5)))).message, `can't read the payload of a command "add"`)
       assert.deepStrictEqual([...(yield* (yield* start(below(10))).objects.x.read()).keys()], [7, 1])

@@ -39,7 +39,7 @@ const adding = (step: number) => ({
 describe("nodes with different states", () => {
   it.live("the one that differs from the majority answers no more, and works again with an empty log", () =>
     Effect.gen(function* () {
-      const options = { transport: new LocalNetwork(), digestMillis: 10, limits: { keepEntries: 0 } }
+      const options = { transport: new LocalNetwork(), digestInterval: 10, limits: { keepEntries: 0 } }
       const [a, b, c] = yield* Effect.forEach(ids, (id) => startNode(id, adding(id === "c" ? 2 : 1), options))
       yield* a!.objects.counter.inc()
       const { message } = yield* Effect.flip(c!.node.stopped)
@@ -61,7 +61,7 @@ describe("nodes with different states", () => {
 
   it.live("without a majority, all report it and go on", () =>
     Effect.gen(function* () {
-      const options = { transport: new LocalNetwork(), digestMillis: 10 }
+      const options = { transport: new LocalNetwork(), digestInterval: 10 }
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
       const nodes = yield* Effect.provide(

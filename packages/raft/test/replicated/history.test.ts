@@ -22,7 +22,7 @@ const record = Effect.fnUntraced(function* (consistencies: ReadonlyArray<Consist
   const transport = new LocalNetwork()
   const nodes = yield* startThree(
     { map: Objects.dict(Schema.String, Schema.Int) },
-    { transport, leaderWaitMillis: 200, leaseDriftBound: 0.05, limits: { requestTicks: 10 } }
+    { transport, leaderWaitTimeout: 200, leaseDriftBound: 0.05, limits: { requestTicks: 10 } }
   )
   const recorder = new HistoryRecorder<MapInput, MapOutput>()
   const random = makeRandom(seed)

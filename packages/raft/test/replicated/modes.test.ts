@@ -9,10 +9,10 @@ import type { Unconfirmed } from "../../src/Replicated.ts"
 import { startThree } from "../support/objects.ts"
 
 /** Three nodes that have a leader, the leader first. */
-const startLed = (transport: LocalNetwork, leaderWaitMillis = 60_000) =>
+const startLed = (transport: LocalNetwork, leaderWaitTimeout = 60_000) =>
   Effect.gen(function* () {
-    const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitMillis })
-    // The first election may take longer than `leaderWaitMillis`.
+    const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitTimeout })
+    // The first election may take longer than `leaderWaitTimeout`.
     yield* Effect.eventually(nodes[0]!.objects.counter.set(0))
     // Opens a session, for which a node needs the others.
     for (const { bestEffort } of nodes) yield* Effect.eventually(bestEffort.counter.add(0))

@@ -15,9 +15,9 @@ await ReplicatedThread.serve(
     storage: layer(new MemoryDisk(id)),
     supports: 1,
     // Two threads on a busy machine miss shorter times again and again, and each miss ends a term.
-    tickMillis: 200,
-    leaderWaitMillis: 60_000,
-    founderWaitMillis: 0,
+    tickInterval: 200,
+    leaderWaitTimeout: 60_000,
+    founderWaitTimeout: 0,
     ...(seed === undefined ? { members: { [id]: transport.address } } : { join: [seed] })
   }))
 )

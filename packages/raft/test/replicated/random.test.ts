@@ -158,7 +158,7 @@ describe("random commands", () => {
       const transport = new LocalNetwork()
       const nodes = yield* startThree(
         { counter: Objects.counter },
-        { transport, leaderWaitMillis: 60_000, limits: { requestTicks: 10 } }
+        { transport, leaderWaitTimeout: 60_000, limits: { requestTicks: 10 } }
       )
       const total = 600 * scale
       let answered = 0

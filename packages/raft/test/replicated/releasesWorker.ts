@@ -29,7 +29,7 @@ import { calendar, type Change, changes, generateReleases } from "../support/rel
 import { inSimulatedTime } from "../support/simulatedTime.ts"
 
 const [firstSeed = 1, runs = 1] = process.argv.slice(2).map(Number)
-const digestMillis = 200
+const digestInterval = 200
 
 type Step<A = void> = Effect.Effect<A, never, Scope.Scope>
 
@@ -106,11 +106,11 @@ class Run {
       const options = {
         transport: this.transport,
         disk: member.disk,
-        digestMillis,
+        digestInterval,
         limits,
-        tickMillis: 50,
+        tickInterval: 50,
         acceptRecomputedState,
-        ...(member.willCrash && { stopSnapshotMillis: 0 })
+        ...(member.willCrash && { stopSnapshotTimeout: 0 })
       }
       const noteFailure = Effect.catch(({ message }: Error) => Effect.sync(() => void (member.failure = message)))
       member.running = yield* noteFailure(startNode(member.id, this.releases[isNew ? "next" : "old"], options))
@@ -140,7 +140,7 @@ class Run {
     const isAllowed = this.needsNew || this.members.every(({ isNew }) => isNew)
     // A leader knows the code version of a member only after it has heard from it.
     const mayWait = this.change === "since" && !this.needsNew && this.running.length < ids.length
-    const heartbeats = Effect.sleep(this.change === "since" ? digestMillis : 0)
+    const heartbeats = Effect.sleep(this.change === "since" ? digestInterval : 0)
     return Effect.map(
       Effect.andThen(heartbeats, () => this.write(member, true)),
       (reason) => {
@@ -184,8 +184,8 @@ class Run {
   private delayReports(): Step {
     return Effect.gen({ self: this }, function* () {
       const leader = yield* this.leader
-      this.transport.forwardMillis = 1.25 * digestMillis
-      for (let count = 0; count < 4; count++) yield* Effect.delay(this.writeOld(leader), digestMillis)
+      this.transport.forwardMillis = 1.25 * digestInterval
+      for (let count = 0; count < 4; count++) yield* Effect.delay(this.writeOld(leader), digestInterval)
       this.transport.forwardMillis = 0
       missing.delete("late reports")
     })
@@ -198,7 +198,7 @@ class Run {
     const kind = this.pick(10)
     if (kind < 2) return this.writeOld()
     if (kind < 4) return member.isNew ? this.writeNew(member) : this.writeOld()
-    if (kind === 4) return Effect.andThen(member.running!.node.compact, Effect.sleep(this.pick(digestMillis)))
+    if (kind === 4) return Effect.andThen(member.running!.node.compact, Effect.sleep(this.pick(digestInterval)))
     if (kind === 5 && down === undefined) return this.stop(member)
     const isNew = this.pick(4) < (canUpgrade ? 3 : 1)
     const old = this.members.find(({ isNew }) => !isNew)
@@ -272,7 +272,7 @@ class Run {
       }
       yield* isCompatible ? this.writeNew(this.any()) : this.deploy(this.any(), true, false)
       if (this.pick(4) === 0) yield* this.delayReports()
-      yield* Effect.sleep(3 * digestMillis)
+      yield* Effect.sleep(3 * digestInterval)
       this.checkHealthy()
       yield* this.followRunBook(isCompatible)
     })
@@ -282,7 +282,7 @@ class Run {
   private deployHidden(count: number): Step {
     return Effect.gen({ self: this }, function* () {
       const isChecked = this.pick(3) > 0
-      if (isChecked) yield* Effect.sleep(3 * digestMillis)
+      if (isChecked) yield* Effect.sleep(3 * digestInterval)
       const acknowledged = yield* this.summaryOf(this.any())
       for (const member of this.members.slice(0, count)) {
         const { willCrash } = member
@@ -306,7 +306,7 @@ class Run {
       for (let count = 2 + this.pick(4); count > 0; count--) yield* this.writeOld()
       yield* this.deployHidden(plan === "random" ? 1 + this.pick(3) : 3)
       for (let count = 0; count < 3; count++) yield* this.write(this.any(), false)
-      yield* Effect.sleep(5 * digestMillis)
+      yield* Effect.sleep(5 * digestInterval)
       for (const { failure } of this.members) if (failure !== undefined) assert.match(failure, /differs|another state/)
       assert.ok(this.running.length >= 2)
       yield* this.checkStates()
@@ -352,7 +352,7 @@ class Run {
       }
       // First a node that has stopped, then one of two that differ, and then the one that these outvote.
       for (let repairs = 0; restarted.length > 0 && repairs < 3; repairs++) {
-        yield* Effect.andThen(this.leader, Effect.sleep(5 * digestMillis))
+        yield* Effect.andThen(this.leader, Effect.sleep(5 * digestInterval))
         assert.ok(this.running.length >= 2, `no majority runs: ${failed("")[0]?.failure}`)
         const leader = yield* this.leader
         const [stopped] = failed("")

@@ -136,7 +136,7 @@ describe("a replicated object", () => {
   it.live("refuses a payload that does not fit its Schema before anything is sent", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const { objects } = yield* startNode("a", { account: Account }, { transport, leaderWaitMillis: 0 })
+      const { objects } = yield* startNode("a", { account: Account }, { transport, leaderWaitTimeout: 0 })
       const { reason } = yield* Effect.flip(objects.account.pay(1.5))
       assert.strictEqual(reason._tag, "InvalidPayload")
       assert.include(reason.message, "account.pay")
@@ -150,7 +150,7 @@ describe("without a leader", () => {
       const transport = new LocalNetwork()
       const objects = { counter: Objects.counter }
       const patient = yield* startNode("a", objects, { transport })
-      const hasty = yield* startNode("b", objects, { transport, leaderWaitMillis: 0 })
+      const hasty = yield* startNode("b", objects, { transport, leaderWaitTimeout: 0 })
       yield* startNode("c", objects, { transport })
       transport.isolated.add("b").add("c")
       const { reason } = yield* Effect.flip(hasty.objects.counter.inc())
@@ -167,7 +167,7 @@ describe("without a leader", () => {
 
 it.live("without a leader, a command that must not wait does not even wait for a tick", () =>
   Effect.gen(function* () {
-    const options = { transport: new LocalNetwork(), leaderWaitMillis: 0, tickMillis: 600_000 }
+    const options = { transport: new LocalNetwork(), leaderWaitTimeout: 0, tickInterval: 600_000 }
     const { objects } = yield* startNode("a", { counter: Objects.counter }, options)
     const error = yield* Effect.timeout(Effect.flip(objects.counter.inc()), "1 minute")
     assert.deepInclude(error.reason, { _tag: "Refused", because: "NotLeader" })
@@ -196,7 +196,7 @@ describe("reads", () => {
       const transport = new LocalNetwork()
       // Only the node that will be partitioned gives up, because an election can take any time on a busy machine.
       const nodes = yield* Effect.forEach(ids, (id) =>
-        startNode(id, { counter: Objects.counter }, { transport, ...(id === "c" && { leaderWaitMillis: 100 }) })
+        startNode(id, { counter: Objects.counter }, { transport, ...(id === "c" && { leaderWaitTimeout: 100 }) })
       )
       const [a, b, c] = nodes.map(({ objects }) => objects.counter)
       yield* a!.add(1)

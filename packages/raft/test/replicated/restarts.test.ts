@@ -10,7 +10,7 @@ import { noticeIn } from "../../src/replicated/Notice.ts"
 import { accountWith, ids, restartable, soleNode, startNode } from "../support/objects.ts"
 import { ignoringStalls } from "../support/stalls.ts"
 
-const crashing = { stopSnapshotMillis: 0, digestMillis: 5 }
+const crashing = { stopSnapshotTimeout: 0, digestInterval: 5 }
 
 /** Waits until the last command of the node's log is followed by a check, and the node's report of it. */
 const untilReported = Effect.fnUntraced(function* ({ driver: { raft }, id }: RaftNode) {
@@ -26,13 +26,13 @@ const untilReported = Effect.fnUntraced(function* ({ driver: { raft }, id }: Raf
 
 const threeNodes = (options = {}) => {
   const transport = new LocalNetwork()
-  return Effect.forEach(ids, (id) => restartable(id, transport, { tickMillis: 5, ...options }))
+  return Effect.forEach(ids, (id) => restartable(id, transport, { tickInterval: 5, ...options }))
 }
 
 describe("a release that changes a function", () => {
   it.live("keeps the acknowledged balance after orderly stops right after a command", () =>
     Effect.gen(function* () {
-      const members = yield* threeNodes({ tickMillis: 20 })
+      const members = yield* threeNodes({ tickInterval: 20 })
       const old = yield* Effect.forEach(members, ({ start }) => start(accountWith(1)))
       yield* Effect.replicateEffect(old[0]!.objects.account.pay(10), 10)
       yield* Effect.forEach(members, ({ stop }) => stop, { concurrency: "unbounded" })
@@ -44,12 +44,12 @@ describe("a release that changes a function", () => {
   it.live.each(["has lost its log", "has missed the commands"])("does not run them again on a node that %s", (how) =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const [a, b, c] = yield* Effect.forEach(ids, (id) => restartable(id, transport, { tickMillis: 5 }))
+      const [a, b, c] = yield* Effect.forEach(ids, (id) => restartable(id, transport, { tickInterval: 5 }))
       const [old] = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(accountWith(1)))
       yield* Effect.andThen(old!.objects.account.read(), c!.stop)
       yield* Effect.replicateEffect(old!.objects.account.pay(10), 10)
       yield* Effect.all([a!.stop, b!.stop], { concurrency: 2 })
-      const third = how === "has lost its log" ? yield* restartable("c", transport, { tickMillis: 5 }) : c!
+      const third = how === "has lost its log" ? yield* restartable("c", transport, { tickInterval: 5 }) : c!
       const next = yield* Effect.forEach([a!, b!, third], ({ start }) => start(accountWith(5)))
       assert.deepStrictEqual(yield* Effect.forEach(next, ({ objects }) => objects.account.read()), [890, 890, 890])
     }).pipe(ignoringStalls)
@@ -112,20 +112,20 @@ it.live("a stop gives up a snapshot that never ends, and loses nothing", () =>
     }
     const lines: Array<string> = []
     const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
-    const { start, stop } = yield* soleNode({ stopSnapshotMillis: 5, digestMillis: 3_600_000 })
+    const { start, stop } = yield* soleNode({ stopSnapshotTimeout: 5, digestInterval: 3_600_000 })
     yield* (yield* Effect.provide(start(objects), logger)).objects.count.inc()
     isEndless = true
     yield* stop
     isEndless = false
     assert.strictEqual(yield* (yield* start(objects)).objects.count.read(), 1)
-    assert.include(lines.join(), "it took longer than stopSnapshotMillis (5)")
+    assert.include(lines.join(), "it took longer than stopSnapshotTimeout (5 ms)")
   })
 )
 
 it.live("the objects of one log become a new cluster, after the other logs are lost", () =>
   Effect.gen(function* () {
     const [transport, disk, objects] = [new LocalNetwork(), new MemoryDisk("a"), { visits: Objects.counter }]
-    const start = (id: string) => startNode(id, objects, { transport, tickMillis: 5, ...(id === "a" && { disk }) })
+    const start = (id: string) => startNode(id, objects, { transport, tickInterval: 5, ...(id === "a" && { disk }) })
     yield* Effect.scoped(Effect.flatMap(Effect.forEach(ids, start), ([a]) => a!.objects.visits.add(7)))
     const { lost } = yield* Replicated.recover({ id: "a", objects, transport, storage: layer(disk) })
     assert.deepStrictEqual(lost, ["b", "c"])

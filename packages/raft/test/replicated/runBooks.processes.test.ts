@@ -37,7 +37,7 @@ it.live(
   "a node that does not start runs again with its earlier release, or accepts another state",
   () =>
     Effect.gen(function* () {
-      const old = { id: "a", path: join(yield* folder, "a"), fee: 1, canClose: true, stopSnapshotMillis: 0 }
+      const old = { id: "a", path: join(yield* folder, "a"), fee: 1, canClose: true, stopSnapshotTimeout: 0 }
       yield* Effect.gen(function* () {
         const node = yield* start(old)
         yield* node.objects.account.pay(10)
@@ -49,7 +49,7 @@ it.live(
       assert.include((yield* Effect.flip(balanceWith({ ...old, canClose: false }))).message, "account.close is missing")
       assert.include((yield* Effect.flip(balanceWith({ ...old, fee: 5 }))).message, "acceptRecomputedState")
       assert.strictEqual(yield* balanceWith(old), 989)
-      const next = { ...old, fee: 5, stopSnapshotMillis: 25_000 }
+      const next = { ...old, fee: 5, stopSnapshotTimeout: 25_000 }
       assert.strictEqual(yield* balanceWith({ ...next, acceptRecomputedState: true }), 981)
       assert.strictEqual(yield* balanceWith({ ...next, fee: 9 }), 981)
     }),

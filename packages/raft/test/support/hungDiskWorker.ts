@@ -18,7 +18,7 @@ const program = Effect.gen(function* () {
 
 await program.pipe(
   Effect.scoped,
-  Effect.provide(layer({ path: process.argv[2]!, maxCloseMillis: 50 })),
+  Effect.provide(layer({ path: process.argv[2]!, closeTimeout: 50 })),
   Effect.runPromise
 )
 console.log("given up")

@@ -10,7 +10,7 @@ import type { Transport } from "../../src/Transport.ts"
 import { ignoringStalls } from "./stalls.ts"
 
 /** Shorter than the default, so that tests need not wait long for an election. */
-export const tickMillis = 20
+export const tickInterval = 20
 
 /** Adds the numbers that it gets, and answers with the sum. */
 export class Sum implements StateMachine {
@@ -46,9 +46,9 @@ export const startNode = (
     const node = yield* RaftNode.make({
       machine: sum,
       storage,
-      tickMillis,
+      tickInterval,
       // Long enough for a busy machine, as are the limits.
-      leaderWaitMillis: 60_000,
+      leaderWaitTimeout: 60_000,
       ...options,
       limits: { requestTicks: 1000, transferTicks: 500, ...options.limits }
     }).pipe(ignoringStalls)
@@ -58,7 +58,7 @@ export const startNode = (
     const remove = (id: NodeId) =>
       Effect.retry(node.remove(id), {
         while: ({ reason }) => reason._tag === "Refused" && reason.because === "NoQuorum",
-        schedule: Schedule.spaced(tickMillis)
+        schedule: Schedule.spaced(tickInterval)
       })
     return { ...node, sum, disk, add, remove }
   })

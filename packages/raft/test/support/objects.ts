@@ -8,7 +8,7 @@ import { ignoringStalls } from "./stalls.ts"
 export const ids = ["a", "b", "c"]
 
 /** Shorter than the default, so that tests need not wait long for an election. */
-const tickMillis = 20
+const tickInterval = 20
 
 type Options = Omit<Replicated.MakeOptions<Replicated.Definitions>, "id" | "objects" | "storage" | "transport">
 
@@ -30,9 +30,9 @@ export const startNode = <const Objects extends Replicated.Definitions>(
     objects,
     storage: layer(disk),
     transport,
-    tickMillis,
+    tickInterval,
     // Long enough for a busy machine.
-    leaderWaitMillis: 60_000,
+    leaderWaitTimeout: 60_000,
     members: Object.fromEntries(ids.map((id) => [id, id])),
     ...options
   })
@@ -67,7 +67,7 @@ export const restartable = Effect.fnUntraced(function* (
 
 /** A node that is the only member. Each start ends the one before. */
 export const soleNode = (options: Partial<Options> = {}) =>
-  restartable("a", new LocalNetwork(), { members: { a: "a" }, tickMillis: 2, ...options })
+  restartable("a", new LocalNetwork(), { members: { a: "a" }, tickInterval: 2, ...options })
 
 /** Strings to which Effect gives one hash. */
 export const COLLIDING = ["nnc", "nOb", "Aac"]

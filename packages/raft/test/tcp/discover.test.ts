@@ -37,7 +37,7 @@ it.live("a node joins through its seeds, and does not ask itself although it is 
           })
         )
     }
-    yield* startNode({ id: "a", transport: first, members: { a: first.address }, founderWaitMillis: 0 })
+    yield* startNode({ id: "a", transport: first, members: { a: first.address }, founderWaitTimeout: 0 })
     const b = yield* startNode({ id: "b", transport: recording, join: [second.address, first.address] })
     assert.strictEqual(yield* Effect.eventually(Effect.delay(b.add(1), 20)), 1)
     assert.deepStrictEqual([...asked], [first.address])

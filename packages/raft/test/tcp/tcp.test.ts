@@ -150,7 +150,7 @@ describe("nodes on TCP", () => {
       const members = { a: a!.address, b: b!.address, c: unauthenticated!.address }
       const node = yield* startNode({ id: "a", transport: a!, members, founding: "majority" })
       yield* startNode({ id: "b", transport: b!, members, founding: "majority" })
-      const outside = yield* startNode({ id: "c", transport: unauthenticated!, members, leaderWaitMillis: 300 })
+      const outside = yield* startNode({ id: "c", transport: unauthenticated!, members, leaderWaitTimeout: 300 })
       assert.strictEqual(yield* node.add(1), 1)
       assert.deepInclude((yield* Effect.flip(outside.add(1))).reason, { because: "NotLeader" })
       assert.deepStrictEqual((yield* node.status).connected, ["b"])
@@ -189,7 +189,7 @@ describe("nodes on TCP", () => {
       yield* nodes[0]!.add(1)
       const { addresses: members } = (yield* nodes[0]!.status).configuration.configuration
       const transport = yield* TcpTransport.make({ listen: "127.0.0.1:0" })
-      const copy = yield* startNode({ id: "a", transport, members, leaderWaitMillis: 300 })
+      const copy = yield* startNode({ id: "a", transport, members, leaderWaitTimeout: 300 })
       assert.deepInclude((yield* Effect.flip(copy.add(1))).reason, { because: "NotLeader" })
       assert.deepStrictEqual((yield* copy.status).connected, [])
       assert.strictEqual(yield* nodes[1]!.add(1), 2)

@@ -77,8 +77,8 @@ describe("answers", () => {
     expect(verdict.limit).toBe("maxSteps")
     expect(verdict.text).toContain("maxSteps (5)")
     let now = 0
-    const timed = check(register(0), hard, { maxMillis: 10, now: () => (now += 20) })
-    expect(timed._tag === "Undecided" ? timed.limit : timed._tag).toBe("maxMillis")
+    const timed = check(register(0), hard, { timeout: 10, now: () => (now += 20) })
+    expect(timed._tag === "Undecided" ? timed.limit : timed._tag).toBe("timeout")
     expect(check(register(0), hard, { maxConfigurations: 0 })._tag).toBe("Undecided")
   })
 

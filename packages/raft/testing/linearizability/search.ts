@@ -14,16 +14,21 @@
  *   available whenever the others are.
  * - If a configuration failed, it also fails if more of the unknown operations are placed already (dominance).
  */
+import type * as Duration from "effect/Duration"
 import { type Operation, unknown } from "./History.ts"
 import { illegal, type Model, valueKey, type Value } from "./Model.ts"
+import { millisOption } from "../../src/node/durations.ts"
 
 export interface Limits {
   /** Calls of `model.step` in the whole check. Comparing 64 characters of state text also counts as a step. */
   readonly maxSteps: number
   /** Stored configurations (operations placed, state) per partition, 100 to 200 bytes each. Long states count more. */
   readonly maxConfigurations: number
-  /** Time limit in milliseconds, measured with `now`. Without a clock, a check gives the same result everywhere. */
-  readonly maxMillis?: number
+  /**
+   * Time after which the check gives up, measured with `now`. Default: none, so that a check gives the same result
+   * everywhere.
+   */
+  readonly timeout?: Duration.Input | undefined
   readonly now?: () => number
 }
 
@@ -37,7 +42,7 @@ export type Found<I, O> =
   | { readonly _tag: "Order"; readonly order: ReadonlyArray<Operation<I, O>> }
   /** `deepest`: the order that explains the most operations. */
   | { readonly _tag: "NoOrder"; readonly deepest: ReadonlyArray<Operation<I, O>> }
-  | { readonly _tag: "GaveUp"; readonly limit: "maxSteps" | "maxConfigurations" | "maxMillis" }
+  | { readonly _tag: "GaveUp"; readonly limit: "maxSteps" | "maxConfigurations" | "timeout" }
 
 /** A point of the search at which one of several operations (`candidates`) could come next. */
 interface Frame<S> {
@@ -66,6 +71,7 @@ export const search = <S, I, O>(
 class Search<S, I, O> {
   private readonly model: Model<S, I, O>
   private readonly limits: Limits
+  private readonly timeoutMillis: number
   private readonly spent: Spent
   /** Answered operations by call time, then the unknown ones by call time. */
   private readonly answered: ReadonlyArray<Operation<I, O>>
@@ -98,6 +104,7 @@ class Search<S, I, O> {
   constructor(model: Model<S, I, O>, operations: ReadonlyArray<Operation<I, O>>, limits: Limits, spent: Spent) {
     this.model = model
     this.limits = limits
+    this.timeoutMillis = millisOption("timeout", limits.timeout ?? Infinity)
     this.spent = spent
     const byCall = operations.toSorted((a, b) => a.call - b.call)
     this.answered = byCall.filter((operation) => operation.output !== unknown)
@@ -257,12 +264,12 @@ class Search<S, I, O> {
     this.deepest = this.order.slice()
   }
 
-  private exceeded(): "maxSteps" | "maxConfigurations" | "maxMillis" | undefined {
+  private exceeded(): "maxSteps" | "maxConfigurations" | "timeout" | undefined {
     if (this.spent.steps > this.limits.maxSteps) return "maxSteps"
     if (this.configurations > this.limits.maxConfigurations) return "maxConfigurations"
-    const { maxMillis, now } = this.limits
-    if (maxMillis === undefined || now === undefined || (this.rounds++ & 63) !== 0) return undefined
-    return now() - this.spent.startedAt > maxMillis ? "maxMillis" : undefined
+    const { now } = this.limits
+    if (now === undefined || (this.rounds++ & 63) !== 0) return undefined
+    return now() - this.spent.startedAt > this.timeoutMillis ? "timeout" : undefined
   }
 
   private found(): Found<I, O> {

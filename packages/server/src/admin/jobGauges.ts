@@ -37,7 +37,7 @@ const executions = Metric.gauge("weft_workflows", { description: "Executions of 
 
 /** Gives an effect that sets the gauges, in the registry of whoever runs it. */
 export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Effect.gen(function* () {
-  const store = Store.layer(Layer.succeed(Backend, yield* Backend), { reportMillis: 0 })
+  const store = Store.layer(Layer.succeed(Backend, yield* Backend), { reportInterval: 0 })
   const offered = yield* OfferedNames
   const ofQueue = ({ counts, name, oldestAgeMillis }: Effect.Success<typeof Catalog.jobQueues>[number]) =>
     Effect.map(Effect.all([counts, oldestAgeMillis], { concurrency: 2 }), ([known, age]) =>

@@ -97,7 +97,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
       return Effect.tap(identityOf(requestOf(request, bearer)), (found) => Effect.sync(() => watchFor(found?.user)))
     })
     const checked = yield* queue.run(address, check)
-    return Option.isSome(checked) ? checked.value : yield* broken("it has taken too long (handshakeMillis)")
+    return Option.isSome(checked) ? checked.value : yield* broken("it has taken too long (handshakeTimeout)")
   })
 
   return Effect.fnUntraced(function* (

@@ -169,7 +169,7 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
   yield* refuseUnusedTls([store], target)
   const waiting = yield* Effect.forkChild(announceWait(store))
   // A command that only reads must not write a report.
-  const opened = Layer.tap(Store.layer(backend, { reportMillis: 0 }), () => Fiber.interrupt(waiting))
+  const opened = Layer.tap(Store.layer(backend, { reportInterval: 0 }), () => Fiber.interrupt(waiting))
   return yield* Effect.provide(
     isServer(store) ? Effect.provideService(self, Server, connectionTo(store, target)) : self,
     opened

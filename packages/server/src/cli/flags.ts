@@ -1,8 +1,9 @@
 /** The kinds of flags that the commands of `weft` have, and the flags `--json`, `--reveal` and `--limit`. */
 import * as Console from "effect/Console"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Schema from "effect/Schema"
 import * as Flag from "effect/cli/Flag"
+import { durationSyntax, millisOfText } from "@weft/domain/internal/durations"
 import { printRows, type Row } from "./output.ts"
 
 export const optional = <A>(flag: Flag.Flag<A>, description: string) =>
@@ -18,9 +19,19 @@ export const json = toggle("json", "Prints JSON to stdout, one object per line")
 
 export const reveal = toggle("reveal", "Shows and searches the fields that the Schema has as Redacted")
 
-/** A time such as `5 minutes`. */
+/** A duration such as `5m` or `5 minutes`. */
 export const duration = (name: string, description: string) =>
-  optional(Flag.withSchema(Flag.String(name), Schema.DurationFromString), description)
+  optional(
+    Flag.String(name).pipe(
+      Flag.withMetavar("duration"),
+      Flag.filter(
+        (text) => millisOfText(text) >= 0,
+        () => durationSyntax
+      ),
+      Flag.map((text) => Duration.millis(millisOfText(text)))
+    ),
+    description
+  )
 
 const defaultLimit = 100
 

@@ -37,7 +37,7 @@ const [key, value] = [Schema.Int, Schema.Int]
 const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
 
 const on = <A>(server: Server, work: Work<A>) =>
-  Effect.provide(work, Store.layer(Layer.succeed(Backend, server), { reportMillis: 0 }), { local: true })
+  Effect.provide(work, Store.layer(Layer.succeed(Backend, server), { reportInterval: 0 }), { local: true })
 
 const simulate = (name: string, body: (server: Server) => Generator<Effect.Effect<unknown, unknown>, void, never>) =>
   it(name, () =>

@@ -51,7 +51,7 @@ const note = (admin: Admin) => Effect.map(admin["Admin.entry"]({ collection: "no
 it.live("a user sees and changes on the page only what its rights allow", () =>
   Effect.gen(function* () {
     yield* Effect.andThen(fill, permissions.set("ada", { read: ["mails", "notes"] }))
-    const reporting = Store.layer(Layer.effect(Backend, Backend), { reportMillis: 10_000 })
+    const reporting = Store.layer(Layer.effect(Backend, Backend), { reportInterval: 10_000 })
     const other = DJobs.make("secret runs", { value: Schema.String })
     yield* Effect.provide(
       Effect.andThen(

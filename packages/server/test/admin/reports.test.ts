@@ -50,8 +50,8 @@ import { client, served } from "./servedDashboard.ts"
 const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.forever })
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
 
-const reporting = (backend: Backend["Service"], reportMillis = 10_000) =>
-  Store.layer(Layer.succeed(Backend, backend), { reportMillis })
+const reporting = (backend: Backend["Service"], reportInterval = 10_000) =>
+  Store.layer(Layer.succeed(Backend, backend), { reportInterval })
 
 const onMemory = () => {
   const backend = MemoryBackend.make()
@@ -92,7 +92,7 @@ it.effect("snapshots of a second or more are listed by their holders, and so are
 it.live("waits for a turn are listed by their transactions", () =>
   Effect.gen(function* () {
     const url = `weft://127.0.0.1:${yield* serve({})}`
-    const open = () => Layer.build(Store.layer(RemoteStore.layer({ url }), { reportMillis: 20 }))
+    const open = () => Layer.build(Store.layer(RemoteStore.layer({ url }), { reportInterval: 20 }))
     const processes = [yield* open(), yield* open(), yield* open()] as const
     yield* Effect.provide(stock.set("apples", 0), processes[0])
     const sell = Tx.transactWith(stock.update("apples", Number.decrement), { label: "sell" })

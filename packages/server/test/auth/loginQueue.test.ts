@@ -22,7 +22,7 @@ const names = (count: number) => Array.from({ length: count }, (_, i) => `user $
 
 it.for([
   isFullScale ? { count: 1000, size: 10, millis: 100, retries: 0 } : { count: 60, size: 1, millis: 250, retries: 0 },
-  // Even `maxLogins` lookups take longer than `handshakeMillis` here.
+  // Even `maxLogins` lookups take longer than `handshakeTimeout` here.
   { count: 40, size: 1, millis: 500, retries: 1 }
 ])("pages are all back after a restart: $count, with lookups of $millis ms", ({ count, millis, retries, size }) => {
   const { lookUp, users } = poolOf(size, millis)
@@ -78,7 +78,7 @@ it.for([{ servers: ["one"] }, { servers: ["one", "two"] }, { servers: ["one"], i
       live.subscribe(remote.likes.with({}))
       yield* Effect.sleep(25_000)
       expect(valueOf(remote.likes.with({}))).toBe(0)
-      // A service must keep its locks. So it takes such a wait for silence, unless it has a higher `failoverMillis`.
+      // A service must keep its locks. So it takes such a wait for silence, unless it has a higher `failoverTimeout`.
       if (options.isService === true) return
       const opened = sockets.length
       yield* Effect.sleep(30_000)

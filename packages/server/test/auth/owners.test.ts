@@ -66,7 +66,7 @@ const served = Effect.fnUntraced(function* (ofAda: Permissions, ofBob: Permissio
     const backend = Context.get(yield* Layer.build(remote), Backend)
     let isDead = false
     const commit: typeof backend.commit = (requests) => (isDead ? Effect.never : backend.commit(requests))
-    const options = { commitGraceMillis: 10 }
+    const options = { commitGracePeriod: 10 }
     const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, { ...backend, commit }), options))
     const does = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.provideContext(self, context)
     let sequence = 0

@@ -50,7 +50,7 @@ describe("access to a served store", () => {
         const port = yield* serve({ token })
         const sent: Array<Buffer> = []
         // A slow handshake would otherwise begin again on a second connection, and the recorder would mix the two.
-        yield* version({ url: `weft://127.0.0.1:${yield* recorder(port, sent)}`, token, failoverMillis: 120_000 })
+        yield* version({ url: `weft://127.0.0.1:${yield* recorder(port, sent)}`, token, failoverTimeout: 120_000 })
         expect(Buffer.concat(sent).toString("latin1")).not.toContain("sesame")
 
         const thief = yield* connect(port)
@@ -144,7 +144,7 @@ describe("limits", () => {
     run(
       Effect.gen(function* () {
         // The others say nothing, so they would have to leave after a while.
-        const url = `weft://127.0.0.1:${yield* serve({ maxConnections: 2, handshakeMillis: 3_600_000 })}`
+        const url = `weft://127.0.0.1:${yield* serve({ maxConnections: 2, handshakeTimeout: 3_600_000 })}`
         const scope = yield* Effect.scope
         const others = yield* Effect.forEach([1, 2], () => Scope.fork(scope))
         for (const other of others) yield* Layer.buildWithScope(RemoteStore.layer({ url }), other)
@@ -160,7 +160,7 @@ describe("limits", () => {
   it("unauthenticated clients who say nothing keep no client out", () =>
     run(
       Effect.gen(function* () {
-        const port = yield* serve({ token, maxConnections: 2, handshakeMillis: 600_000 })
+        const port = yield* serve({ token, maxConnections: 2, handshakeTimeout: 600_000 })
         const [first] = yield* Effect.forEach([1, 2, 3, 4], () => connect(port))
         expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
         // The oldest unauthenticated client had to leave.
@@ -171,7 +171,7 @@ describe("limits", () => {
   it("a client that does not say who it is has to leave", () =>
     run(
       Effect.gen(function* () {
-        const port = yield* serve({ handshakeMillis: 50 })
+        const port = yield* serve({ handshakeTimeout: 50 })
         const silent = yield* connect(port)
         expect(yield* silent.line).toContain("within 50 ms")
         const slow = yield* connect(port)

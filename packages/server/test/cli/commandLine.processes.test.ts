@@ -86,7 +86,7 @@ describe("the command line", () => {
   it("clears the reports", async () => {
     const visit = Tx.transactWith(Effect.void, { label: "visit" })
     await Effect.runPromise(
-      Effect.provide(visit, Store.layer(FileBackend.layer({ path: file }), { reportMillis: 10_000 }))
+      Effect.provide(visit, Store.layer(FileBackend.layer({ path: file }), { reportInterval: 10_000 }))
     )
     expect((await run("clear-reports")).exitCode).toBe(1)
     expect((await run("clear-reports", "--yes", "--json")).printed).toMatch(/^{"removed":[1-9]/)

@@ -239,7 +239,7 @@ it("if a server is partitioned from its cluster, the calls of its clients go to 
   run(
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const quick = { transport, tickMillis: 10, leaderWaitMillis: 300 }
+      const quick = { transport, tickInterval: 10, leaderWaitTimeout: 300 }
       const nodes = yield* makeCluster(["a", "b", "c"], () => quick)
       const ports = yield* Effect.forEach(nodes, (node) => serve({}, Layer.succeedContext(node)))
       const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
@@ -296,7 +296,7 @@ it("a client that goes to a server with older data does not read them", () =>
   run(
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const options = { transport, tickMillis: 10, consistency: "quorum" } as const
+      const options = { transport, tickInterval: 10, consistency: "quorum" } as const
       const nodes = yield* makeCluster(["a", "b", "c"], () => options)
       const first = yield* Scope.make()
       const [a, b, c] = yield* Effect.forEach(nodes, (node, i) =>

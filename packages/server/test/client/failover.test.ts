@@ -1,4 +1,4 @@
-/** The setting `failoverMillis`. `faults.chaos.test.ts` has the failovers. */
+/** The setting `failoverTimeout`. `faults.chaos.test.ts` has the failovers. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { expect, it } from "vitest"
@@ -14,7 +14,7 @@ const clientOf = (port: number, options: Partial<RemoteStore.Options> = {}) =>
 it("clients derive their lease from the failover time of the store, and refuse one that is too short", () =>
   run(
     Effect.gen(function* () {
-      const port = yield* serve({}, Layer.orDie(RaftBackend.layer({ id: "a", failoverMillis: 8_000 })))
+      const port = yield* serve({}, Layer.orDie(RaftBackend.layer({ id: "a", failoverTimeout: 8_000 })))
       const client = yield* clientOf(port)
       expect((yield* Effect.provideContext(Sessions.make(), client)).leaseMillis).toBe(40_000)
       const error = yield* Effect.flip(Effect.provideContext(Sessions.make({ lease: "10 seconds" }), client))
@@ -26,9 +26,9 @@ it("settings that don't fit are refused", () =>
   run(
     Effect.gen(function* () {
       const errors = [
-        yield* Effect.flip(serve({ failoverMillis: Number.NaN })),
-        yield* Effect.flip(clientOf(1, { failoverMillis: 0 })),
-        yield* Effect.flip(RaftBackend.make({ id: "a", failoverMillis: 1_000, tickMillis: 100 }))
+        yield* Effect.flip(serve({ failoverTimeout: Number.NaN })),
+        yield* Effect.flip(clientOf(1, { failoverTimeout: 0 })),
+        yield* Effect.flip(RaftBackend.make({ id: "a", failoverTimeout: 1_000, tickInterval: 100 }))
       ]
       expect(errors.map(({ reason }) => reason._tag)).toEqual(["InvalidInput", "InvalidInput", "InvalidInput"])
     })

@@ -200,7 +200,7 @@ describe.for(clients)("$name", ({ name, open }) => {
     simulated(
       Effect.gen(function* () {
         // A raw client sizes its batches by this setting, so the server must have its default.
-        const link = yield* linkTo(yield* serveDesk(undefined, { maxQueueMillis: undefined }))
+        const link = yield* linkTo(yield* serveDesk(undefined, { maxQueueTime: undefined }))
         const client = yield* open([link])
         const holder = yield* hold(client)
         yield* slowDown(link, 10_000)
@@ -255,7 +255,7 @@ describe.for(clients)("$name", ({ name, open }) => {
 
   it.for([
     ["is unavailable", new StoreError.Unavailable({ message: "no leader" })],
-    ["is overloaded", new StoreError.Overloaded({ message: "busy", limit: "maxQueueMillis", max: 1 })]
+    ["is overloaded", new StoreError.Overloaded({ message: "busy", limit: "maxQueueTime", max: 1 })]
   ] as const)("a write whose response was lost counts once, even if the next server %s", ([, reason]) =>
     simulated(
       Effect.gen(function* () {

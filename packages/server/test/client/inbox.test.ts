@@ -46,8 +46,10 @@ const connect = Effect.fnUntraced(function* (sim: Sim, hasInbox: boolean) {
 
   const calls: Array<string> = []
   const connection = layerConnection(network, world.addHost("client"), ["server"], ({ tag }) => calls.push(tag))
-  const client = yield* Layer.build(Store.layer(Layer.provide(RemoteBackend.layer(), connection), { reportMillis: 0 }))
-  const sql = yield* Layer.build(Store.layer(Layer.succeed(Backend, memory), { reportMillis: 0 }))
+  const client = yield* Layer.build(
+    Store.layer(Layer.provide(RemoteBackend.layer(), connection), { reportInterval: 0 })
+  )
+  const sql = yield* Layer.build(Store.layer(Layer.succeed(Backend, memory), { reportInterval: 0 }))
   const started = yield* Deferred.make<number>()
   return {
     calls,

@@ -18,7 +18,7 @@ const environment = (record: Record<string, string>) => ConfigProvider.layer(Con
 
 it.live("a Redacted URL with a token and settings opens the store of a server", () =>
   Effect.gen(function* () {
-    const url = hidden(`weft://~@127.0.0.1:${yield* serve({ token: hidden("~") })}?timeout=60000`)
+    const url = hidden(`weft://~@127.0.0.1:${yield* serve({ token: hidden("~") })}?timeout=60000ms`)
     const layers = [
       RemoteStore.layer({ url }),
       Backends.layer(url),

@@ -49,7 +49,7 @@ const setClocksAhead = (millis: number) => {
 const connect = Effect.fnUntraced(function* () {
   const urls = servers.map(({ port }) => `${kills % 2 === 0 ? "weft" : "ws"}://127.0.0.1:${port}`)
   // A busy machine must not make it leave a server that lives, or lose its session.
-  const client = Client.layer(spaces, urls, { failoverMillis: 20_000 })
+  const client = Client.layer(spaces, urls, { failoverTimeout: 20_000 })
   const scope = Scope.makeUnsafe()
   const context = yield* Layer.buildWithScope(Layer.provide(client, longLease), scope)
   return { context, scope }

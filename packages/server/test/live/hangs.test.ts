@@ -20,7 +20,7 @@ const start = Effect.fnUntraced(function* (api: object, times: ReadonlyArray<num
   const clock: Clock.Clock = Object.assign(Object.create(host), {
     sleep: (time: Duration.Duration) => ends.get(Duration.toMillis(time))?.await ?? host.sleep(time)
   })
-  const made = yield* Effect.provideService(world(api, { failoverMillis: 100_000 }), Clock.Clock, clock)
+  const made = yield* Effect.provideService(world(api, { failoverTimeout: 100_000 }), Clock.Clock, clock)
   return { ...made, pass: (millis: number) => ends.get(millis)!.release }
 })
 

@@ -40,7 +40,7 @@ const start = Effect.gen(function* () {
       run: () => edits.get
     })
   }
-  const made = yield* Effect.provideService(world(all, { failoverMillis: 120_000 }), Clock.Clock, clock)
+  const made = yield* Effect.provideService(world(all, { failoverTimeout: 120_000 }), Clock.Clock, clock)
   return { ...made, remote: Collections.remote(all), time }
 })
 

@@ -432,7 +432,7 @@ it("a write that one server has answered is in the snapshot, although the next s
       const { client, local } = yield* world(all, {
         open: Layer.succeed(Backend, real),
         viewOf,
-        failoverMillis: 120_000
+        failoverTimeout: 120_000
       })
       const copy = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, behind))))
       for (const on of [local, copy]) yield* on(accounts.set("ada", 1))

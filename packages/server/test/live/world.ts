@@ -76,7 +76,7 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
   })
   const client = Effect.fnUntraced(function* (given: Client.Options = {}, scheme = "ws") {
     const link = yield* linkTo(ports[0]!)
-    const settings = { retry: Schedule.spaced(2), failoverMillis: 120_000, ...given }
+    const settings = { retry: Schedule.spaced(2), failoverTimeout: 120_000, ...given }
     const use = Effect.provideContext(
       yield* Layer.build(Client.layer(collections as {}, `${scheme}://127.0.0.1:${link.port}`, settings))
     )

@@ -121,7 +121,7 @@ it("stays ready without its store if it has the option for that", () =>
 it("a cluster is degraded without one node, and unavailable without two", () =>
   run(
     Effect.gen(function* () {
-      const quick = { tickMillis: 10, leaderWaitMillis: 200 }
+      const quick = { tickInterval: 10, leaderWaitTimeout: 200 }
       const [a, b, c] = yield* makeCluster(["a", "b", "c"], () => quick)
       const { get } = yield* monitor(Layer.succeedContext(a!))
       const untilAnswer = (body: string, path: string, code: number) =>
@@ -142,7 +142,7 @@ it("a cluster is degraded without one node, and unavailable without two", () =>
 it("a server whose node was removed from the cluster says so", () =>
   run(
     Effect.gen(function* () {
-      const [a, b] = yield* makeCluster(["a", "b"], () => ({ tickMillis: 10, leaderWaitMillis: 200 }))
+      const [a, b] = yield* makeCluster(["a", "b"], () => ({ tickInterval: 10, leaderWaitTimeout: 200 }))
       const { get } = yield* monitor(Layer.succeedContext(b!))
       yield* Effect.retry(Context.get(a!, RaftBackend.Replica).node.remove("b"), Schedule.spaced("50 millis"))
       const isTold = ({ text }: { readonly text: string }) => text.includes('Node \\"b\\" was removed from the cluster')

@@ -26,7 +26,7 @@ const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithColle
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
   const locally = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
   yield* locally(fill)
-  const server = StoreServer.layerWith(blog, { port: 0, login, failoverMillis: 120_000, ...patient, ...options })
+  const server = StoreServer.layerWith(blog, { port: 0, login, failoverTimeout: 120_000, ...patient, ...options })
   return { port: portOf(yield* Layer.build(Layer.provide(server, Store.layer(backend)))), locally }
 })
 

@@ -117,10 +117,10 @@ describe("typed calls", () => {
         expect(started).toEqual(result.accepted)
         const refusals = (yield* Metric.snapshot).find(({ id }) => id === "weft_server_refusals_total")
         expect(refusals).toMatchObject({
-          attributes: { reason: "maxQueueMillis" },
+          attributes: { reason: "maxQueueTime" },
           state: { count: result.errors.length }
         })
-        expect(logs.filter((line) => line.includes("(maxQueueMillis)"))).toHaveLength(2)
+        expect(logs.filter((line) => line.includes("(maxQueueTime)"))).toHaveLength(2)
       })
     ))
 
@@ -166,10 +166,10 @@ describe("typed calls", () => {
       })
     ))
 
-  it("no call waits longer than 20 times maxQueueMillis, even if none ends", () =>
+  it("no call waits longer than 20 times maxQueueTime, even if none ends", () =>
     simulate(
       Effect.fnUntraced(function* (sim) {
-        const { connect, device, started } = typedServer(sim, { maxQueueMillis: 100 })
+        const { connect, device, started } = typedServer(sim, { maxQueueTime: 100 })
         const { write } = connect("shop")
         yield* Effect.forkChild(device.occupy(3_600_000))
         const ended: Array<string> = []

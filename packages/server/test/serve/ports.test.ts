@@ -100,7 +100,7 @@ describe("connections", () => {
   it.for(ports)("unauthenticated connections are bounded in number: %s", ([name, begin, start]) =>
     run(
       Effect.gen(function* () {
-        const port = yield* start({ maxConnections: 2, handshakeMillis: forEver })
+        const port = yield* start({ maxConnections: 2, handshakeTimeout: forEver })
         const strangers = yield* Effect.forEach([1, 2, 3, 4], () =>
           Effect.tap(connect(port), ({ socket }) => Effect.sync(() => socket.write(begin, "latin1")))
         )
@@ -116,7 +116,7 @@ describe("connections", () => {
   it.concurrent.for(ports)("unauthenticated connections are bounded in time: %s", ([, begin, start]) =>
     run(
       Effect.gen(function* () {
-        const { closed, socket } = yield* connect(yield* start({ handshakeMillis: 50 }))
+        const { closed, socket } = yield* connect(yield* start({ handshakeTimeout: 50 }))
         socket.write(begin, "latin1")
         yield* closed
       })
@@ -126,7 +126,7 @@ describe("connections", () => {
   it("the WebSocket of the page is not closed for unauthenticated connections", () =>
     run(
       Effect.gen(function* () {
-        const port = yield* serveHttp({ maxConnections: 2, handshakeMillis: forEver })
+        const port = yield* serveHttp({ maxConnections: 2, handshakeTimeout: forEver })
         const page = yield* connect(port)
         page.socket.write(upgrade("/rpc"))
         expect(yield* page.line).toContain("101")
@@ -156,7 +156,7 @@ describe("refusals", () => {
         const port = yield* serveShop({ maxQueueBytes: 100_000 }, Layer.succeed(Backend, held))
         // It has another store, so a client that went there would find no notes.
         const other = yield* serveShop({})
-        const client = Client.layer(shop, `weft://127.0.0.1:${port},127.0.0.1:${other}`, { failoverMillis: 120_000 })
+        const client = Client.layer(shop, `weft://127.0.0.1:${port},127.0.0.1:${other}`, { failoverTimeout: 120_000 })
         const large = "x".repeat(60_000)
         yield* Effect.gen(function* () {
           yield* remote.notes.set(0, "")

@@ -89,7 +89,7 @@ describe.each(Object.entries(clients))("over %s", (_, client) => {
   it("a client leaves a silent server, and its call takes effect once", () =>
     run(
       Effect.gen(function* () {
-        const port = yield* serve({ failoverMillis: 200 })
+        const port = yield* serve({ failoverTimeout: 200 })
         const line = yield* proxy(() => port)
         yield* Effect.gen(function* () {
           const taking = yield* Effect.forkChild(remote.letters.take)

@@ -33,7 +33,7 @@ export const desk = {
   ready: Coordination.latch("ready", { count: 1 })
 }
 
-type Options = Pick<Client.Options, "failoverMillis" | "retry" | "timeout" | "tls" | "token">
+type Options = Pick<Client.Options, "failoverTimeout" | "retry" | "timeout" | "tls" | "token">
 
 export interface Opened {
   /** Remote handles have the methods of these. */

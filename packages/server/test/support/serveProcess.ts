@@ -15,7 +15,7 @@ export const weftServe = (store: string, port?: number, flags: ReadonlyArray<str
 const serveAt = (store: string, port: number, flags: ReadonlyArray<string>) =>
   Effect.callback<{ readonly port: number; readonly process: ChildProcess }>((resume) => {
     const program = path.join(import.meta.dirname, "../../src/weft.ts")
-    const patience = ["--max-queue-millis", `${patient.maxQueueMillis}`]
+    const patience = ["--max-queue-time", `${patient.maxQueueTime}ms`]
     const args = ["--no-warnings", program, "serve", "--port", `${port}`, "--json", ...patience, ...flags]
     // So the password of a store is not in the list of processes.
     const child = spawn(process.execPath, args, { env: { ...process.env, WEFT_STORE: store } })

@@ -5,10 +5,12 @@
  * A commit is appended to a log in one object, the *head* (`Head.ts`). A *flush* later copies its cells to the
  * *shards*, each an object with one range of keys. `CephBackend.ts` turns this class into a `Backend`.
  */
+import type * as Duration from "effect/Duration"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
 import { closed } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { wholeMillis } from "@weft/domain/internal/durations"
 import { Backlog } from "./Backlog.ts"
 import { Cluster } from "./Cluster.ts"
 import { Committer } from "./Committer.ts"
@@ -32,8 +34,11 @@ export interface Settings {
   readonly client?: string | undefined
   /** The key of the user. Without it, librados looks for a keyring in `/etc/ceph`. */
   readonly key?: string | undefined
-  /** Longest wait for one response of the cluster, in whole seconds. 3 by default. */
-  readonly replySeconds?: number | undefined
+  /**
+   * Longest wait for one response of the cluster, in whole seconds. If it is too short, calls to a busy cluster use up
+   * their `retries`. If it is too long, callers learn of an outage late. Default: 3 seconds.
+   */
+  readonly responseTimeout?: Duration.Input | undefined
   /** How often a call without a response is retried before it fails. 10 by default. */
   readonly retries?: number | undefined
   /** Memory for cells (keys with their values) that were read, in bytes. 64 MiB by default. */
@@ -56,7 +61,12 @@ interface Options extends Settings {
   readonly limits: Limits
 }
 
-const defaultReplySeconds = 3
+/** Throws `RangeError` unless `responseTimeout` is a whole number of seconds, which librados needs. */
+export const responseTimeoutSecondsOf = ({ responseTimeout = "3 seconds" }: Settings): number => {
+  const seconds = wholeMillis("responseTimeout", responseTimeout, 1000) / 1000
+  if (Number.isInteger(seconds)) return seconds
+  throw new RangeError(`responseTimeout cannot be ${seconds} seconds: Ceph needs whole seconds`)
+}
 
 /** Size of the log at which its oldest rows are deleted, in bytes. Each process keeps them in memory. */
 const maxLogBytes = 32 * 1024 * 1024
@@ -87,7 +97,6 @@ export class CephStore {
       flushRows = 1000,
       limits,
       maxWriteBytes = 64 * 1024 * 1024,
-      replySeconds = defaultReplySeconds,
       retries = 10,
       shardCells = 100_000
     } = options
@@ -98,7 +107,7 @@ export class CephStore {
     this.backlog = new Backlog(this.localState.unflushed, shardCells)
     this.logReader = new LogReader(cluster, head, this.localState, storeLabel)
     this.shards = new Shards(cluster, this.localState, this.logReader, storeLabel)
-    const maxStallMillis = leaseMillis + (retries + 1) * replySeconds * 1000
+    const maxStallMillis = leaseMillis + (retries + 1) * responseTimeoutSecondsOf(options) * 1000
     this.committer = new Committer(
       { head, ...this },
       { storeLabel, retries, maxLogBytes, maxStallMillis, maxWriteBytes }
@@ -115,7 +124,7 @@ export class CephStore {
 
   /** Connects and reads the log. Rejects with a `StoreError`. */
   static async open(options: Options, mayCreate = true): Promise<CephStore> {
-    const { client = "admin", key, monitors, name = "default", pool, replySeconds = defaultReplySeconds } = options
+    const { client = "admin", key, monitors, name = "default", pool } = options
     const storeLabel = `the store "${name}" in the Ceph pool "${pool}"`
     const cluster = await Cluster.connect({
       storeLabel,
@@ -124,7 +133,7 @@ export class CephStore {
       monitors,
       pool,
       namespace: `weft/${name}`,
-      replySeconds
+      responseTimeoutSeconds: responseTimeoutSecondsOf(options)
     })
     const store = new CephStore(cluster, options, storeLabel)
     try {

@@ -18,10 +18,10 @@ export interface Options {
   readonly pool: string
   readonly namespace: string
   /** Longest wait for one response, in seconds. */
-  readonly replySeconds: number
+  readonly responseTimeoutSeconds: number
 }
 
-/** Connecting may take this many times `replySeconds`, because several monitors may have to be tried. */
+/** Connecting may take this many times `responseTimeoutSeconds`, because several monitors may have to be tried. */
 const connectPatience = 3
 
 /** Starts an asynchronous call. Returns a negative code if it can't be started. */
@@ -35,7 +35,7 @@ export class Connection {
   /** The registered callbacks of the library: for a completed call, for a notification, and for a failed watch. */
   private readonly callbacks: ReadonlyArray<bigint>
   private readonly pending = new Map<bigint, (code: number) => void>()
-  private readonly replyMillis: number
+  private readonly responseTimeoutMillis: number
   private readonly scratch = Buffer.alloc(8)
   private watched = ""
   /** librados's handle for the watch of the object `watched`, while there is one. */
@@ -43,8 +43,8 @@ export class Connection {
   private onNotified: () => void = () => {}
   private onWatchLost: () => void = () => {}
 
-  private constructor(lib: Librados, handle: bigint, io: bigint, replySeconds: number) {
-    this.replyMillis = replySeconds * 1000
+  private constructor(lib: Librados, handle: bigint, io: bigint, responseTimeoutSeconds: number) {
+    this.responseTimeoutMillis = responseTimeoutSeconds * 1000
     this.lib = lib
     this.handle = handle
     this.io = io
@@ -65,14 +65,14 @@ export class Connection {
     }
     check(lib.create(out, "ceph", `client.${options.client}`, 0n))
     const handle = out.readBigUInt64LE()
-    const connectSeconds = String(connectPatience * options.replySeconds)
+    const connectSeconds = String(connectPatience * options.responseTimeoutSeconds)
     try {
       const settings = {
         mon_host: options.monitors,
         ...(options.key === undefined ? {} : { key: options.key }),
         client_mount_timeout: connectSeconds,
         rados_mon_op_timeout: connectSeconds,
-        rados_osd_op_timeout: String(options.replySeconds),
+        rados_osd_op_timeout: String(options.responseTimeoutSeconds),
         log_to_stderr: "false",
         err_to_stderr: "false",
         log_file: ""
@@ -90,7 +90,7 @@ export class Connection {
       }
       const io = out.readBigUInt64LE()
       lib.setNamespace(io, options.namespace)
-      return new Connection(lib, handle, io, options.replySeconds)
+      return new Connection(lib, handle, io, options.responseTimeoutSeconds)
     } catch (error) {
       await inThread(lib.shutdown, handle)
       throw error
@@ -159,7 +159,7 @@ export class Connection {
     const { callbacks, handle, io, lib, pending } = this
     this.onNotified = this.onWatchLost = () => {}
     void this.unwatch()
-    const until = performance.now() + 2 * this.replyMillis
+    const until = performance.now() + 2 * this.responseTimeoutMillis
     while (pending.size > 0 && performance.now() < until) await new Promise((go) => setTimeout(go, 1))
     // Closing the library during a call can crash the process, so it stays open if one does not end in time.
     if (pending.size > 0) return

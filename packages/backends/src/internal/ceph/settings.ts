@@ -14,7 +14,7 @@ export const CephSettings = Schema.Struct({
     name: Schema.NonEmptyString,
     client: Schema.NonEmptyString,
     key: Settings.Secret,
-    replySeconds: Whole,
+    responseTimeout: Settings.Duration,
     retries: Count,
     cacheBytes: Count,
     maxWriteBytes: Whole,

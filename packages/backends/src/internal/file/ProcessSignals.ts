@@ -13,7 +13,7 @@ import { likeStore } from "./permissions.ts"
 import * as SyncFailure from "./syncFailure.ts"
 import { queueEntries, type SharedList } from "./WriterQueue.ts"
 
-/** Default of `pollMillis`, in milliseconds. */
+/** Default of `pollInterval`, in milliseconds. */
 export const defaultPollMillis = 250
 
 /**
@@ -30,7 +30,7 @@ const listOffset = 8
 const entryBytes = 8
 
 export interface Listeners {
-  /** Called after commits of any process while something here waits for a change, and every `pollMillis`. */
+  /** Called after commits of any process while something here waits for a change, and every `pollInterval`. */
   readonly changed: () => void
   /** Called when the writer lease was passed on, once this process has waited for it. */
   readonly leaseFreed: () => void

@@ -17,7 +17,7 @@ export const FileSettings = Schema.Struct({
     // SQLite ignores other sizes.
     pageBytes: Whole.pipe(Schema.decodeTo(Schema.Literals([512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536]))),
     walPages: Whole,
-    pollMillis: Whole,
+    pollInterval: Settings.Duration,
     limits: StoreLimits
   } satisfies Settings.FieldsFor<FileBackend.Options, "path">)
 })

@@ -1,5 +1,5 @@
 /** The defaults of `PostgresBackend.Options`, except for the limits. */
-import { defaultReplyMillis } from "../shared/Watchdog.ts"
+import { defaultResponseTimeoutMillis } from "../shared/Watchdog.ts"
 
 export const defaults = {
   schema: "weft",
@@ -7,9 +7,9 @@ export const defaults = {
   temporary: false,
   migrate: true,
   maxConnections: 6,
-  pollMillis: 100,
-  replyMillis: defaultReplyMillis,
-  patienceMillis: 30_000,
+  pollInterval: 100,
+  responseTimeout: defaultResponseTimeoutMillis,
+  outageTimeout: 30_000,
   restartEpochs: 16,
   recentBytes: 64 * 1024 * 1024
 }

@@ -29,9 +29,9 @@ export const PostgresSettings = Schema.Struct({
     tls: Settings.ClientTls,
     maxConnections: Settings.Whole,
     listenUrl: Settings.Secret,
-    pollMillis: Settings.Whole,
-    replyMillis: Settings.Whole,
-    patienceMillis: Settings.Count,
+    pollInterval: Settings.Duration,
+    responseTimeout: Settings.Duration,
+    outageTimeout: Settings.Duration,
     restartEpochs: Settings.Count,
     recentBytes: Settings.Whole,
     limits: Settings.StoreLimits

@@ -29,9 +29,9 @@ export const RedisSettings = Schema.Struct({
     sentinelPassword: Settings.Secret,
     sentinelTls: Settings.Flag,
     tls: Settings.ClientTls,
-    replyMillis: Settings.Whole,
-    patienceMillis: Settings.Count,
-    failoverMillis: Settings.Whole,
+    responseTimeout: Settings.Duration,
+    outageTimeout: Settings.Duration,
+    failoverTimeout: Settings.Duration,
     recentBytes: Settings.Whole,
     limits: Settings.StoreLimits
   })

@@ -8,7 +8,7 @@
  * 3. A large call may still be on its way, which the sender can't see. So the probe first sends as many bytes itself.
  * 4. If the call still has no response half a second after all that, the probe has *overtaken* it, and the connection
  * is replaced.
- * 5. After `replyMillis` without any progress, it is replaced in any case.
+ * 5. After `responseTimeout` without any progress, it is replaced in any case.
  *
  * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. A timer *checks* each
  * waiting connection several times a second. The code counts these checks instead of measuring time, because the event
@@ -19,12 +19,12 @@ import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@w
 import type { OutageLog } from "@weft/domain/internal/client"
 import { type Probe, Prober } from "./Prober.ts"
 
-export const defaultReplyMillis = timeoutsOf().leaseMillis
+export const defaultResponseTimeoutMillis = timeoutsOf().leaseMillis
 
 export interface Options {
   /** Longest wait without progress, in milliseconds. */
-  readonly replyMillis: number
-  /** All other times are fractions of this one, or of `replyMillis` if that is shorter. */
+  readonly responseTimeoutMillis: number
+  /** All other times are fractions of this one, or of `responseTimeout` if that is shorter. */
   readonly leaseMillis: number
   readonly warn: (message: string) => void
   /** The logs of the stores that use the server. They learn of each probe that fails. */
@@ -69,7 +69,7 @@ export class Watchdog {
   constructor(label: string, openProbe: () => Probe, options: Options) {
     this.label = label
     this.options = options
-    this.timeouts = timeoutsOfLease(Math.min(options.leaseMillis, options.replyMillis))
+    this.timeouts = timeoutsOfLease(Math.min(options.leaseMillis, options.responseTimeoutMillis))
     this.prober = new Prober(openProbe, this.timeouts)
   }
 
@@ -178,8 +178,8 @@ export class Watch {
     silence.checks++
     if (silence.checks >= silence.replaceAt)
       this.replace(`no response within ${Math.round(silence.checks * checkMillis)} ms, though a new connection got one`)
-    else if ((silence.checks - silence.progressAt) * checkMillis >= options.replyMillis)
-      this.replace(`no response within ${options.replyMillis} ms (replyMillis)`)
+    else if ((silence.checks - silence.progressAt) * checkMillis >= options.responseTimeoutMillis)
+      this.replace(`no response within ${options.responseTimeoutMillis} ms (responseTimeout)`)
     else if (silence.checks >= silence.probeAt) void this.probe(silence)
   }
 

@@ -18,6 +18,6 @@ if (process.argv[1] === import.meta.filename) {
     })
   )
   // An hour between two looks: a wake-up is an event, and what holds the process is no work that ends by itself.
-  const layer = Store.layer(FileBackend.layer({ path: process.argv[2]!, pollMillis: 3_600_000 }))
+  const layer = Store.layer(FileBackend.layer({ path: process.argv[2]!, pollInterval: 3_600_000 }))
   process.stdout.write(`saw ${String(await Effect.runPromise(Effect.provide(seen, layer)))}\n`)
 }

@@ -24,7 +24,7 @@ import {
 /** Each copy of it that takes effect makes a new version. */
 const increment: Write = { _tag: "Add", key: "counter", delta: 1 }
 
-const noPolls = { pollMillis: 3_600_000 }
+const noPolls = { pollInterval: 3_600_000 }
 
 const listeners = "from pg_stat_activity where application_name = 'weft listener' and query <> '' and state = 'idle'"
 
@@ -82,7 +82,7 @@ withPostgres("cut connections to PostgreSQL", () => {
       const server = yield* serverOf()
       const reader = yield* open(server.url)
       const before = yield* reader.version
-      const client = yield* Effect.retry(open(server.url, { replyMillis: 500 }), { times: 20 })
+      const client = yield* Effect.retry(open(server.url, { responseTimeout: 500 }), { times: 20 })
       const holder = yield* sessionOf(server.url)
       yield* holder("begin; select weft.begin_epoch('default', '', -1, 0)")
       const commit = yield* Effect.forkChild(client.commit(increment))
@@ -183,7 +183,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
       const server = yield* serverOf()
       const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 1 }))
       // On a busy machine, opening may take longer than this client waits.
-      const client = yield* Effect.retry(open(pooler.url, { replyMillis: 3000, patienceMillis: 0 }), { times: 20 })
+      const client = yield* Effect.retry(open(pooler.url, { responseTimeout: 3000, outageTimeout: 0 }), { times: 20 })
       yield* (yield* sessionOf(pooler.url))("begin; select 1")
       assert.include((yield* Effect.flip(client.get("a"))).message, "a pool of its own")
     })

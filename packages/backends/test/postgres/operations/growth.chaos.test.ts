@@ -172,7 +172,7 @@ withPostgres("the largest keys and rows of PostgreSQL", () => {
   it.live("reads and streams get rows above the 16 MiB at which the driver would close its connection", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
-      const [writer, reader] = [yield* open(server.url), yield* open(server.url, { patienceMillis: 0 })]
+      const [writer, reader] = [yield* open(server.url), yield* open(server.url, { outageTimeout: 0 })]
       const large = new Value(new Uint8Array(6 * 1024 * 1024))
       const before = yield* writer.version
       const written = ["a", "b", "c"]

@@ -159,7 +159,7 @@ const halfEmptied = (): void => {
   it.live.each(["cells", "stores"])("with only %s emptied, all calls fail until the store is dropped", (table) =>
     Effect.gen(function* () {
       const { url } = yield* serverOf()
-      const options = apart(url, { patienceMillis: 0 })
+      const options = apart(url, { outageTimeout: 0 })
       const client = yield* open(url, options)
       const both = yield* Layer.build(Layer.merge(Store.layer(PostgresBackend.layer(options)), clientLayer(url)))
       const withSql = Effect.provide(PostgresTx.transact(credits.set("ada", 1)), both)

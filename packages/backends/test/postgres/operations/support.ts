@@ -56,8 +56,8 @@ let processes = 0
 /** Options for a store that shares no connection with another one, as if in another process, and that outwaits any test. */
 export const apart = (url: string, options: PostgresBackend.Options = {}): PostgresBackend.Options => ({
   url: `${url}?application_name=process${++processes}`,
-  replyMillis: 60_000,
-  patienceMillis: 150_000,
+  responseTimeout: 60_000,
+  outageTimeout: 150_000,
   ...options
 })
 

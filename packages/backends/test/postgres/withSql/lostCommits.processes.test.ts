@@ -14,7 +14,7 @@ import { ask, untilRow } from "../operations/support.ts"
 import { clientLayer, makeTable, names, placeAt, startProxy, untilAllEnded } from "./support.ts"
 
 onPostgres("PostgresTx with faults", (on) => {
-  const setUp = Effect.fnUntraced(function* (commitGraceMillis: number) {
+  const setUp = Effect.fnUntraced(function* (commitGracePeriod: number) {
     const place = placeAt(on.url())
     const proxy = yield* startProxy(place.url)
     const real = yield* PostgresBackend.make(place)
@@ -24,7 +24,7 @@ onPostgres("PostgresTx with faults", (on) => {
       ...real,
       outcome: (id) => Effect.suspend(() => (seen.tellsOutcomes ? real.outcome(id) : Effect.fail(down)))
     })
-    const context = yield* Layer.build(Layer.merge(Store.layer(backend, { commitGraceMillis }), clientLayer(proxy.url)))
+    const context = yield* Layer.build(Layer.merge(Store.layer(backend, { commitGracePeriod }), clientLayer(proxy.url)))
     const table = yield* Effect.provide(makeTable(place), context)
     // It reads what it writes, so its own commit makes its reads stale.
     const body = Effect.gen(function* () {
@@ -41,10 +41,10 @@ onPostgres("PostgresTx with faults", (on) => {
     body: (
       t: Effect.Success<ReturnType<typeof setUp>>
     ) => Generator<Effect.Effect<unknown, unknown, Store | SqlClient | Scope.Scope>, void, never>,
-    commitGraceMillis = 60_000
+    commitGracePeriod = 60_000
   ) =>
     it.live(name, () =>
-      Effect.flatMap(setUp(commitGraceMillis), (t) =>
+      Effect.flatMap(setUp(commitGracePeriod), (t) =>
         Effect.provide(
           Effect.gen(() => body(t)),
           t.context

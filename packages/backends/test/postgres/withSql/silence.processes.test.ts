@@ -12,7 +12,7 @@ import { onPostgres } from "../../services/onPostgres.ts"
 import { clientLayer, makeTable, placeAt, startProxy, storeLayer } from "./support.ts"
 
 /** On a busy machine, a call that does get its response may take longer, so those of the test are retried. */
-const impatient = { replyMillis: 1500, patienceMillis: 1500 }
+const impatient = { responseTimeout: 1500, outageTimeout: 1500 }
 const again = { times: 20 }
 
 /** Starts a stream that keeps its connection until `end` runs. */
@@ -29,7 +29,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     const place = placeAt(on.url())
     const proxy = yield* startProxy(place.url)
     const store = yield* Effect.retry(
-      Layer.build(storeLayer({ ...place, ...impatient }, { commitGraceMillis: 60_000 })),
+      Layer.build(storeLayer({ ...place, ...impatient }, { commitGracePeriod: 60_000 })),
       again
     )
     const context = yield* Layer.build(
@@ -77,7 +77,7 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
       Effect.gen(function* () {
         const place = placeAt(on.url())
         const proxy = yield* startProxy(place.url)
-        const store = storeLayer({ ...place, patienceMillis: 3_600_000 }, { commitGraceMillis: 20 })
+        const store = storeLayer({ ...place, outageTimeout: 3_600_000 }, { commitGracePeriod: 20 })
         const context = yield* Layer.build(Layer.merge(store, clientLayer(proxy.url, { prepare: false })))
         const { write } = yield* Effect.provide(makeTable(place), context)
         proxy.silenceAt(statement)

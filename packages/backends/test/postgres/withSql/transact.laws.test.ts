@@ -222,7 +222,7 @@ onPostgres("PostgresTx", (on) => {
       if ((yield* Tx.attempt).number < 3) return yield* elsewhere(t.place, names.set("hot", 0))
       return yield* Effect.andThen(Deferred.succeed(isSlow, undefined), Effect.never)
     })
-    const patient = storeLayer(t.place, { keyHoldMillis: 3_600_000, maxPriorityMillis: 3_600_000 })
+    const patient = storeLayer(t.place, { keyHoldTime: 3_600_000, maxPriorityTime: 3_600_000 })
     yield* Effect.gen(function* () {
       const slow = yield* Effect.forkChild(PostgresTx.transact(body))
       yield* Deferred.await(isSlow)
@@ -243,7 +243,7 @@ onPostgres("PostgresTx", (on) => {
         if (!(yield* Store).engine.localPriority.isInUse) return yield* elsewhere(t.place, names.set("hot", 0))
         yield* Effect.andThen(Deferred.succeed(hasPriority, undefined), Deferred.await(mayEnd))
       })
-      const patient = storeLayer(t.place, { maxPriorityMillis: 3_600_000, priorityLeaseMillis: 3_600_000 })
+      const patient = storeLayer(t.place, { maxPriorityTime: 3_600_000, priorityLease: 3_600_000 })
       yield* Effect.gen(function* () {
         const first = yield* Effect.forkChild(PostgresTx.transact(starving, { escalate: true }))
         yield* Deferred.await(hasPriority)

@@ -3,6 +3,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../errors.ts"
 import type { StoreError } from "../StoreError.ts"
+import { maxFailoverMillis, minFailoverMillis } from "../../core/sessions/Timeouts.ts"
 
 /**
  * Returns the milliseconds of a duration, or `Infinity`. A negative duration gives 0, because it usually comes from a
@@ -22,8 +23,47 @@ export const millisOption = (what: string, input: Duration.Input): number => {
   return millis
 }
 
+/** The longest delay that a timer of the host supports, in milliseconds. */
+export const timerMaxMillis = 2 ** 31 - 1
+
+/**
+ * Returns an option of a store or server in whole milliseconds. Throws `RangeError` unless it is from `least` to `most`.
+ * By default, that is the range of a timer, beyond which Node fires immediately.
+ */
+export const wholeMillis = (name: string, input: Duration.Input, least = 1, most: number = timerMaxMillis): number => {
+  const millis = signedMillis(input)
+  if (millis >= least && millis <= most && millis === Math.floor(millis)) return millis
+  const range = most === Infinity ? `at least ${least}` : `from ${least} to ${most}`
+  throw new RangeError(`${refusal(name, input)}: it must be a duration in whole milliseconds, ${range}`)
+}
+
+/** Returns the option `failoverTimeout` in milliseconds, if it is set. Throws `RangeError` if it is out of range. */
+export const failoverMillisOf = (input: Duration.Input | undefined): number | undefined =>
+  input === undefined ? undefined : wholeMillis("failoverTimeout", input, minFailoverMillis, maxFailoverMillis)
+
+/** Converts the options of something that opens. Fails with `InvalidInput` if `convert` throws a `RangeError`. */
+export const convertOptions = <A>(convert: () => A): Effect.Effect<A, StoreError> =>
+  Effect.catchDefect(Effect.sync(convert), (error) =>
+    error instanceof RangeError ? Effect.fail(invalidInput(`${error.message}. Nothing was opened`)) : Effect.die(error)
+  )
+
+const shortUnits: Readonly<Record<string, string>> = { ms: "millis", s: "seconds", m: "minutes", h: "hours", d: "days" }
+
+/** Describes what `millisOfText` accepts, for messages. */
+export const durationSyntax = "a duration with a unit, such as 250ms, 5s, 2m, 1h or 7d"
+
+/**
+ * Reads a duration in a URL, flag or environment variable: `5s`, or Effect's `5 seconds` and `Infinity`. Returns NaN for
+ * other text. Only 0 needs no unit, because `30` could mean seconds as well as milliseconds.
+ */
+export const millisOfText = (text: string): number => {
+  if (text === "0") return 0
+  const spelledOut = text.replace(/(?<=\d)(ms|[smhd])$/, (unit) => ` ${shortUnits[unit]}`)
+  return signedMillis(spelledOut as Duration.Input)
+}
+
 /** Returns NaN for a value that is no duration. */
-const signedMillis = (input: Duration.Input): number => {
+export const signedMillis = (input: Duration.Input): number => {
   try {
     return hasNaN(input) ? Number.NaN : Duration.toMillis(Duration.fromInputUnsafe(input))
   } catch {

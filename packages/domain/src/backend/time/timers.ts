@@ -10,12 +10,10 @@ import { maxSkewMillis } from "./clockWarnings.ts"
 import { hasHostTimers, hostClock, isHostClock } from "./hostClock.ts"
 import { monotonicMillis } from "./StoreClock.ts"
 import { followedClock, storeMillis, storeNow } from "./storeTime.ts"
+import { timerMaxMillis } from "../input/durations.ts"
 
 /** The interval in milliseconds at which waits check whether the machine has slept or its clock was changed. */
 const checkMillis = 1_000
-
-/** The longest delay that a timer of the host supports, in milliseconds. */
-const timerMaxMillis = 2 ** 31 - 1
 
 /** Lets the process end while a timer runs. Node and similar hosts need this, browsers don't. */
 const unref = (timer: unknown): void => (timer as { readonly unref?: () => void }).unref?.()

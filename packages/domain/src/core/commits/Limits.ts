@@ -28,10 +28,7 @@ export interface Limits {
   readonly clients: number
   /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. */
   readonly recentCommits: number
-  /**
-   * Later commits remove those that are older than this, in milliseconds. The last 256 always stay. Default: a day for
-   * the store of a tenant, and otherwise `Number.MAX_SAFE_INTEGER`, which means no limit.
-   */
+  /** The option `logRetention`, in milliseconds. `Number.MAX_SAFE_INTEGER` means no limit. */
   readonly recentMillis: number
 }
 

@@ -1,5 +1,5 @@
 /**
- * Derives all times that take part in a failover from one setting, `failoverMillis`. So a failover ends well within a
+ * Derives all times that take part in a failover from one setting, `failoverTimeout`. So a failover ends well within a
  * lease, and processes keep their locks. Clients, servers, Raft nodes and sessions all take their times from here.
  * docs/internals/RPC.md has a drawing.
  */
@@ -53,16 +53,10 @@ export const maxFailoverMillis = 120_000
 export const timeoutsOfLease = (leaseMillis: number): Timeouts =>
   timeoutsOf(Math.min(maxFailoverMillis, Math.max(minFailoverMillis, leaseMillis / failoversPerLease)))
 
-/** Says why a setting can't be used, if it can't. */
-export const failoverProblem = (millis: number | undefined): string | undefined =>
-  millis === undefined || (millis >= minFailoverMillis && millis <= maxFailoverMillis)
-    ? undefined
-    : `failoverMillis must be from ${minFailoverMillis} to ${maxFailoverMillis}, not ${millis}. Nothing was opened`
-
 /** Says why a lease does not outlast a failover, if it doesn't. Only a failover time that was set is compared. */
 export const leaseProblem = (leaseMillis: number, failoverMillis: number | undefined): string | undefined => {
   const { minLeaseMillis } = timeoutsOf(failoverMillis)
   return failoverMillis === undefined || leaseMillis >= minLeaseMillis
     ? undefined
-    : `A lease of ${leaseMillis} ms can end during a failover of this store (failoverMillis is ${failoverMillis}). The session was not opened. Set a lease of at least ${minLeaseMillis} ms, or a shorter failover time`
+    : `A lease of ${leaseMillis} ms can end during a failover of this store (failoverTimeout is ${failoverMillis} ms). The session was not opened. Set a lease of at least ${minLeaseMillis} ms, or a shorter failover time`
 }

@@ -117,7 +117,7 @@ export interface Claims<out P = Path> {
 export interface RequestOptions {
   /**
    * How long to wait, from the call on. Without it, the request waits until the lock is free. A store that does not
-   * answer adds up to `commitGraceMillis`.
+   * answer adds up to `commitGracePeriod`.
    */
   readonly timeout?: Duration.Input | undefined
   /** Name to show in `status` and in errors. Default: the fiber's number. */

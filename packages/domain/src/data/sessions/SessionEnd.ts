@@ -27,7 +27,7 @@ export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost"
 
 /**
  * How long a session lives without a heartbeat. A shorter lease detects dead processes sooner but costs more
- * heartbeats. Default: five times the store's `failoverMillis`, so 10 seconds. If that option is set, a lease of less
+ * heartbeats. Default: five times the store's `failoverTimeout`, so 10 seconds. If that option is set, a lease of less
  * than three times as much fails with `InvalidInput`.
  */
 export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain/Sessions/Lease", {

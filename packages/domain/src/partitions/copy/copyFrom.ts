@@ -63,7 +63,7 @@ const open = <E>(layer: Layer.Layer<Store, E, any>) => Effect.map(Layer.build(la
 
 const openSource = Effect.fnUntraced(function* <E>(source: Source<E>) {
   if ("~wholeSet" in source) return yield* source["~wholeSet"].openAll()
-  return [yield* Effect.tap(open(Store.layer(source, { reportMillis: 0 })), Markers.refusePartition)]
+  return [yield* Effect.tap(open(Store.layer(source, { reportInterval: 0 })), Markers.refusePartition)]
 })
 
 /** Begins an epoch in each target that is above those of all the stores. */

@@ -21,7 +21,7 @@ import { isTestClock, monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { type AnyFiber, isInterrupted } from "../interop/fibers.ts"
 import { unlessCutOff } from "./cutOff.ts"
 
-/** The grace period of a client, and the default of `commitGraceMillis`. */
+/** The grace period of a client, and the default of `commitGracePeriod`. */
 export const defaultGraceMillis = 5_000
 
 /** If nothing has waited for this time, the store may be back unnoticed. The next wait then begins a new row. */

@@ -3,7 +3,7 @@
  * until its outcomes are recorded. This file handles a lost reply.
  *
  * If the reply is lost, the same requests are sent again with the same ids. `CommitUnknown` is reported only after the
- * engine has tried to learn the outcome for `commitGraceMillis`.
+ * engine has tried to learn the outcome for `commitGracePeriod`.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -62,7 +62,7 @@ export class Batch {
     return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
   }
 
-  /** Sends the batch again after its reply was lost, until every outcome is known or `commitGraceMillis` is over. */
+  /** Sends the batch again after its reply was lost, until every outcome is known or `commitGracePeriod` is over. */
   resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Answer>> {
     const { backend, clock, options } = engine
     const sinceNanos = clock.monotonicTimeNanosUnsafe()

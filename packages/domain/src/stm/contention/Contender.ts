@@ -206,7 +206,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const held = turn !== undefined && place!.spots.some(({ start }) => start === name) ? turn.hold(place!) : undefined
     if (held !== undefined) this.transaction.attempt!.suspend(Effect.map(held, () => this.beforeBody()))
     if (priority?.isHeld !== true) return
-    // The timer that counts towards `maxPriorityMillis` may have been stopped after the last attempt. It runs again
+    // The timer that counts towards `maxPriorityTime` may have been stopped after the last attempt. It runs again
     // from this read on.
     priority.startTimer()
     if (typeof read === "string") priority.reads.addKey(read)
@@ -238,7 +238,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Returns the error for a transaction that has used up `maxPriorityMillis`, and has lost again. Further retries would
+   * Returns the error for a transaction that has used up `maxPriorityTime`, and has lost again. Further retries would
    * delay other writers again and again. A single operation, or a transaction of Weft itself, is short. Only a pause or
    * an outage can have used up its time, so it gets that time anew instead of an error.
    */

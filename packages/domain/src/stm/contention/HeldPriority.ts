@@ -1,7 +1,7 @@
 /**
  * The priority of one transaction, in its process and perhaps in all others, from the request until its release.
  *
- * Other writers wait meanwhile, so a timer releases the priority when the transaction has used up `maxPriorityMillis`.
+ * Other writers wait meanwhile, so a timer releases the priority when the transaction has used up `maxPriorityTime`.
  * The time that it waits for an earlier priority does not count.
  *
  * `Contender.ts` owns this object. `LocalPriority.ts` delays the writers of this process. `SharedPriority.ts` delays

@@ -5,8 +5,8 @@
  * Measured in simulated time, with a store that is 1 ms away: 64 fibers that change one key need 332 ms with these
  * queues, and 1,700 ms without.
  *
- * A slow transaction must not block the others, so it loses its key to the next transaction after `keyHoldMillis`.
- * Reading the clock for each key would be too slow. Instead a check runs every `keyHoldMillis` while transactions wait,
+ * A slow transaction must not block the others, so it loses its key to the next transaction after `keyHoldTime`.
+ * Reading the clock for each key would be too slow. Instead a check runs every `keyHoldTime` while transactions wait,
  * and takes the key from each holder that the previous check has already seen.
  *
  * A reader can't be told from a writer before its first write, so readers queue too. Many slow readers could then keep

@@ -10,7 +10,7 @@
  * process commits after 193 ms. Without shared priority, it does not commit within 3 s.
  *
  * The cell of a dead process must not block the others for ever. So the owner renews its cell, and another process
- * removes a cell that has not changed for `priorityLeaseMillis` and two commits of its owner, by its own clock. That
+ * removes a cell that has not changed for `priorityLease` and two commits of its owner, by its own clock. That
  * removal conflicts with a renewal in the meantime.
  *
  * An engine looks for cells only after another process has committed, so a process that is alone never pays for them.
@@ -46,7 +46,7 @@ interface Engine extends StoreClient {
   readonly groupCommit: { readonly batchMillis: number; noticeVersion(version: Version): void } | undefined
 }
 
-/** An attempt is slow from this time on: only a few of them fit into `maxPriorityMillis`. */
+/** An attempt is slow from this time on: only a few of them fit into `maxPriorityTime`. */
 export const slowMillisOf = ({ options }: StoreClient): number => options.maxPriorityMillis / 10
 
 /** Interval between two reads of the cells while there are any, in milliseconds. */
@@ -294,7 +294,7 @@ export class SharedPriority {
     this.engine.fork(this.remove(key), true)
   }
 
-  /** Removes all own cells before the store closes. Otherwise other processes would wait for `priorityLeaseMillis`. */
+  /** Removes all own cells before the store closes. Otherwise other processes would wait for `priorityLease`. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const { grace, options } = this.engine
     const removals = Effect.forEach([...this.own.keys()], (key) => this.remove(key))

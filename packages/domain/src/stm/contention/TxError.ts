@@ -57,9 +57,9 @@ export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()
 
 export const priorityUsedUp = (label: string | undefined, max: number, actual: number): StoreError =>
   limitExceeded(
-    `${nameOf(label)} still has conflicts, although other writers have waited ${max} ms for it (maxPriorityMillis). ` +
-      "Nothing was written. Move slow work out of its body, split it, or raise maxPriorityMillis in Store.layer.",
-    { limit: "maxPriorityMillis", max, actual }
+    `${nameOf(label)} still has conflicts, although other writers have waited ${max} ms for it (maxPriorityTime). ` +
+      "Nothing was written. Move slow work out of its body, split it, or raise maxPriorityTime in Store.layer.",
+    { limit: "maxPriorityTime", max, actual }
   )
 
 const nameOf = (label: string | undefined): string =>

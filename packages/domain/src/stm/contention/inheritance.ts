@@ -1,7 +1,7 @@
 /**
  * Priority inheritance. A transaction may wait for work that commits separately: the opening of a collection, the
  * catch-up of an index, or `Tx.outside`. If its priority delayed these commits, it would wait for itself until
- * `maxPriorityMillis`, and all other writers with it. So such work commits whenever the waiting transaction could.
+ * `maxPriorityTime`, and all other writers with it. So such work commits whenever the waiting transaction could.
  */
 import * as Context from "effect/Context"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"

@@ -50,7 +50,7 @@ export interface Facts extends History {
   readonly needsTrialRun: boolean
   /** Whether it is a member of a turn, and can still commit in that turn if it runs again at once. */
   readonly canWinInTurn: boolean
-  /** Whether only a few of its attempts fit into `maxPriorityMillis`. */
+  /** Whether only a few of its attempts fit into `maxPriorityTime`. */
   readonly isSlow: boolean
   /** The number of keys on which it has lost. */
   readonly lostKeys: number

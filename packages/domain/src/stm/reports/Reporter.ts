@@ -2,7 +2,7 @@
  * Writes what this process has done to the store, for the web page and `weft problems`. `Store.ts` starts it for an
  * engine. docs/internals/REPORTS.md has the whole picture.
  *
- * A `Tally` counts the calls under one name. Every `reportMillis`, the reporter writes all tallies as one *report*. Now
+ * A `Tally` counts the calls under one name. Every `reportInterval`, the reporter writes all tallies as one *report*. Now
  * and then it also *rolls up*: it adds the reports of all processes to the history in the store (`rollUp.ts`).
  *
  * A report is a commit of its own that reads nothing. So it can't conflict, and a store that refuses it refuses nothing
@@ -28,6 +28,7 @@ import { isFaultWithoutName } from "./faults.ts"
 import { Owner } from "./ProcessName.ts"
 import { bytesWithin, type Engine, rollUp } from "./rollUp.ts"
 import { Tally } from "./Tally.ts"
+import { durationSyntax, millisOfText } from "../../backend/input/durations.ts"
 
 const defaultReportMillis = 10_000
 
@@ -120,7 +121,7 @@ export class Reporter {
   }
 
   /**
-   * Sends a report at the end of each period, until no tally is active. Periods end at multiples of `reportMillis`, as
+   * Sends a report at the end of each period, until no tally is active. Periods end at multiples of `reportInterval`, as
    * the time steps of the history do. So each report lies within one step.
    */
   private readonly run: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
@@ -139,7 +140,7 @@ export class Reporter {
   })
 
   /**
-   * Waits until some transaction queues a commit, but for a quarter of `reportMillis` at most. The fiber resumes
+   * Waits until some transaction queues a commit, but for a quarter of `reportInterval` at most. The fiber resumes
    * synchronously inside `onCommit`. So the report joins the batch of that commit, and costs neither a round trip nor a
    * sync.
    */
@@ -233,16 +234,18 @@ export class Reporter {
 }
 
 /**
- * Returns the default of `reportMillis`. Under a `TestClock` it is 0, which switches reports off: that clock stands
+ * Returns the default of `reportInterval`. Under a `TestClock` it is 0, which switches reports off: that clock stands
  * still while a store closes, so the wait for the last report might never end.
  */
-const defaultOf = ({ clock }: Engine): Effect.Effect<number> =>
-  isTestClock(clock)
-    ? Effect.succeed(0)
-    : Config.Int("WEFT_REPORT_MILLIS").pipe(
-        Config.withDefault(defaultReportMillis),
-        Effect.catch(({ message }) => Effect.as(Effect.logWarning(`Weft ignores ${message}`), defaultReportMillis))
-      )
+const defaultOf = Effect.fnUntraced(function* ({ clock }: Engine) {
+  if (isTestClock(clock)) return 0
+  const text = yield* Effect.orElseSucceed(Config.String("WEFT_REPORT_INTERVAL"), () => undefined)
+  if (text === undefined) return defaultReportMillis
+  const millis = millisOfText(text)
+  if (Number.isSafeInteger(millis) && millis >= 0) return millis
+  yield* Effect.logWarning(`Weft ignores WEFT_REPORT_INTERVAL=${text}. Use ${durationSyntax}, or 0 for no reports`)
+  return defaultReportMillis
+})
 
 /** Lets an engine report until the scope ends, unless reports are switched off. */
 export const startReports = (

@@ -35,7 +35,7 @@ export interface TimeLimit {
 
 /**
  * Runs `self` for at most `timeout`, then interrupts it. If its commit is in flight, `self` waits for the outcome, at
- * most for `commitGraceMillis`, and that outcome counts.
+ * most for `commitGracePeriod`, and that outcome counts.
  */
 export const withTimeout = (self: AnyEffect, limit: TimeLimit): AnyEffect =>
   Effect.flatMap(inMillis("The timeout of a transaction", limit.timeout), (millis) =>

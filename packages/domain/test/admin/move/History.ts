@@ -39,7 +39,7 @@ class History {
 
   constructor(seed: number) {
     this.prng = new Prng(seed)
-    this.network = new Faults({ seed, rates: { ...badNetwork, dropReply: 0.25 }, maxDelayMillis: 150 })
+    this.network = new Faults({ seed, rates: { ...badNetwork, dropReply: 0.25 }, maxDelay: 150 })
     this.links[0].faults = this.network
   }
 

@@ -64,7 +64,7 @@ export class World {
   /** Starts a process with the address `first`. `resolve` stands for its configuration. */
   start(name: string, { first = "a", link = new Link(), resolve = (place: string) => place } = {}) {
     const layer = Layer.provideMerge(
-      Store.layer(link.layer(this.places[first]!), { reportMillis: 0 }),
+      Store.layer(link.layer(this.places[first]!), { reportInterval: 0 }),
       Layer.mergeAll(
         Layer.succeed(Move.Locations, (place) => link.layer(this.places[resolve(place)]!)),
         Layer.succeed(Sessions.Owner, name),

@@ -34,7 +34,7 @@ it.each([undefined, "1 hour"] as const)(
       expect(conflicts()).toBe(before)
       const stored = yield* Effect.provideService(views.entries(), Store, processes[0]!.store)
       expect(stored).toEqual(Array.makeBy(10, (key) => [key, 128]))
-    }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
+    }).pipe(Effect.scoped, (program) => new Sim({ taskDuration: 0.001 }).run(program))
 )
 
 it.each([

@@ -235,6 +235,6 @@ describe("read set of taking a job", () => {
       expect(touches(yield* requestOf(jobs.add(4)), take)).toBe(false)
       expect(touches(yield* requestOf(jobs.add(5, { delay: "1 hour" })), take)).toBe(false)
       expect(touches(yield* requestOf(jobs.add(6, { priority: -1 })), take)).toBe(true)
-    }).pipe(Effect.provide(Store.layer(spying, { reportMillis: 0 })), Effect.runPromise)
+    }).pipe(Effect.provide(Store.layer(spying, { reportInterval: 0 })), Effect.runPromise)
   })
 })

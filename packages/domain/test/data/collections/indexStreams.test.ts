@@ -25,8 +25,8 @@ const others = Array.makeBy(20, (i) => [i + 1, 0] as const)
 
 const setUp = Effect.fnUntraced(function* (connect: (server: Service) => Service, storeOptions?: StoreOptions) {
   const server = MemoryBackend.make({ limits: { recentCommits: 64, batchRequests: 128 } })
-  const reader = yield* openProcess(connect(server), { reportMillis: 0, ...storeOptions })
-  const writer = yield* openProcess(server, { reportMillis: 0 })
+  const reader = yield* openProcess(connect(server), { reportInterval: 0, ...storeOptions })
+  const writer = yield* openProcess(server, { reportInterval: 0 })
   yield* writer.run(builder.setMany([[0, 0], ...others]))
   /** Returns the second page. `between` runs before the stream reads it. */
   const secondPage = (between: Effect.Effect<unknown, unknown>) => {

@@ -33,7 +33,7 @@ const makeStore = () => {
     process: Layer.fresh(
       Store.layer(
         Layer.sync(Backend, () => Backend.of({ ...backend, sync: undefined, read })),
-        { reportMillis: 0 }
+        { reportInterval: 0 }
       )
     ),
     countReads: () => reads,

@@ -30,7 +30,7 @@ import { farStore } from "../../stm/verify/support/farStore.ts"
 type Service = Backend["Service"]
 
 const simulated = <A, E>(self: Effect.Effect<A, E, Scope.Scope>, seed = 1) =>
-  new Sim({ seed, taskMillis: 0.0001 }).run(Effect.provide(Effect.scoped(self), Logger.layer([])))
+  new Sim({ seed, taskDuration: 0.0001 }).run(Effect.provide(Effect.scoped(self), Logger.layer([])))
 
 const isTicket = (key: Key) => key.startsWith(SystemKeys.shared.locks) || key.startsWith(SystemKeys.shared.modeLocks)
 

@@ -27,7 +27,7 @@ const requests = [
 
 for (const [what, request, free] of requests) {
   it(`${what} whose request arrives late is not held by anybody`, () => {
-    const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelayMillis: 5, maxLateMillis: 200 })
+    const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelay: 5, maxLateDelay: 200 })
     faults.heal()
     return Effect.gen(function* () {
       yield* queue.offer(1)
@@ -42,7 +42,7 @@ for (const [what, request, free] of requests) {
       // The request may be taken back in the background.
       for (let i = 0; i < 1_000 && (yield* free) !== before; i++) yield* Effect.sleep(5)
       expect(yield* free).toBe(before)
-    }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })), (program) =>
+    }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGracePeriod: 20 })), (program) =>
       new Sim().run(program)
     )
   })

@@ -19,7 +19,7 @@ const withReach = (reach: "host" | "network"): Service => {
 }
 
 const simulated = (backend: Service, test: Test) =>
-  new Sim({ seed: 1, taskMillis: 0.0001 }).run(
+  new Sim({ seed: 1, taskDuration: 0.0001 }).run(
     Effect.scoped(Effect.flatMap(FarStore.openProcess(backend), ({ run }) => run(Effect.scoped(test))))
   )
 

@@ -34,7 +34,7 @@ const world = (wrap: (layer: Layer.Layer<Backend>) => Layer.Layer<Backend> = (la
   const backend = MemoryBackend.make()
   const program = <A, E>(effect: Effect.Effect<A, E, Store>): Promise<A> =>
     Effect.runPromise(
-      Effect.provide(effect, Store.layer(wrap(Layer.sync(Backend, () => Backend.of(backend))), { reportMillis: 0 }))
+      Effect.provide(effect, Store.layer(wrap(Layer.sync(Backend, () => Backend.of(backend))), { reportInterval: 0 }))
     )
   const cells = (prefix: string) => backend.sync!.range({ start: prefix, end: prefixEnd(prefix) })
   return { backend, program, cells, schemas: () => cells(encode([null, "schema"])).length }

@@ -53,8 +53,8 @@ const makeWorld = () => {
     const read: typeof server.read = (request) =>
       Effect.andThen(request.ranges.some(isOfOneSession) ? hooks.onCheck : Effect.void, server.read(request))
     const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, commit, read }, { there }), {
-      reportMillis: 0,
-      commitGraceMillis: 100
+      reportInterval: 0,
+      commitGracePeriod: 100
     })
     const fork = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.forkScoped(run(self))
     return { state, hooks, isClosing, mayClose, run, fork }

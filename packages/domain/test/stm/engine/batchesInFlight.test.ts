@@ -282,7 +282,7 @@ describe("on a server", () => {
 
   it("the next batch backs off after a refusal", () =>
     simulate(function* () {
-      const busy = overloaded("Busy.", { limit: "maxQueueMillis", max: 500 })
+      const busy = overloaded("Busy.", { limit: "maxQueueTime", max: 500 })
       const { inSteps, times } = yield* open({ capabilities, routes: { 1: failsWith(busy) } })
       yield* inSteps([set("a"), set("a")])
       expect(times()).toEqual([0, 250])

@@ -53,8 +53,8 @@ const setUp = Effect.fnUntraced(function* (connect: typeof far, options?: StoreO
         Effect.sync(() => streams.open--)
       )
     })
-  const office = yield* openProcess(connect({ ...server, changes }), { reportMillis: 0, ...options })
-  const bank = yield* openProcess(connect(server), { reportMillis: 0 })
+  const office = yield* openProcess(connect({ ...server, changes }), { reportInterval: 0, ...options })
+  const bank = yield* openProcess(connect(server), { reportInterval: 0 })
   yield* bank.run(accounts.setMany(ids.map((id) => [id, 100])))
   yield* office.run(accounts.get(-1))
   let next = 0

@@ -81,7 +81,7 @@ const play = Effect.fnUntraced(function* (prng: Prng) {
       )
       return Effect.fail(tooLarge)
     })
-  const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
+  const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportInterval: 0 })
 
   const busyKey = drawKey(prng, busy!)
   const changeAndForget = Effect.sync(() => {

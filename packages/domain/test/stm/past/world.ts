@@ -40,7 +40,7 @@ const connect = (
   maxSnapshotBytes: number
 ) => {
   const { machine } = model
-  const options = { maxSnapshotBytes, reportMillis: 0 }
+  const options = { maxSnapshotBytes, reportInterval: 0 }
   const maxMillis = prng.pick([2, 12])
   const millis = () => prng.between(1, maxMillis)
   const travel = Effect.suspend(() => Effect.sleep(millis()))

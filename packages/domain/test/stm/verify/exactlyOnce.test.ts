@@ -182,7 +182,7 @@ describe("exactly once", () => {
   it("a request that never arrived is rejected permanently, even if it arrives later", async () => {
     const told = new Set<string>()
     for (let seed = seedOf(1), n = 0; n < 10; n++, seed++) {
-      const plan = { rates: { lateRequest: 1 }, maxLateMillis: 60_000 }
+      const plan = { rates: { lateRequest: 1 }, maxLateDelay: 60_000 }
       const result = await run({ seed, clients: 2, commits: 1, plan, calmAfterMillis: 10_000 })
       validate(result, replay(file, seed))
       for (const outcome of result.outcomes.values()) told.add(outcome)

@@ -60,7 +60,7 @@ describe("exploring interleavings", () => {
 
 describe("simulated time", () => {
   it("jumps to the next deadline, in order", async () => {
-    const sim = Sim.make({ taskMillis: 0 })
+    const sim = Sim.make({ taskDuration: 0 })
     const woken: Array<string> = []
     const sleep = (millis: number) =>
       Effect.tap(Effect.sleep(millis), () => Effect.sync(() => woken.push(`${millis} at ${sim.elapsedMillis}`)))
@@ -69,7 +69,7 @@ describe("simulated time", () => {
   })
 
   it("an interrupted sleep does not wake", async () => {
-    const sim = Sim.make({ taskMillis: 0 })
+    const sim = Sim.make({ taskDuration: 0 })
     await sim.run(Effect.race(Effect.sleep("1 hour"), Effect.sleep("1 second")))
     expect(sim.elapsedMillis).toBe(1000)
   })

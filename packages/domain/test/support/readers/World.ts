@@ -32,9 +32,9 @@ type Process = Context.Context<Store>
 
 /**
  * The engine ends a writer's wait for priority after these times. Here it doesn't, so a writer that waits for a paused reader
- * hangs. `keyHoldMillis` stays: each transaction queues for a contended key before the engine can know that it only reads.
+ * hangs. `keyHoldTime` stays: each transaction queues for a contended key before the engine can know that it only reads.
  */
-const endlessWaits = { maxPriorityMillis: 2 ** 30, priorityLeaseMillis: 2 ** 30 }
+const endlessWaits = { maxPriorityTime: 2 ** 30, priorityLease: 2 ** 30 }
 
 /** Returns a clock that is `aheadMillis()` ahead, also in its monotonic time. Its timers are those of `clock`. */
 const jumpingClock = (clock: Clock.Clock, aheadMillis: () => number): Clock.Clock => {

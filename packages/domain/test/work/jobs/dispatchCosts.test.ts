@@ -23,7 +23,7 @@ const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
  * Works off what `fill` adds. Returns each dispatch that completes jobs, with the reads since the dispatch before it.
  */
 const dispatchesOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency = 16) => {
-  const sim = new Sim({ taskMillis: 0.001 })
+  const sim = new Sim({ taskDuration: 0.001 })
   const server = MemoryBackend.make()
   const dispatches: Array<{ completed: number; reads: number; cells: number; ranges: number }> = []
   let reads = 0
@@ -140,7 +140,7 @@ it("an idle worker does not read again at the end of each wait", () => {
       return server.read(request)
     })
   return Effect.gen(function* () {
-    const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportMillis: 0 })
+    const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportInterval: 0 })
     yield* Effect.forkScoped(run(jobs.worker(() => Effect.void)))
     // Without frequent jobs, the worker would rest.
     yield* Effect.replicateEffect(Effect.andThen(run(jobs.add(1)), Effect.sleep("1 second")), 4)
@@ -149,5 +149,5 @@ it("an idle worker does not read again at the end of each wait", () => {
     yield* Effect.sleep("5 seconds")
     // Two looks of the worker, and two at the sessions.
     expect(reads).toBe(4)
-  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
+  }).pipe(Effect.scoped, (program) => new Sim({ taskDuration: 0.001 }).run(program))
 })

@@ -118,7 +118,7 @@ const scenario =
     await SimCluster.search({
       ...options,
       runs,
-      maxMillis: 600_000,
+      timeout: 600_000,
       node: (name) =>
         Effect.raceAllFirst([
           Effect.andThen(

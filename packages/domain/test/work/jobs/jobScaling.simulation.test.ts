@@ -79,7 +79,7 @@ const start = Effect.fnUntraced(function* (count: number, { atRest = false, hide
 })
 
 const simulate = (self: Effect.Effect<void, unknown, Scope.Scope>) => {
-  const sim = new Sim({ taskMillis: 0.001 })
+  const sim = new Sim({ taskDuration: 0.001 })
   return Effect.scoped(self).pipe(
     Effect.provide(Logger.layer([])),
     Effect.provideService(Clock.Clock, sim.clock),
@@ -391,7 +391,7 @@ const withLostReplies = Effect.fnUntraced(function* () {
       range: ({ start }) => (start === active ? [] : undefined)
     }
   })
-  const { run } = yield* FarStore.openProcess(backend, { commitGraceMillis: 100 })
+  const { run } = yield* FarStore.openProcess(backend, { commitGracePeriod: 100 })
   return { network, server, run }
 })
 

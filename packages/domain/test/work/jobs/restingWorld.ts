@@ -61,7 +61,7 @@ const makeWorld = Effect.fnUntraced(function* () {
           )
       }
     }
-    return Effect.map(FarStore.openProcess(backend, { reportMillis: 0 }), ({ run }) => ({ run, state }))
+    return Effect.map(FarStore.openProcess(backend, { reportInterval: 0 }), ({ run }) => ({ run, state }))
   })
   const { run } = yield* open
   const has = (key: string) => Effect.map(server.read({ keys: [key], ranges: [] }), ({ cells }) => !!cells[0])
@@ -109,7 +109,9 @@ export const test = (name: string, body: (world: World) => Effect.fn.Return<void
         Effect.gen(() => body(world)),
         world.isOver.open
       )
-    ).pipe(Effect.scoped, Effect.provide(Logger.layer([])), (self) => new Sim({ seed: 1, taskMillis: 0.001 }).run(self))
+    ).pipe(Effect.scoped, Effect.provide(Logger.layer([])), (self) =>
+      new Sim({ seed: 1, taskDuration: 0.001 }).run(self)
+    )
   )
 
 /** The first two adds of a process also read the Schema. After four jobs in quick succession, a worker stays awake. */

@@ -7,11 +7,11 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { JobSchemas } from "@weft/domain/internal/client"
+import { millisOfText } from "@weft/domain/internal/durations"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { dateOf } from "../../admin/columns.ts"
 import { textOfTimes } from "../../admin/jobs.ts"
@@ -21,12 +21,13 @@ import { limit, optional, printPage, reveal, withDefault } from "../flags.ts"
 import { type Row } from "../output.ts"
 
 const timesOf = (text: string, givenZone: Option.Option<string>) => {
-  const interval = Schema.decodeUnknownOption(Schema.DurationFromString)(text)
-  if (Option.isSome(interval) && Option.isSome(givenZone))
+  const millis = millisOfText(text)
+  const isInterval = !Number.isNaN(millis)
+  if (isInterval && Option.isSome(givenZone))
     return Effect.fail(
       invalidInput("An interval has no --zone. Nothing was done. For a time of day, use a cron expression")
     )
-  if (Option.isSome(interval)) return Effect.succeed<Cron.Cron | Duration.Duration>(interval.value)
+  if (isInterval) return Effect.succeed<Cron.Cron | Duration.Input>(millis)
   const zone = Option.getOrElse(givenZone, () => "UTC")
   return Effect.fromResult(
     Result.mapError(Cron.parse(text, zone), ({ message }) =>

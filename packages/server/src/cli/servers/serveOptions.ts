@@ -9,7 +9,7 @@ import { defaultHttpPort, defaultPort } from "../../protocol/connection/url.ts"
 import type { LoginOptions } from "../../serve/net/listen.ts"
 import type * as StoreServer from "../../StoreServer.ts"
 import { token } from "../common.ts"
-import { json, optional, toggle, withDefault } from "../flags.ts"
+import { duration, json, optional, toggle, withDefault } from "../flags.ts"
 
 /** A flag for a whole number of at least 1. It has no default here, because the server applies its own. */
 const setting = (name: string, description: string) =>
@@ -19,6 +19,9 @@ const setting = (name: string, description: string) =>
     Flag.optional,
     Flag.map(Option.getOrUndefined)
   )
+
+/** A flag for a duration. The server checks its range, and applies the default. */
+const time = (name: string, description: string) => Flag.map(duration(name, description), Option.getOrUndefined)
 
 /** The path of a file that the server reads again when it changes. */
 const followed = (name: string, description: string) =>
@@ -64,7 +67,7 @@ export const options = {
   allowAnyone: toggle("allow-anyone", "Listens beyond this machine without tokens or client certificates"),
   maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Connections that may be open at once"),
   maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
-  maxQueueMillis: setting("max-queue-millis", "Time that a call may wait under overload. Default 500"),
+  maxQueueTime: time("max-queue-time", "Time that a call may wait under overload. Default 500ms"),
   maxQueueBytes: setting("max-queue-bytes", "Bytes of calls that each connection may have in flight. Default 64 MiB"),
   maxUserQueueBytes: setting("max-user-queue-bytes", "The same for all connections of a user. Default 256 MiB"),
   maxClientBytes: setting("max-client-bytes", "Bytes of memory for all WebSockets. Default: a quarter of the heap"),
@@ -73,10 +76,10 @@ export const options = {
     "Bytes of memory for the live results of a connection. Default: up to 64 MiB"
   ),
   maxSubscriptions: setting("max-subscriptions", "Streams of changes that each connection may have. Default 1,024"),
-  handshakeMillis: setting("handshake-millis", "Time that a client has to say who it is. Default 10,000"),
-  failoverMillis: setting(
-    "failover-millis",
-    "Time in which clients go on at another server if this one fails. Default: failoverMillis of a Raft store, or 2,000"
+  handshakeTimeout: time("handshake-timeout", "Time that a client has to say who it is. Default 10s"),
+  failoverTimeout: time(
+    "failover-timeout",
+    "Time in which clients go on at another server if this one fails. Default: failoverTimeout of a Raft store, or 2s"
   ),
   httpPort: optional(
     Flag.Int("http-port"),

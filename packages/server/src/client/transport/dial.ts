@@ -74,7 +74,7 @@ export const logSilence = ({ host, port }: Server, millis: number): Effect.Effec
 /**
  * Tries once to connect to a server. The attempt fails if the server is silent for `connectMillis`. The handshake as a
  * whole has no time limit, because a slow link needs long for its round trips, and a login may wait behind thousands of
- * others. With `triesTwice`, a second connection races the first one after `failoverMillis` of silence.
+ * others. With `triesTwice`, a second connection races the first one after `failoverTimeout` of silence.
  */
 const attempt = Effect.fnUntraced(function* <L extends Link>(
   server: Server,

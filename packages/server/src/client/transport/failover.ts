@@ -110,7 +110,7 @@ class Failover<L extends Link> {
     this.backoff = new Backoff(transport.page)
   }
 
-  /** The time limits that follow from the client's own `failoverMillis`, or else from that of its server. */
+  /** The time limits that follow from the client's own `failoverTimeout`, or else from that of its server. */
   get #timeouts(): Timeouts {
     const timeouts = timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
     // After timeouts, only every second attempt gets more time. The short ones notice sooner that an outage has ended.

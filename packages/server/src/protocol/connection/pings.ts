@@ -1,11 +1,11 @@
 /** The messages by which both ends of a connection show that they are alive, and the setting for their times. */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import type { Ping, Pong } from "effect/rpc/RpcMessage"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
-import { failoverProblem } from "@weft/domain/core/sessions/Timeouts"
-import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { convertOptions, failoverMillisOf } from "@weft/domain/internal/durations"
 
 /** On a WebSocket, a server says when it has lost its store, and when it has it again. */
 export interface StoreNotice extends Ping {
@@ -22,8 +22,6 @@ export const frameOf = (
     serialization
   )
 
-/** Fails with `InvalidInput` if this is no failover time. */
-export const checkFailover = (millis: number | undefined): Effect.Effect<void, StoreError> => {
-  const message = failoverProblem(millis)
-  return message === undefined ? Effect.void : Effect.fail(invalidInput(message))
-}
+/** Returns the option `failoverTimeout` in milliseconds, if it is set. Fails with `InvalidInput` if it is invalid. */
+export const checkFailover = (given: Duration.Input | undefined): Effect.Effect<number | undefined, StoreError> =>
+  convertOptions(() => failoverMillisOf(given))

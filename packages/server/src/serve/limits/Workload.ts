@@ -8,6 +8,7 @@
  * together never take more than twice the limit.
  */
 import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
@@ -15,6 +16,7 @@ import { wholeOption } from "@weft/domain/unstable"
 import { defaultMaxQueueMillis } from "@weft/domain/internal"
 import { overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { wholeMillis } from "@weft/domain/internal/durations"
 import { nobody } from "../../auth/needs.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { defaultMaxCalls, tooManyCalls } from "../../protocol/calls/callLimits.ts"
@@ -25,10 +27,11 @@ export interface WorkLimits {
   /** Calls, waits and streams that each connection may have in flight. The next one fails with `Overloaded`. Default 10,000. */
   readonly maxCalls?: number | undefined
   /**
-   * How long a call may wait for a permit under overload, in milliseconds. Then it fails with `Overloaded`. The calls of a
-   * burst may wait 20 times as long. Choose more than one commit of your store takes. Default 500.
+   * How long a call may wait for a permit under overload. Then it fails with `Overloaded`. The calls of a burst may
+   * wait 20 times as long. If it is shorter than one commit of your store, calls are refused needlessly. A longer time
+   * adds latency under overload. Default: 500 ms.
    */
-  readonly maxQueueMillis?: number | undefined
+  readonly maxQueueTime?: Duration.Input | undefined
   /**
    * Bytes of the calls that each connection may have in flight. The next one fails with `Overloaded`. Reads, writes, waits
    * and upkeep count separately. Default 64 MiB.
@@ -103,10 +106,14 @@ export interface Work {
   readonly weight: number
 }
 
+/** Throws `RangeError` if `maxQueueTime` is invalid. */
+export const maxQueueMillisOf = ({ maxQueueTime = defaultMaxQueueMillis }: WorkLimits): number =>
+  wholeMillis("maxQueueTime", maxQueueTime)
+
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 export class Workload {
-  readonly limits: { readonly [Name in keyof WorkLimits]-?: number }
+  readonly limits: Readonly<Record<Exclude<keyof WorkLimits, "maxQueueTime"> | "maxQueueMillis", number>>
   private readonly lanesByUser = new Map<string | undefined, UserLanes>()
   /** For how many pairs of a user and a store there are lanes. At `sweepAt`, the idle ones are removed. */
   private pairs = 0
@@ -117,7 +124,7 @@ export class Workload {
   constructor(limits: WorkLimits) {
     this.limits = {
       maxCalls: wholeOption("maxCalls", limits.maxCalls ?? defaultMaxCalls),
-      maxQueueMillis: wholeOption("maxQueueMillis", limits.maxQueueMillis ?? defaultMaxQueueMillis, 1),
+      maxQueueMillis: maxQueueMillisOf(limits),
       maxQueueBytes: wholeOption("maxQueueBytes", limits.maxQueueBytes ?? 64 * 1024 * 1024),
       maxUserQueueBytes: wholeOption("maxUserQueueBytes", limits.maxUserQueueBytes ?? 256 * 1024 * 1024)
     }

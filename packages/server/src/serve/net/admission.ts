@@ -45,7 +45,7 @@ export interface Options {
   /**
    * Returns who a client is, or why it may not connect. `knowsToken` tests whether the client has the token with a
    * given hash, and is `undefined` if the client has no token. Wrap a slow check in `waitFor`, which tells the client
-   * to keep waiting, and lifts `handshakeMillis`.
+   * to keep waiting, and lifts `handshakeTimeout`.
    */
   readonly identify: (
     socket: net.Socket,
@@ -111,7 +111,7 @@ const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect
 }
 
 /**
- * How often the server tells a client that its login is still being checked. After `failoverMillis` of silence, the
+ * How often the server tells a client that its login is still being checked. After `failoverTimeout` of silence, the
  * client would open a second connection.
  */
 const noticeMillis = 0.75 * timeoutsOf().failoverMillis
@@ -134,7 +134,7 @@ const admitter = (options: Options) => {
         Effect.tap(identify(socket, knowsToken, claims, waitFor), ({ _tag, user }) => {
           if (_tag === "EndUser") Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
           return Effect.flatMap(enter(socket, user, context), () => {
-            // The client has said who it is, so `handshakeMillis` no longer applies.
+            // The client has said who it is, so `handshakeTimeout` no longer applies.
             isWaiting = true
             return socket.destroyed ? Effect.void : (options.watch?.untilCurrent ?? Effect.void)
           })
@@ -223,8 +223,8 @@ const full = (max: number): StoreError.Reason =>
 
 const late = (millis: number): StoreError.Reason =>
   new StoreError.LimitExceeded({
-    message: `The client did not say who it is within ${millis} ms (handshakeMillis). Nothing was read or written`,
-    limit: "handshakeMillis",
+    message: `The client did not say who it is within ${millis} ms (handshakeTimeout). Nothing was read or written`,
+    limit: "handshakeTimeout",
     max: millis,
     actual: millis
   })

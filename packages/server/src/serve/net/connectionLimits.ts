@@ -1,6 +1,8 @@
 /** The limits that every port of a server has for its connections. */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { Unauthenticated } from "@weft/raft/internal/net"
+import { convertOptions, wholeMillis } from "@weft/domain/internal/durations"
 import type { Refused } from "../../auth/refusals.ts"
 
 export interface ConnectionLimits {
@@ -10,19 +12,26 @@ export interface ConnectionLimits {
    * 10,000 with a `login`.
    */
   readonly maxConnections?: number | undefined
-  /** Time that a client has to say who it is, in milliseconds. Default 10,000. */
-  readonly handshakeMillis?: number | undefined
+  /**
+   * Time that a client has to authenticate. If it is too short, clients on a slow network are refused. If it is too
+   * long, silent connections stay open for longer. Default: 10 seconds.
+   */
+  readonly handshakeTimeout?: Duration.Input | undefined
 }
 
 export const defaultMaxConnections = 1024
-export const defaultHandshakeMillis = 10_000
+
+/** Fails with `InvalidInput` if `handshakeTimeout` is invalid. */
+export const handshakeMillisOf = ({ handshakeTimeout = "10 seconds" }: ConnectionLimits) =>
+  convertOptions(() => wholeMillis("handshakeTimeout", handshakeTimeout))
 
 /** Without TCP's keep-alive, the connection of a client that has lost its power or its network would stay open for ever. */
 export const keepAliveMillis = 30_000
 
 /** Returns what bounds the unauthenticated connections of one port, and reports those that it closes. */
 export const unauthenticatedOf = (
-  { handshakeMillis = defaultHandshakeMillis, maxConnections = defaultMaxConnections }: ConnectionLimits,
+  { maxConnections = defaultMaxConnections }: ConnectionLimits,
+  handshakeMillis: number,
   refused: Refused
 ): Effect.Effect<Unauthenticated> =>
   Effect.map(

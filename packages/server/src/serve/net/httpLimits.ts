@@ -5,7 +5,13 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { HttpServerRequest } from "effect/http/HttpServerRequest"
 import type { Unauthenticated } from "@weft/raft/internal/net"
-import { type ConnectionLimits, defaultMaxConnections, unauthenticatedOf } from "./connectionLimits.ts"
+import type { StoreError } from "@weft/domain/StoreError"
+import {
+  type ConnectionLimits,
+  defaultMaxConnections,
+  handshakeMillisOf,
+  unauthenticatedOf
+} from "./connectionLimits.ts"
 import { refusals } from "../../auth/refusals.ts"
 
 const OfPort = Context.Reference<Unauthenticated | undefined>("@weft/server/UnauthenticatedOfPort", {
@@ -13,13 +19,13 @@ const OfPort = Context.Reference<Unauthenticated | undefined>("@weft/server/Unau
 })
 
 /**
- * Returns a server that closes each connection after one response, or after `handshakeMillis`. Give its routes `context`,
+ * Returns a server that closes each connection after one response, or after `handshakeTimeout`. Give its routes `context`,
  * so that they can `keepOpen` a WebSocket.
  */
 export const limitedHttpServer = Effect.fnUntraced(function* (
   limits: ConnectionLimits
-): Effect.fn.Return<{ readonly server: Server; readonly context: Context.Context<never> }> {
-  const unauthenticated = yield* unauthenticatedOf(limits, refusals())
+): Effect.fn.Return<{ readonly server: Server; readonly context: Context.Context<never> }, StoreError> {
+  const unauthenticated = yield* unauthenticatedOf(limits, yield* handshakeMillisOf(limits), refusals())
   const server = createServer().on("connection", (socket) => unauthenticated.add(socket))
   // Otherwise the time of a connection could end in the middle of a later request.
   server.maxRequestsPerSocket = 1

@@ -21,8 +21,8 @@ import { Memory, type MemoryLimits } from "../limits/Memory.ts"
 import { admitClients } from "./admission.ts"
 import {
   type ConnectionLimits,
-  defaultHandshakeMillis,
   defaultMaxConnections,
+  handshakeMillisOf,
   keepAliveMillis,
   unauthenticatedOf
 } from "./connectionLimits.ts"
@@ -81,7 +81,6 @@ export const listen = Effect.fnUntraced(function* (
   state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError, Scope.Scope> {
   const {
-    handshakeMillis = defaultHandshakeMillis,
     host = "127.0.0.1",
     login,
     maxConnections = login === undefined ? defaultMaxConnections : maxConnectionsWithLogin,
@@ -90,6 +89,7 @@ export const listen = Effect.fnUntraced(function* (
     watch
   } = options
   yield* checkPort(port)
+  const handshakeMillis = yield* handshakeMillisOf(options)
   // Without `noDelay`, a message can wait 40 ms for the acknowledgement of the one before.
   const at = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: keepAliveMillis }
   const { authenticator, terminator } = yield* openCredentials(options, handshakeMillis)
@@ -99,9 +99,9 @@ export const listen = Effect.fnUntraced(function* (
       unavailable(portProblem("server", host, port, cause), { cause })
     ))
   const refused = refusals()
-  // The handshake enforces `handshakeMillis` itself, and tells the client why it is refused. `unauthenticated` only
+  // The handshake enforces `handshakeTimeout` itself, and tells the client why it is refused. `unauthenticated` only
   // closes the socket, so it gets a second more.
-  const unauthenticated = yield* unauthenticatedOf({ maxConnections, handshakeMillis: handshakeMillis + 1000 }, refused)
+  const unauthenticated = yield* unauthenticatedOf({ maxConnections }, handshakeMillis + 1000, refused)
   const bounded = SocketServer.SocketServer.of({
     address: plain.address,
     run: (handler) =>

@@ -72,7 +72,7 @@ export class Cluster {
     this.machine = new Machine({ limits: { recentCommits } })
     this.store = MemoryBackend.of(this.machine)
     const rates = Object.fromEntries(storeFaults.map((fault) => [fault, faultRate]))
-    this.faults = new Faults({ seed: world.prng.uint32(), rates, maxDelayMillis: 400, maxLateMillis: 2000 })
+    this.faults = new Faults({ seed: world.prng.uint32(), rates, maxDelay: 400, maxLateDelay: 2000 })
     this.faults.heal()
   }
 

@@ -154,7 +154,7 @@ class WatchedSocket {
 }
 
 /** Makes the endpoint for these settings of the driver. `label` names the server in the log. */
-export const make = Effect.fnUntraced(function* (configs: Configs, label: string, replyMillis: number) {
+export const make = Effect.fnUntraced(function* (configs: Configs, label: string, responseTimeoutMillis: number) {
   const pg = yield* loadDriver
   const run = Effect.runPromiseWith(yield* Effect.context<never>())
   const ways: Array<PgConnection.Config> = configs.map((config) => ({
@@ -171,7 +171,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
   const probe = () => openProbe(inEitherWay(ways, pg.make), abandoned, run)
   const logs = new Set<OutageLog>()
   const watchdog = new Watchdog(label, probe, {
-    replyMillis,
+    responseTimeoutMillis,
     leaseMillis: yield* currentLeaseMillis,
     logs,
     warn: yield* makeWarn

@@ -21,7 +21,7 @@ import { QuietCalls } from "./QuietCalls.ts"
 export interface Options {
   readonly endpoint: Endpoint
   readonly maxConnections: number
-  readonly patienceMillis: number
+  readonly outageTimeoutMillis: number
 }
 
 /** What a connection has found out about its server. */
@@ -51,7 +51,7 @@ export type Behind = (
 
 export interface Server {
   /**
-   * Runs a statement, and retries it for `patienceMillis`. Nothing checks that its rows have the type `Row`.
+   * Runs a statement, and retries it for `outageTimeout`. Nothing checks that its rows have the type `Row`.
    *
    * With `isOpening`, the caller has had no response from this server yet. The call then fails at once during a restore
    * or a failover, instead of waiting for its end. `behind` is ignored if the connection goes through a pooler.
@@ -271,12 +271,12 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   }
   const retrying = <Row>(attempt: () => Attempt, isOpening: boolean) =>
     Effect.suspend(() => {
-      const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
-      const patienceMillis = (failure: CallFailed) => {
+      const maxMillis = Math.min(options.outageTimeoutMillis, newest === undefined ? maxOpenMillis : Infinity)
+      const outageTimeoutMillis = (failure: CallFailed) => {
         const millis = Math.min(maxMillis, transientMillis(failure, isOpening))
         return failure.kind === "readOnly" && readOnly.extend() >= millis ? 0 : millis
       }
-      return retried<Row>(attempt, patienceMillis, options.endpoint)
+      return retried<Row>(attempt, outageTimeoutMillis, options.endpoint)
     })
   const quietCalls = new QuietCalls()
   const waits = Semaphore.makeUnsafe(maxWaitsOf(options))
@@ -295,11 +295,11 @@ export const make = Effect.fnUntraced(function* (options: Options) {
 })
 
 /**
- * Repeats an attempt with a backoff, until it has failed for longer than `patienceMillis` allows for its last failure.
+ * Repeats an attempt with a backoff, until it has failed for longer than `outageTimeoutMillis` allows for its last failure.
  */
 const retried = <Row>(
   attempt: () => Attempt,
-  patienceMillis: (failure: CallFailed) => number,
+  outageTimeoutMillis: (failure: CallFailed) => number,
   { logs }: Endpoint
 ): Effect.Effect<Response<Row>, CallFailed> => {
   // The time counts from the first failure, and not from the start of the call. So a process that was paused during its
@@ -313,7 +313,7 @@ const retried = <Row>(
         const { cause, kind, message } = failure
         const mayHaveRun = isResent || failure.mayHaveRun
         sinceMillis ??= performance.now()
-        if (performance.now() - sinceMillis >= patienceMillis(failure))
+        if (performance.now() - sinceMillis >= outageTimeoutMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
         // Each store has a log of outages, which tests the server when it is told of a failure. A process may have a
         // thousand stores on this server, so only the first log is told.

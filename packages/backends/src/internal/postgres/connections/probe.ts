@@ -32,7 +32,7 @@ where usename = session_user and query ^@ any ($1::text[]) and wait_event_type =
 
 /**
  * Whether the server works on a call with this tag. A server that tracks no statements can't tell. The answer is then
- * yes, so the connection stays until `replyMillis`.
+ * yes, so the connection stays until `responseTimeout`.
  */
 const isWorkingSql = `select not current_setting('track_activities')::bool or exists (
   select from pg_stat_activity where query ^@ $1::text and state = 'active' and wait_event_type is distinct from 'Client'

@@ -19,7 +19,7 @@ export const inTime =
   (what, response) => {
     const orElse = () => {
       const message =
-        `The SQL client of PostgresTx got no response to ${what} within ${maxMillis} ms (patienceMillis of the store). ` +
+        `The SQL client of PostgresTx got no response to ${what} within ${maxMillis} ms (outageTimeout of the store). ` +
         "Nothing was written, unless this is the cause of a CommitUnknown. Check the server and the network."
       return Effect.fail(
         new SqlError({ reason: new ConnectionError({ message, cause: undefined, operation: "execute" }) })

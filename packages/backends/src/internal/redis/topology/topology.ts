@@ -134,7 +134,7 @@ const ofSentinels = async (redis: typeof Redis, name: string, options: Options):
   const sentinels = new Sentinels({
     name,
     urls: options.urls.map((url) => sentinelUrl(url, options)),
-    replyMillis: options.replyMillis,
+    responseTimeoutMillis: options.responseTimeoutMillis,
     leaseMillis: options.leaseMillis,
     warn: options.warn,
     logs: options.logs,

@@ -34,7 +34,7 @@ export class RequestDeadline {
   readonly passed = Effect.suspend(() => Effect.sleep(this.leftMillis))
 
   /**
-   * Fails `calls` with `LockTimeout` after the deadline plus a grace period (`commitGraceMillis`), in which the store
+   * Fails `calls` with `LockTimeout` after the deadline plus a grace period (`commitGracePeriod`), in which the store
    * may still answer. Without that period, a timeout shorter than a round trip would fail even for a free lock.
    */
   limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {

@@ -1,0 +1,123 @@
+/** Options that are durations: their syntax in text, their way to the store, and the refusal of invalid ones. */
+import { Config, ConfigProvider, Duration, Effect, Layer, Schema } from "effect"
+import { expect, it } from "vitest"
+import * as Backends from "@weft/backends/Backends"
+import * as CephBackend from "@weft/backends/CephBackend"
+import * as FileBackend from "@weft/backends/FileBackend"
+import * as PostgresBackend from "@weft/backends/PostgresBackend"
+import * as RaftBackend from "@weft/backends/RaftBackend"
+import * as RedisBackend from "@weft/backends/RedisBackend"
+import * as Settings from "@weft/backends/unstable"
+import { Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
+import * as Replicated from "@weft/raft/Replicated"
+import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
+import * as RemoteStore from "@weft/server/RemoteStore"
+import * as StoreServer from "@weft/server/StoreServer"
+
+const decode = Schema.decodeUnknownSync(Settings.Duration)
+
+it.each([
+  ["0", 0],
+  ["250ms", 250],
+  ["1.1s", 1100],
+  ["2m", 120_000],
+  ["1h", 3_600_000],
+  ["7d", 604_800_000],
+  ["5 seconds", 5000],
+  ["Infinity", Infinity]
+])("the text %s is %d ms", (text, millis) => {
+  expect(Duration.toMillis(decode(text))).toBe(millis)
+})
+
+it.each(["30", "", "s", "-1s", "5S", "1m30s", "1e3ms"])("the text %j is refused", (text) => {
+  expect(() => decode(text)).toThrow("a duration with a unit")
+})
+
+it("a duration in a Config needs a unit, too", () => {
+  const parse = (text: string) =>
+    Config.schema(Backends.BackendConfig, "store")
+      .parse(ConfigProvider.fromEnvRecord({ store__tag: "file", store_path: "a.weft", store_pollInterval: text }))
+      .pipe(Effect.runSync)
+  expect(parse("5s")).toMatchObject({ pollInterval: 5000 })
+  expect(() => parse("5")).toThrow("a duration with a unit")
+})
+
+it.each([
+  ["7d", 604_800_000],
+  ["Infinity", Number.MAX_SAFE_INTEGER]
+])("the durations of a URL reach the store (logRetention=%s)", async (text, recentMillis) => {
+  const url = `raft://a=127.0.0.1:0?id=a&founderWaitTimeout=0&openTimeout=Infinity&failoverTimeout=5s&limits.logRetention=${text}`
+  const { capabilities } = await Effect.runPromise(Effect.provide(Backend, Backends.layer(url)))
+  expect(capabilities).toMatchObject({ failoverMillis: 5000, limits: { recentMillis } })
+})
+
+const memory = Backends.layer("memory")
+
+it("equal durations give the same Layer of a store", () => {
+  const layer = Store.layer(memory, { priorityLease: "2 seconds" })
+  expect(Store.layer(memory, { priorityLease: Duration.millis(2000) })).toBe(layer)
+  expect(Store.layer(memory, { priorityLease: "3 seconds" })).not.toBe(layer)
+})
+
+const node = (options: object) =>
+  Layer.effectDiscard(
+    Replicated.make({
+      id: "a",
+      members: { a: "a" },
+      transport: new LocalNetwork(),
+      storage: MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk()),
+      objects: {},
+      ...options
+    })
+  )
+
+const openers = {
+  file: (options) => FileBackend.layer({ path: "missing/a.weft", ...options }),
+  limits: (limits) => FileBackend.layer({ path: "missing/a.weft", limits }),
+  postgres: (options) => PostgresBackend.layer({ url: "postgres://127.0.0.1:1/shop", ...options }),
+  redis: (options) => RedisBackend.layer({ url: "redis://127.0.0.1:1", ...options }),
+  ceph: (options) => CephBackend.layer({ monitors: "127.0.0.1:1", pool: "shop", ...options }),
+  raft: (options) => RaftBackend.layer({ id: "a", ...options }),
+  client: (options) => RemoteStore.layer({ url: "weft://127.0.0.1:1", ...options }),
+  server: (options) => Layer.provide(StoreServer.layer({ port: 0, ...options }), memory),
+  api: (options) => Layer.provide(StoreServer.layerWith({}, { port: 0, ...options }), Store.layer(memory)),
+  node,
+  log: (options) => node({ storage: SqliteLogStorage.layer({ path: "missing/a.log", ...options }) })
+} satisfies Record<string, (options: object) => unknown>
+
+const neverValid = [-1, "-1 second", Number.NaN, { seconds: Number.NaN }, "soon", "30"]
+const notForTimers = [0, 0.5, "25 days", Duration.infinity]
+
+it.each<[keyof typeof openers, string, ReadonlyArray<unknown>]>([
+  ["file", "pollInterval", notForTimers],
+  ["limits", "logRetention", [0, 1.5]],
+  ["postgres", "pollInterval", notForTimers],
+  ["postgres", "responseTimeout", notForTimers],
+  ["postgres", "outageTimeout", []],
+  ["redis", "responseTimeout", notForTimers],
+  ["redis", "outageTimeout", []],
+  ["redis", "failoverTimeout", notForTimers],
+  ["ceph", "responseTimeout", [...notForTimers, 3, "1.5 seconds"]],
+  ["raft", "failoverTimeout", [199, "3 minutes"]],
+  ["raft", "tickInterval", notForTimers],
+  ["raft", "openTimeout", []],
+  ["client", "failoverTimeout", notForTimers],
+  ["server", "handshakeTimeout", notForTimers],
+  ["server", "maxQueueTime", notForTimers],
+  ["api", "maxQueueTime", notForTimers],
+  ["node", "tickInterval", notForTimers],
+  ["node", "leaderWaitTimeout", []],
+  ["node", "founderWaitTimeout", []],
+  ["node", "stopSnapshotTimeout", []],
+  ["node", "digestInterval", []],
+  ["log", "closeTimeout", []]
+])("%s: an invalid %s fails with a typed error that names it", async (opener, name, outOfRange) => {
+  for (const value of [...neverValid, ...outOfRange]) {
+    const layer: Layer.Layer<never, { readonly message: string }> = openers[opener]({ [name]: value })
+    const { message } = await Effect.runPromise(Effect.flip(Effect.scoped(Layer.build(layer))))
+    expect(message).toContain(name)
+  }
+})
