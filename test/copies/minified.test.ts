@@ -103,7 +103,7 @@ it("a compensation of another copy than that of its workflow stops the execution
   const program = Effect.andThen(start, Effect.delay(Order.poll("1"), 1000))
   const result = Option.getOrThrow(await Sim.make().run(Effect.provide(program, layer)))
   expect([result._tag === "Suspended" && String(result.cause), charges]).toEqual([
-    expect.stringContaining("another copy of Effect"),
+    expect.stringContaining("a different copy of Effect"),
     0
   ])
 })

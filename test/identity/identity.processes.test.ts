@@ -161,7 +161,7 @@ withRedis("Redis", () => {
       expect(yield* Effect.flip(Effect.andThen(wrong.takeOver, add))).toMatchObject(refusal)
       expect([yield* Effect.andThen(copy.takeOver, add), warnings]).toEqual([1, ["gone back"]])
       yield* Effect.andThen(site.empty, site.original.takeOver)
-      expect((yield* Effect.flip(add)).message).toContain("is no partition")
+      expect((yield* Effect.flip(add)).message).toContain("is not a partition")
     })
   )
 })

@@ -40,7 +40,7 @@ it.live("no command that destroys data follows a move, also through a server", (
     ]
     for (const store of [old, url]) {
       for (const line of lines)
-        expect(yield* weft(store, line, environment), line).toMatchObject(refusal(`from this address to "${live}"`))
+        expect(yield* weft(store, line, environment), line).toMatchObject(refusal(`from this URL to "${live}"`))
       expect((yield* weft(store, "get orders a", environment)).printed).toContain("kettle")
     }
     expect(yield* weft(url, `backup ${here}/forced --force`)).toMatchObject(refusal("restart the server"))

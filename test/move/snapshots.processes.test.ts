@@ -17,7 +17,7 @@ withRedis("a move from a Redis that keeps only snapshots", () =>
 
       const refusal = yield* Effect.flip(Move.run({ from, to, name: "next" }))
       assert.deepInclude(refusal.reason, { code: "NeedsForce" })
-      assert.include(refusal.message, "keeps nothing on a disk")
+      assert.include(refusal.message, "keeps nothing on disk")
 
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])

@@ -90,7 +90,7 @@ test("a backup that lacks a tenant fails, and can't be restored", function* ({ l
 test("a directory of another backup is refused", function* ({ folder, save, script, tenants, write }) {
   yield* Effect.all([write("a", "monday"), save, write("b", "tuesday"), script(backUp(tenants, `${folder}2`))])
   copyFileSync(`${folder}2/directory.backup`, `${folder}/directory.backup`)
-  expect((yield* Effect.flip(verify(folder))).message).toContain("directory.backup is from another backup")
+  expect((yield* Effect.flip(verify(folder))).message).toContain("directory.backup is from a different backup")
 })
 
 test("a restore checks all stores before it begins", function* ({ load, save, stores, write }) {

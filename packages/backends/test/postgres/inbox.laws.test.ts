@@ -305,7 +305,7 @@ onPostgres("the inbox", (on) => {
     assert.deepStrictEqual([yield* outcome("none"), yield* outcome("none")], ["gone", "gone"])
     yield* Effect.forkScoped(doubles.worker(double))
     assert.deepStrictEqual(yield* Fiber.join(waiters), [4, 6, 8, "refused"])
-    assert.include((yield* Effect.flip(doubles.awaitResult("wrong"))).message, "does not fit the Schema")
+    assert.include((yield* Effect.flip(doubles.awaitResult("wrong"))).message, "does not match the Schema")
     assert.strictEqual(yield* Effect.flatMap(doubles.add(5, { id: "wrong" }), outcome), 10)
   })
 

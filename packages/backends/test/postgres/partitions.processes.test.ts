@@ -49,7 +49,7 @@ withPostgres("partitions on two servers", () => {
 
       const After = partitionsOn([one, one, two, two])
       const { message } = yield* Effect.flip(Effect.scoped(Layer.build(After.layer)))
-      assert.include(message, 'partition 2 of "Shards" is no partition')
+      assert.include(message, 'partition 2 of "Shards" is not a partition')
       yield* Effect.provide(Backup.restore(Stream.fromIterable(backup)), Store.layer(backendOn(two, 2)))
       const all = Effect.forEach(accounts, (n) => Effect.provide(balances.get(n), After.get(n)))
       assert.deepStrictEqual(

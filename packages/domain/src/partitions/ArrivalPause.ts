@@ -38,7 +38,7 @@ const cleanupMillis = 2_000
 
 const lapsed = (maxMillis: number): StoreError =>
   unavailable(
-    `The copies did not end while arrivals were paused (maxPause is ${maxMillis} ms), or a partition began a new epoch. No backup was made, and the stores are unchanged. Try again, or raise maxPause`
+    `The copies did not finish while arrivals were paused (maxPause is ${maxMillis} ms), or a partition began a new epoch. No backup was made, and the stores are unchanged. Try again, or raise maxPause`
   )
 
 /**

@@ -74,7 +74,7 @@ export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStore
   // Without this, the workers and workflows of a partition that was down would wait for its first call.
   const buildLater = (index: number): Effect.Effect<unknown> =>
     Effect.catchCause(stores.outages[index]!.retry(servicesAt(index), isOutage), (cause) => {
-      const message = `The Layer of partition ${index} cannot be built, so the calls of that partition fail. This process tries again.`
+      const message = `The Layer of partition ${index} cannot be built, so the calls of that partition fail. This process will retry.`
       return Effect.andThen(Effect.logError(message, cause), Effect.delay(buildLater(index), interval))
     })
   yield* Effect.forEach(

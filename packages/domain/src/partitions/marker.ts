@@ -65,17 +65,16 @@ const run = <A>({ store }: Partition, step: (tx: TxView) => A) => runIn(store, s
 const checkIdentity = (partition: Partition, marker: Marker | undefined, set: string | undefined): Marker => {
   const { count, index } = partition
   if (marker === undefined)
-    throw refusal(partition, "is no partition, but others are in use", "Check its address, or restore its backup")
+    throw refusal(partition, "is not a partition, but others are in use", "Check its URL, or restore its backup")
   if (marker.count !== count)
     throw refusal(
       partition,
       `is one of ${marker.count} partitions, but this process has ${count}`,
       `Set count to ${marker.count}. To grow, move partitions to more servers, or fill new ones with copyFrom`
     )
-  if (marker.index !== index)
-    throw refusal(partition, `is partition ${marker.index}`, "Check the order of the addresses")
+  if (marker.index !== index) throw refusal(partition, `is partition ${marker.index}`, "Check the order of the URLs")
   if (set !== undefined && marker.set !== set)
-    throw refusal(partition, "belongs to another set of partitions than the others", "Check the addresses")
+    throw refusal(partition, "belongs to a different set of partitions than the others", "Check the URLs")
   return marker
 }
 
@@ -85,7 +84,7 @@ const check = (partition: Partition, marker: Marker | undefined, set: string | u
   throw refusal(
     partition,
     "is being filled by copyFrom",
-    "Wait for the end of that copy. If it was stopped, run it again"
+    "Wait for that copy to finish. If it was stopped, run it again"
   )
 }
 
@@ -114,7 +113,7 @@ export const read = (partition: Partition): Effect.Effect<Marker | undefined, St
 
 const refuseData = (partition: Partition, tx: TxView): void => {
   if (hasData(tx))
-    throw refusal(partition, "has data, but is no partition", "Begin with empty stores, and fill them with copyFrom")
+    throw refusal(partition, "has data, but is not a partition", "Start with empty stores, and fill them with copyFrom")
 }
 
 /** Marks a store, unless it has a marker. Without `set`, the store becomes the first partition of a new set. */
@@ -177,7 +176,7 @@ export const prepareFill = Effect.fnUntraced(function* (all: ReadonlyArray<Parti
       throw refusal(
         partition,
         "has collections, of an application or of a complete copy",
-        "To copy anew, give the option `backend` empty stores for all partitions, such as new namespaces or files"
+        "To copy again, give the option `backend` empty stores for all partitions, such as new namespaces or files"
       )
   }
   const close = (partition: Partition) =>
@@ -194,7 +193,7 @@ export const prepareFill = Effect.fnUntraced(function* (all: ReadonlyArray<Parti
 export const fillStep = <A>(partition: Partition, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
   run(partition, (tx) => {
     if (markerIn(tx)?.filledBy === partition.store.engine.clientId) return step(tx)
-    throw refusal(partition, "was taken over by another run of copyFrom", "Wait for the end of that run")
+    throw refusal(partition, "was taken over by another run of copyFrom", "Wait for that run to finish")
   })
 
 /** Records whose clients may go on in the partitions. The sources may have the same predecessors of their own. */

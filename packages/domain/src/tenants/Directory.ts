@@ -43,7 +43,7 @@ export const isRemoved = (entry?: Entry): boolean => entry?.state === "removing"
 export const noSuchTenant = (name: string, entry?: Entry): StoreError =>
   denied(
     isRemoved(entry)
-      ? `The tenant ${JSON.stringify(name)} was removed. Nothing was opened. A name is never given again, so use another`
+      ? `The tenant ${JSON.stringify(name)} was removed. Nothing was opened. A name is never reused, so use another`
       : `There is no tenant ${JSON.stringify(name)}. Nothing was opened. Check the name, or call \`create\` or \`adopt\``,
     { code: "NoSuchTenant" }
   )

@@ -151,6 +151,6 @@ const asTool: StoreOptions = { reportInterval: 0 }
 /** Rewords an error from the middle of a removal. The original says that nothing was changed. */
 const unfinished = (name: string) => (cause: StoreError) =>
   unavailable(
-    `The tenant ${JSON.stringify(name)} is closed, but some of its data may remain. Call \`remove\` again when this is solved, or leave that to a process with the \`layer\` of its class: ${cause.message}`,
+    `The tenant ${JSON.stringify(name)} is closed, but some of its data may remain. Call \`remove\` again when this is fixed, or leave that to a process with the \`layer\` of its class: ${cause.message}`,
     { cause }
   )

@@ -37,7 +37,7 @@ const several = { concurrency: 8 }
 
 const halfRestored = "some tenants have their old data, or refuse all processes. Run it again with --replace"
 
-const notEmpty = "Its store is not empty. Nothing was changed. To replace all that the stores have, add --replace"
+const notEmpty = "Its store is not empty. Nothing was changed. To replace the stores' contents, add --replace"
 
 /** The error of a store does not say whose it is. */
 const naming =
@@ -78,7 +78,7 @@ export const backUp = Effect.fnUntraced(function* <R, D>(stores: Stores<R, D>, f
   const tenants = yield* Effect.forEach(yield* all, copyTenant, several)
   if (failures.length > 0)
     return yield* unavailable(
-      `The backup is not complete, so its files can only be restored one by one. Mend or remove these tenants, and back up into a new folder:\n${failures.join("\n")}`
+      `The backup is not complete, so its files can only be restored one by one. Fix or remove these tenants, and back up into a new folder:\n${failures.join("\n")}`
     )
   const text = yield* Effect.orDie(Schema.encodeEffect(Manifest)({ directory, tenants }))
   yield* writeAtomically(`${folder}/${manifestFile}`, Stream.encodeText(Stream.succeed(text)), () => Effect.void)
@@ -98,7 +98,7 @@ export const verify = Effect.fnUntraced(function* (folder: string) {
   const verifyOne = Effect.fnUntraced(function* ({ checksum, file, tenant }: Copy & { readonly tenant?: string }) {
     const summary = yield* Backup.verify(Backup.fromFile(`${folder}/${file}`))
     if (summary.checksum === checksum) return { ...summary, file, tenant }
-    return yield* invalidInput(`${file} is from another backup. Nothing was changed. Use all files of one backup`)
+    return yield* invalidInput(`${file} is from a different backup. Nothing was changed. Use all files of one backup`)
   })
   return { manifest, summaries: yield* Effect.forEach([manifest.directory, ...copies], verifyOne, several) }
 })

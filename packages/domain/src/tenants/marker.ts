@@ -49,7 +49,7 @@ const directorySchemas = {
 
 const refusal = ({ name }: Identity, problem: string, advice = "If the store is meant for this tenant, call `adopt`") =>
   invalidInput(
-    `The store for the tenant ${JSON.stringify(name)} ${problem}. Its data was not used. Check its address. ${advice}`
+    `The store for the tenant ${JSON.stringify(name)} ${problem}. Its data was not used. Check its URL. ${advice}`
   )
 
 /** Throws if others depend on the store, so that a tenant's removal would destroy their data. */
@@ -61,7 +61,7 @@ const refuseShared = (tx: TxView, tenant: Identity): void => {
 }
 
 const problemOf = ({ name, token }: Identity, marker: Marker | undefined): string | undefined => {
-  if (marker === undefined) return "has no tenant's marker"
+  if (marker === undefined) return "has no tenant marker"
   if (marker.name !== name) return `belongs to the tenant ${JSON.stringify(marker.name)}`
   return marker.token === token ? undefined : "belongs to a tenant of that name in another directory"
 }
@@ -113,7 +113,7 @@ export const markEmpty = (store: StoreShape, tenant: Identity, directory: string
     const marker = markerIn(tx)
     if (marker !== undefined) return check(tx, tenant, marker)
     refuseShared(tx, tenant)
-    if (hasData(tx)) throw refusal(tenant, "has data already")
+    if (hasData(tx)) throw refusal(tenant, "already has data")
     assignPrefix(tx, { name: tenant.name, group: directory }, tenant.token)
     tx.set(tenantMarker, jsonValue(tenant))
   })

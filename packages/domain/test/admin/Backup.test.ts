@@ -66,7 +66,7 @@ it.live("refuses a backup with any byte changed or missing, and leaves the store
     const before = yield* contents
     for (const chunks of broken) {
       const { message } = yield* reasonOf(restore(chunks, { replace: true }))
-      assert.match(message, /(corrupt|not complete|not a backup|has format|after its end).*Nothing was changed/)
+      assert.match(message, /(corrupt|not complete|not a Weft backup|has format|after its end).*Nothing was changed/)
     }
     assert.deepStrictEqual(yield* contents, before)
     const singleBytes = Array.from(bytes, (byte) => Uint8Array.of(byte))
@@ -206,7 +206,7 @@ it.live("does not end if the backup is another one when it is read again", () =>
   Effect.gen(function* () {
     const backups = yield* Effect.forEach([2, 3], (count) => onNewStore(Effect.andThen(fill(count), backup)))
     const { message } = yield* reasonOf(Backup.restore(Stream.suspend(() => Stream.fromIterable(backups.pop()!))))
-    assert.match(message, /not complete.*other bytes/)
+    assert.match(message, /not complete.*different bytes/)
     assert.match((yield* reasonOf(notes.size)).message, /being restored/)
   }).pipe(Effect.provide(Store.layerMemory))
 )
@@ -372,7 +372,7 @@ describe("a backup to a file", () => {
     inFolder(
       Effect.fnUntraced(function* (fs, folder) {
         const onProgress = () => Effect.orDie(fs.writeFileString(`${folder}/shop`, "mine"))
-        assert.match((yield* Effect.flip(Backup.toFile(`${folder}/shop`, { onProgress }))).message, /exists already/)
+        assert.match((yield* Effect.flip(Backup.toFile(`${folder}/shop`, { onProgress }))).message, /already exists/)
         assert.strictEqual(yield* fs.readFileString(`${folder}/shop`), "mine")
         assert.deepStrictEqual(yield* fs.readDirectory(folder), ["shop"])
       })

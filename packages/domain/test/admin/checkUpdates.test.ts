@@ -143,7 +143,7 @@ for (const [name, fallback] of Object.entries(defaults)) {
       for (const collection of [map, doc, DJobs.make("jobs", { value: Planned })]) {
         const errors = yield* errorsOf(collection)
         if (name.startsWith("constant")) assert.isEmpty(errors)
-        else assert.match(errors.join(), /A default .* another result each time/, collection.name)
+        else assert.match(errors.join(), /A default .* a different result each time/, collection.name)
       }
       // A default that no entry needs is harmless.
       yield* map.modify(0, (users) => users)
@@ -161,7 +161,7 @@ for (const [name, fallback] of Object.entries(defaults)) {
       const toTier = Migrations.migration(plannedWith(fallback), ({ name, plan }) => ({ name, tier: plan }))
       const errors = yield* errorsOf(mapOf(Schema.Struct({ name: text, tier: text }), toTier))
       if (name.startsWith("constant")) assert.isEmpty(errors)
-      else assert.match(errors.join(), /A default .* another result each time/)
+      else assert.match(errors.join(), /A default .* a different result each time/)
     }).pipe(inMemory)
   )
 }

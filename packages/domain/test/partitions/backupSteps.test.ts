@@ -191,7 +191,7 @@ describe("a backup", () => {
       const done = () => Effect.void
       const file = { writeAll: done, sync: Effect.void } as never
       const files = FileSystem.layerNoop({ makeDirectory: done, remove: done, open: () => Effect.succeed(file) })
-      assert.include(yield* messageOf(Effect.provide(view.partitions(2).backup("to"), files)), "forgot commits")
+      assert.include(yield* messageOf(Effect.provide(view.partitions(2).backup("to"), files)), "discarded commits")
       assert.strictEqual(attempts, 3)
     }))
 
@@ -203,7 +203,7 @@ describe("a backup", () => {
       assert.include(String(yield* servers.in("0", inside)), "A backup")
       yield* Effect.scoped(Layer.build(servers.partitions(2, (index) => `other ${index}`).layer))
       const setOf = (...names: Array<string>) => servers.partitions(2, (index) => names[index]!)
-      assert.include(yield* messageOf(backUp(setOf("0", "other 1"))), "another set")
+      assert.include(yield* messageOf(backUp(setOf("0", "other 1"))), "a different set")
       assert.include(yield* messageOf(Effect.scoped(setOf("1", "0")["~wholeSet"].open(0))), "is partition 1")
     }))
 })

@@ -98,7 +98,7 @@ describe("the targets", () => {
     for (const [into, why] of [
       ["0x", "has data"],
       ["0b", "is one of 3"],
-      ["0q", "another set"]
+      ["0q", "a different set"]
     ] as const) {
       assert.include(yield* messageOf(copy(servers, {}, into)), why)
       assert.isUndefined(yield* markerOf(servers, "0"))

@@ -35,7 +35,7 @@ describe("a start", () => {
   test("checks the others while a partition is down, and needs one that answers", function* (servers) {
     yield* Effect.andThen(startOn(servers, "012"), startOn(servers, "abc"))
     servers.down.add("0")
-    assert.include(yield* messageOf(startOn(servers, "01c")), "another set")
+    assert.include(yield* messageOf(startOn(servers, "01c")), "a different set")
     assert.include(yield* messageOf(startOn(servers, "01x")), "is down")
     servers.down.add("1").add("2")
     assert.include(yield* messageOf(startOn(servers, "012")), "is down")
@@ -55,7 +55,7 @@ describe("a start", () => {
   test("completes the markers of a first start that was killed, but only in empty stores", function* (servers) {
     yield* Effect.all([dieBeforeSecond(servers), startOn(servers, "ab"), servers.in("x", visits.add(1))])
     assert.include(yield* messageOf(startOn(servers, "0x")), "has data")
-    assert.include(yield* messageOf(startOn(servers, "0b")), "another set")
+    assert.include(yield* messageOf(startOn(servers, "0b")), "a different set")
     yield* startOn(servers, "01")
   })
 
@@ -75,7 +75,7 @@ describe("a start", () => {
     const backend = (index: number) =>
       Layer.unwrap(Effect.as(Effect.sleep([0, 0, 0, 1500, 2300][index]!), servers.layer("0123e"[index]!)))
     class Shards extends Partitions.Service<Shards>()("Shards", { count: 5, backend }) {}
-    assert.include(yield* messageOf(Layer.build(Shards.layer)), "another set")
+    assert.include(yield* messageOf(Layer.build(Shards.layer)), "a different set")
   })
 
   test("accepts a first partition that another has marked after it had found it empty", function* (servers) {
@@ -105,8 +105,8 @@ describe.each(["all were up", "another was down", "it was down"])("a partition, 
     const { store, swap } = yield* open(servers)
     const add = Effect.provideContext(visits.add(1), yield* store)
     yield* Effect.andThen(add, swap)
-    assert.include(yield* messageOf(add), "another set")
-    assert.include(yield* messageOf(store), "another set")
+    assert.include(yield* messageOf(add), "a different set")
+    assert.include(yield* messageOf(store), "a different set")
   })
 })
 
@@ -119,7 +119,7 @@ describe("a partition that was down at the start", () => {
     const Shards = servers.partitions(2, (index) => "0b"[index]!)
     const process = yield* Layer.build(Shards.layer)
     servers.down.clear()
-    assert.include(yield* messageOf(Effect.provideContext(Layer.build(Shards.at(1)), process)), "another set")
+    assert.include(yield* messageOf(Effect.provideContext(Layer.build(Shards.at(1)), process)), "a different set")
   })
 
   test("is opened and built once for all callers, and gets nothing of theirs", function* (servers) {

@@ -36,7 +36,7 @@ it("a process with another count, another order or a wrong store is refused, and
       const startOf = (count: number, nameOf?: (index: number) => string) => servers.partitions(count, nameOf).layer
       const replacing = (wrong: number, name: string) => startOf(4, (i) => (i === wrong ? name : `${i}`))
       yield* Effect.provide(balances.set(1, 1), Store.layer(servers.layer("old")))
-      assert.include(yield* refusalOf(replacing(2, "old")), 'partition 2 of "Shards" has data, but is no partition')
+      assert.include(yield* refusalOf(replacing(2, "old")), 'partition 2 of "Shards" has data, but is not a partition')
       // The first processes start at the same time.
       yield* Effect.forEach([0, 1, 3, 5, 8], (millis) => Effect.delay(Layer.build(startOf(4)), millis), {
         concurrency: 5
@@ -45,8 +45,8 @@ it("a process with another count, another order or a wrong store is refused, and
       for (const count of [2, 8]) assert.include(yield* refusalOf(startOf(count)), "is one of 4 partitions")
       assert.match(yield* refusalOf(startOf(4, (i) => `${3 - i}`)), /is partition \d.*Check the order/)
       for (const index of [0, 2]) {
-        assert.include(yield* refusalOf(replacing(index, "empty")), "is no partition, but others are in use")
-        assert.include(yield* refusalOf(replacing(index, `other ${index}`)), "another set")
+        assert.include(yield* refusalOf(replacing(index, "empty")), "is not a partition, but others are in use")
+        assert.include(yield* refusalOf(replacing(index, `other ${index}`)), "a different set")
       }
       yield* Layer.build(startOf(2, (i) => ["empty", "7"][i]!))
     })
@@ -62,7 +62,7 @@ for (const operation of ["get", "set"])
         yield* Effect.provide(balances.set(1, 7), store)
         yield* servers.drop("0")
         const call = operation === "get" ? Effect.asVoid(balances.get(1)) : balances.set(1, 8)
-        assert.include((yield* Effect.flip(Effect.provide(call, store))).message, "is no partition")
+        assert.include((yield* Effect.flip(Effect.provide(call, store))).message, "is not a partition")
       })
     ))
 
@@ -126,7 +126,7 @@ it("a start does not wait for a silent partition, which it opens once, and check
       const shards = yield* Effect.timeout(Layer.build(Shards.layer), 2100)
       const sizeAt = (index: number) => Effect.provideContext(Effect.provide(balances.size, Shards.at(index)), shards)
       assert.strictEqual(yield* sizeAt(0), 0)
-      assert.include((yield* Effect.flip(sizeAt(3))).message, "is no partition, but others are in use")
+      assert.include((yield* Effect.flip(sizeAt(3))).message, "is not a partition, but others are in use")
       assert.sameMembers(openings, [0, 1, 2, 3])
     })
   ))

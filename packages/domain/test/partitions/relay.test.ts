@@ -194,7 +194,7 @@ test("only a job that is too large for the target stays behind, with one warning
   )
   assert.strictEqual(yield* waitingIn(servers), 3)
   assert.lengthOf(
-    logs.filter((line) => line.includes("Other jobs go on")),
+    logs.filter((line) => line.includes("Other jobs continue")),
     1
   )
 })
@@ -207,7 +207,7 @@ test("send refuses a job that leaves no room for its metadata, and a queue of an
   class Other extends Store.named<Other>()("other") {}
   const foreign = DJobs.make("jobs", { value: Schema.String, store: Other }) as never as typeof jobs
   for (const call of [Shards.send(foreign, 1, ""), Shards.worker(foreign, () => Effect.void)])
-    assert.include(yield* messageOf(at(0, call)), "not one of the default store")
+    assert.include(yield* messageOf(at(0, call)), "does not belong to the default store")
 })
 
 const idle = jobs.worker(() => Effect.void)

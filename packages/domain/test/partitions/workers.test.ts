@@ -81,7 +81,7 @@ it("a partition that is silent holds up neither the workers nor the jobs for oth
     assert.sameMembers(ran, [0, 1, 2])
     yield* Fiber.interrupt(worker)
     const outside = yield* Effect.flip(Effect.provide(Shards.send(jobs, 1, 1), Store.layerMemory))
-    assert.include(outside.message, "none of the partitions")
+    assert.include(outside.message, "not one of the partitions")
   })
   return simulate(Effect.provide(test, Shards.layer))
 })

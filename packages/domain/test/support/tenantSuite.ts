@@ -185,7 +185,7 @@ export const tenantSuite = (fresh: () => BackendOf): void => {
       if (!isEphemeral) calls.push(Orgs.adopt("acme"))
       for (const call of [...calls, ...calls])
         expect((yield* Effect.flip(Effect.asVoid(call))).message).toContain(
-          isEphemeral ? "has no tenant's marker" : "does not exist"
+          isEphemeral ? "has no tenant marker" : "does not exist"
         )
       expect(yield* Stream.runCollect(Orgs.names)).toEqual(["acme"])
     }))

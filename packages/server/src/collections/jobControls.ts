@@ -43,7 +43,7 @@ const controlsOf = (send: Send, group: string | undefined): QueueControls<Remote
   pause: send("pause", { group }),
   resume: send("resume", { group }),
   hold: (duration) =>
-    Effect.flatMap(inMillis("The time of a hold", duration), (millis) => send("hold", { group, millis })),
+    Effect.flatMap(inMillis("The duration of a hold", duration), (millis) => send("hold", { group, millis })),
   setLimits: ({ maxActive, rateLimit }) =>
     rateLimit
       ? Effect.flatMap(sentRate(rateLimit), (rateLimit) => send("setLimits", { group, maxActive, rateLimit }))

@@ -37,7 +37,7 @@ const withBackup = (name: string, body: (file: string, backup: string) => Effect
 withBackup("a backup is private, is never overwritten, and can be checked without a store", (file, backup) =>
   Effect.gen(function* () {
     expect(fs.statSync(backup).mode & 0o777).toBe(0o600)
-    expect(yield* weft(`file:${file}`, "backup", backup)).toMatchObject(failsWith("exists already"))
+    expect(yield* weft(`file:${file}`, "backup", backup)).toMatchObject(failsWith("already exists"))
     expect(yield* weft(`file:${file}`, "backup", `${file}.missing/a`)).toMatchObject(failsWith("No backup was made"))
     const { printed } = yield* weft("nowhere:", "restore", backup, "--check", "--json")
     expect(JSON.parse(printed)).toMatchObject({ file: backup, version: 2, records: 4, bytes: fs.statSync(backup).size })

@@ -126,7 +126,7 @@ it("restores into new stores, wakes each tenant, and refuses what is incomplete"
       const { printed } = yield* Effect.promise(() => wakeUps("job", "list", "weft.tenants.Tenants/wakeUps"))
       expect(printed).toMatch(/waiting +2/)
       copyFileSync(at("tuesday/1-globex.backup"), at("monday/1-globex.backup"))
-      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("from another backup")
+      expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain("from a different backup")
     })
   ))
 

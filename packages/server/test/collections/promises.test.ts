@@ -133,7 +133,7 @@ it("a worker that ends by an error says so in the log, and one that is interrupt
     yield* Effect.exit(local.jobs.batchWorker(() => Effect.succeed([]), { size: 0 }))
   }).pipe(Effect.provide([Store.layerMemory, Logger.layer([logger])]), Effect.runPromise)
   expect(log).toEqual([
-    expect.stringMatching(/^Error Job queue "jobs": a worker has ended by an error.*incompatible schema/s),
-    expect.stringMatching(/^Error Job queue "jobs": a worker has ended by an error.*size of a batch/s)
+    expect.stringMatching(/^Error Job queue "jobs": a worker stopped with an error.*incompatible schema/s),
+    expect.stringMatching(/^Error Job queue "jobs": a worker stopped with an error.*size of a batch/s)
   ])
 })

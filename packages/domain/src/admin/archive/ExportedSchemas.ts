@@ -104,7 +104,7 @@ export class ExportedSchemas {
       if (kind !== own.kind) throw this.mismatch(`is a ${kind} in the store, and a ${own.kind} in the export`, advice)
       const differences = incompatibilities(own.key, key, "key")
       if (differences.length > 0 && incompatibilities(key, own.key, "key").length > 0) {
-        throw this.mismatch(`has other keys in the store than in the export (${differences.join("; ")})`, advice)
+        throw this.mismatch(`has different keys in the store than in the export (${differences.join("; ")})`, advice)
       }
     }
   }

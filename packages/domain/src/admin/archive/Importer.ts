@@ -110,7 +110,7 @@ export class Importer {
       for (const text of texts) {
         this.lineNumber++
         if (text.trim() === "") continue
-        if (this.hasEnded) return yield* this.fail("is behind the last line of the export")
+        if (this.hasEnded) return yield* this.fail("is after the last line of the export")
         if (this.pendingCharacters + text.length > maxStepCharacters) yield* this.flush
         yield* this.readLine(yield* this.parse(text), text)
       }
@@ -124,12 +124,12 @@ export class Importer {
     return Effect.flatMap(
       Effect.try({
         try: (): unknown => JSON.parse(text),
-        catch: (error) => this.error(`is no JSON: ${String(error)}`)
+        catch: (error) => this.error(`is not JSON: ${String(error)}`)
       }),
       (json) =>
         typeof json === "object" && json !== null && !Array.isArray(json)
           ? Effect.succeed(json as Line)
-          : this.fail("is no JSON object")
+          : this.fail("is not a JSON object")
     )
   }
 
@@ -169,7 +169,7 @@ export class Importer {
   private sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
     const label = JSON.stringify(heading.name)
     const collection = this.collections.get(heading.name)
-    if (collection === undefined) return this.fail(`names the collection ${label}, which you have not given`)
+    if (collection === undefined) return this.fail(`names the collection ${label}, which you did not pass`)
     const own = collection.base.registration.description.kind
     const other = heading.schemas.find(({ kind }) => kind !== own)
     if (other !== undefined) return this.fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
@@ -181,7 +181,7 @@ export class Importer {
       (source) =>
         source.mismatch === undefined
           ? Effect.succeed(source)
-          : this.fail(`has another Schema for ${label}. ${source.mismatch}`)
+          : this.fail(`has a different Schema for ${label}. ${source.mismatch}`)
     )
   }
 
@@ -204,7 +204,7 @@ export class Importer {
       yield* this.flush
       const source = this.sources!.get(name as string)
       if (source === undefined) {
-        return yield* this.fail("begins a collection that the first line does not name, or that was there already")
+        return yield* this.fail("begins a collection that the first line does not name, or that appeared earlier")
       }
       this.sources!.delete(name as string)
       this.source = source

@@ -28,13 +28,13 @@ export const prepareCollections = (
 ): ReadonlyArray<PreparedCollection> => {
   const prepared = collections.map((handle): PreparedCollection => {
     const description = Description.of(handle)
-    if (description === undefined) throw new TypeError("Give collections, such as those that DMap.make returns")
+    if (description === undefined) throw new TypeError("Pass collections, such as those that DMap.make returns")
     return { base: description.base, description, layout: layoutOf(description) }
   })
   prepared.sort((a, b) => (a.base.items < b.base.items ? -1 : 1))
   for (const [i, { base }] of prepared.entries()) {
     const before = prepared[i - 1]?.base
-    if (before?.name === base.name) throw new TypeError(`Give collection ${JSON.stringify(base.name)} once`)
+    if (before?.name === base.name) throw new TypeError(`Pass collection ${JSON.stringify(base.name)} once`)
     if (before !== undefined && before.store.key !== base.store.key) {
       throw new TypeError(`${JSON.stringify(before.name)} and ${JSON.stringify(base.name)} belong to different stores`)
     }

@@ -152,9 +152,9 @@ export const restore = <E, R, Id = Store>(
 const otherPartition = ({ partition }: Summary): StoreError =>
   invalidInput(
     partition === undefined
-      ? "The backup is that of a single store. Nothing was changed. Leave out `partition`"
-      : `The backup has only partition ${partition.index} of ${partition.count}. Nothing was changed. Restore all partitions together, by \`restore\` of their class or by --module. ` +
-          `To bring back this one alone, add \`partition: ${partition.index}\` or --partition ${partition.index}. Jobs from and to it may then be lost or doubled`
+      ? "The backup is of a single store. Nothing was changed. Leave out `partition`"
+      : `The backup has only partition ${partition.index} of ${partition.count}. Nothing was changed. Restore all partitions together, with \`restore\` of their class or with --module. ` +
+          `To restore only this one, add \`partition: ${partition.index}\` or --partition ${partition.index}. Jobs to and from it may then be lost or duplicated`
   )
 
 /**

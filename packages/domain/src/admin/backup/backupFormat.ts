@@ -251,11 +251,11 @@ const failCorrupt = (what: string): Effect.Effect<never, StoreError> =>
 const otherHeader = (found: Uint8Array): StoreError => {
   const text = fromBytes(found)
   if (text.startsWith(magic)) {
-    const message = `The backup has format ${viewOf(found).getUint32(magic.length)}, and this version of Weft reads format ${format}. Nothing was changed. Use the version that has written it`
+    const message = `The backup has format ${viewOf(found).getUint32(magic.length)}, and this version of Weft reads format ${format}. Nothing was changed. Use the version that wrote it`
     return invalidInput(message)
   }
   const advice = text.startsWith("SQLite")
     ? "If it is a file store, back that up first: `weft backup NEW --store file:PATH`"
-    : "Use a file that `weft backup` has written. For an export, use `weft import`"
-  return corrupt(`This is not a backup of Weft. Nothing was changed. ${advice}`)
+    : "Use a file that `weft backup` wrote. For an export, use `weft import`"
+  return corrupt(`This is not a Weft backup. Nothing was changed. ${advice}`)
 }

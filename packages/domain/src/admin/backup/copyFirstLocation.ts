@@ -59,11 +59,11 @@ export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Fr
 
 const serverHasFollowed = (movedTo: string): StoreError =>
   invalidInput(
-    `The server has followed the store to "${movedTo}", and no longer serves the old place. No backup was made. ` +
-      "Name the old place itself, or restart the server without the new address"
+    `The server has followed the store to "${movedTo}", and no longer serves the old location. No backup was made. ` +
+      "Name the old location itself, or restart the server without the new URL"
   )
 
 const hasChanged = (): StoreError =>
   unavailable(
-    "A move back has begun to overwrite the old place, or its server has followed the store. No backup was made. Back up the live store"
+    "A move back has begun to overwrite the old location, or its server has followed the store. No backup was made. Back up the live store"
   )

@@ -49,7 +49,7 @@ const overheadBytes = 300
 
 /** The error of a backup that could not keep up with the writers. */
 export const fellBehind = unavailable(
-  "The store forgot commits before the backup had copied them, because others write faster than it reads. No backup was made, and the store is unchanged. " +
+  "The store discarded commits before the backup had copied them, because others write faster than it reads. No backup was made, and the store is unchanged. " +
     "Try again, write the backup to a faster disk, or let the store keep more commits (the limit recentCommits)"
 )
 

@@ -94,7 +94,7 @@ export const whileClosed = <A, E, R>(
 ): Effect.Effect<A, E | StoreError, R> =>
   Effect.mapError(self, (error) => (StoreError.is(error) ? unfinished(error, state) : error))
 
-const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
+const backupHasChanged = (): StoreError => corrupt("The backup had different bytes when it was read a second time")
 
 /**
  * Rewords an error from the middle of a restore. The original says that nothing was changed, but the store is half
@@ -102,6 +102,6 @@ const backupHasChanged = (): StoreError => corrupt("The backup had other bytes w
  */
 const unfinished = (cause: StoreError, state: string): StoreError => {
   const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
-  const message = `The restore is not complete, and ${state} when this is solved: ${why}`
+  const message = `The restore is not complete, and ${state} when this is fixed: ${why}`
   return cause.reason._tag === "Corrupt" ? corrupt(message) : unavailable(message, { cause })
 }

@@ -44,4 +44,4 @@ export const writeAtomically = <A, E, R, E2, R2>(
   }).pipe(Effect.scoped)
 
 const fileExists = (path: string): Effect.Effect<never, StoreError> =>
-  Effect.fail(invalidInput(`The file ${path} exists already. No backup was made. Choose another path`))
+  Effect.fail(invalidInput(`The file ${path} already exists. No backup was made. Choose another path`))

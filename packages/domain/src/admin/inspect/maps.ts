@@ -122,7 +122,7 @@ const isBehind = (collection: string, label: string): StoreError =>
   mismatchOf(
     collection,
     `The ${label} lacks changes that only its application can index, so a search could miss entries. ` +
-      "Search by key, or let the application read the index once. The page can do that itself if you give it the map"
+      "Search by key, or let the application read the index once. The dashboard can do that itself if you give it the map"
   )
 
 /**

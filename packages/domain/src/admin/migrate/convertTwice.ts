@@ -45,7 +45,7 @@ const differs = ({ by, key }: Conversion): StoreError => {
           "Make each default a constant, also in the old Schema of a migration"
         ]
   const message =
-    `${subject} ${formatEntry(key)} gives another result each time, so two reads of that value would differ. It is unchanged. ` +
+    `${subject} ${formatEntry(key)} gives a different result each time, so two reads of that value would differ. It is unchanged. ` +
     `${advice}. For a random token or the current time, add an optional field instead, and fill it with an update of each entry`
   return undecodable(message, { key: format(key) })
 }

@@ -84,7 +84,7 @@ export const misplacedWhole = Effect.fnUntraced(function* (
   if (Option.isNone(yield* Stream.runHead(data))) return undefined
   return (
     `In ${label}, ${JSON.stringify(base.name)} has data, but it belongs to partition ${home}, so no call finds that data. It is unchanged. ` +
-    'If `partitionBy` is wrong, correct it. Otherwise read the data in this partition by a second handle with `partitionBy: "local"`, ' +
+    'If `partitionBy` is wrong, correct it. Otherwise read the data in this partition through a second handle with `partitionBy: "local"`, ' +
     "`send` it, and empty the collection in the same transaction. `Migrations.drop` in this partition removes what is left (docs/guide/partitions.md)"
   )
 })

@@ -40,7 +40,7 @@ const write = (target: Target, records: ReadonlyArray<BackupRecord>) =>
 const reworded = (error: StoreError): StoreError => {
   if (error !== fellBehind) return error === newEpoch ? overtaken() : error
   return unavailable(
-    "The store forgot commits before the mover had copied them, because others write faster than the target does. The store stays where it is. " +
+    "The store discarded commits before the mover had copied them, because others write faster than the target does. The store stays where it is. " +
       "Run the move again under less load, or let the store keep more commits (the limit recentCommits)"
   )
 }

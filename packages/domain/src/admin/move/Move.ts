@@ -228,7 +228,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
   if (hasArrived) return yield* target.tellSql
   if (claim?.mover !== fence.mover)
     return yield* invalidInput(
-      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that place as the target to finish the move, or as the source to move on. ${ifLost}`
+      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that location as the target to finish the move, or as the source to move on. ${ifLost}`
     )
   // The copy was complete before the state became `moved`. So the target has lost its last commits since, in a
   // failover. The old place still has everything, so it is copied again.
@@ -295,7 +295,7 @@ export const cancel = <E, R>(options: {
     return yield* Effect.as(source.forget, true)
   }).pipe(Effect.scoped)
 
-const ifLost = "If the new place is lost, save the data of the old one with `weft backup --force`"
+const ifLost = "If the new location is lost, save the data of the old one with `weft backup --force`"
 
 const closedByCopy = (): StoreError =>
   invalidInput(
@@ -310,6 +310,6 @@ const tooSlow = (): StoreError =>
 
 const unfinished = (cause: StoreError): StoreError =>
   unavailable(
-    `The move is not complete, and processes may wait for it. No data is lost. Run it again when this is solved: ${cause.reason.message}`,
+    `The move is not complete, and processes may wait for it. No data is lost. Run it again when this is fixed: ${cause.reason.message}`,
     { cause }
   )

@@ -21,7 +21,7 @@ import type { BackupRecord } from "../backup/backupFormat.ts"
 export const overtaken = (): StoreError =>
   unavailable(
     "The move has stopped, because another mover has taken it over or cancelled it, or a store has begun a restore or a new epoch. " +
-      "No data is lost. If no other mover runs, run the move again"
+      "No data is lost. If no other mover is running, run the move again"
   )
 
 export class Source {

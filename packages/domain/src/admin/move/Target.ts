@@ -74,8 +74,8 @@ export class Target {
       const { claim, fence, hasData, hasMarker } = yield* this.inspect(source.mover)
       if (fence?.state === "moved") {
         const { cells } = yield* source.backend.read({ keys: [Cells.arrivalKey(fence.mover)], ranges: [] })
-        if (cells[0] === undefined) return yield* inUse("is the old place of another store")
-      } else if (fence !== undefined && fence.state !== "closed") return yield* inUse("is being moved itself")
+        if (cells[0] === undefined) return yield* inUse("is the old location of another store")
+      } else if (fence !== undefined && fence.state !== "closed") return yield* inUse("is itself being moved")
       else if (fence !== undefined) return yield* inUse("is the closed source of `copyFrom`")
       else if (claim !== undefined && claim.move === source.fence?.move) return
       else if (hasMarker) return yield* inUse("has a part of a backup, or of another move")

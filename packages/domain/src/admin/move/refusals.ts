@@ -106,12 +106,12 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
     )
   if (!force && to.capabilities.isDiskless === true)
     return yield* needsForce(
-      "The target keeps nothing on a disk, so a restart of its server would lose the whole store",
+      "The target keeps nothing on disk, so a restart of its server would lose the whole store",
       "Turn on its persistence, or force the move if the data may be lost"
     )
   if (from.capabilities.durability === "memory")
     yield* Effect.logWarning(
-      "The old place may lose its last commits in a crash, and with them the fence of this move. A process with the old address would then use the old data. So give all processes the new address soon"
+      "The old location may lose its last commits in a crash, and with them the fence of this move. A process with the old URL would then use the old data. So give all processes the new URL soon"
     )
   const { limits } = to.capabilities
   const smaller = (["keyBytes", "valueBytes", "requestBytes", "requestWrites", "deleteRangeKeys"] as const)
@@ -122,7 +122,7 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
   const check = sizeCheck(from, to, force)
   yield* forEachPage(from, allKeys, ({ records }) => Effect.flatMap(check(records), () => onCells(records.length)))
   yield* Effect.logWarning(
-    `The target has smaller limits: ${smaller.join(", ")}. All that the store has now fits, but larger writes will fail there`
+    `The target has smaller limits: ${smaller.join(", ")}. The current data fits, but larger writes will fail there`
   )
 })
 
@@ -147,10 +147,10 @@ export const refuseIfObjected = Effect.fnUntraced(function* ({ backend, fence }:
   const objections = yield* poll(read, (all) => all.every(({ hasFailed }) => hasFailed))
   if (objections.length === 0) return
   const names = [...new Set(objections.map(({ process }) => process))].sort()
-  const problem = `These processes can't open the place "${fence!.name}", so they could not follow: ${names.join(", ")}`
-  if (force) return yield* Effect.logWarning(`${problem}. Restart them with the new address`)
+  const problem = `These processes can't open the location "${fence!.name}", so they could not follow: ${names.join(", ")}`
+  if (force) return yield* Effect.logWarning(`${problem}. Restart them with the new URL`)
   return yield* needsForce(
     problem,
-    "Their logs say why. Configure the place for them, or force the move and restart them"
+    "Their logs say why. Configure the location for them, or force the move and restart them"
   )
 })

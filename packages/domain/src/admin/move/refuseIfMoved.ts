@@ -20,6 +20,6 @@ export const refuseIfMoved = <Id>(store: StoreKey<Id>): Effect.Effect<void, Stor
 
 export const movedAway = (movedTo: string): StoreError =>
   invalidInput(
-    `The store has moved from this address to "${movedTo}", and a call that destroys data does not follow it. Nothing was changed. ` +
-      "If you mean the live store, use its new address. The old place takes no writes, so delete it as a whole"
+    `The store has moved from this URL to "${movedTo}", and a call that destroys data does not follow it. Nothing was changed. ` +
+      "If you mean the live store, use its new URL. The old location takes no writes, so delete it as a whole"
   )

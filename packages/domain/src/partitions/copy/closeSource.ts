@@ -33,7 +33,7 @@ const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
     const [row] = tx.range({ start, end: InboxCells.all.end, limit: 1 })
     if (row === undefined) return
     const queue = decodePart(row.key, InboxCells.all.start.length).part as string
-    const advice = "Let these jobs end, or name the queue in `leave`"
+    const advice = "Let these jobs finish, or name the queue in `leave`"
     if (!leave.includes(queue)) throw refusal(`SQL has added jobs to ${JSON.stringify(queue)} in the source`, advice)
     start = InboxCells.cellsOf(queue).end
   }
@@ -109,8 +109,8 @@ const explained = Effect.mapError((cause: StoreError) =>
   isDenial(cause)
     ? cause
     : unavailable(
-        "copyFrom could not keep its source closed: the store has failed or begun a new epoch, or another copy, a move or a cancel has come between. " +
-          "The copy is not complete. Unless another copy runs, run it again",
+        "copyFrom could not keep its source closed: the store has failed or begun a new epoch, or another copy, a move or a cancel intervened. " +
+          "The copy is not complete. Unless another copy is running, run it again",
         { cause }
       )
 )

@@ -128,8 +128,7 @@ export const survey = Effect.fnUntraced(function* (
   onPage: (collection: string, entries: number) => Effect.Effect<void>
 ) {
   const all = new Map((yield* Effect.forEach(stores, collectionsOf)).flat().map((each) => [each.name, each]))
-  if (all.size === 0)
-    return yield* invalidInput("The source of copyFrom is empty. Nothing was copied. Check its address")
+  if (all.size === 0) return yield* invalidInput("The source of copyFrom is empty. Nothing was copied. Check its URL")
   const queues = [...all.values()].flatMap(({ kind, name }) => (kind === "DJobs" ? [name] : []))
   const placed: Array<Placed> = []
   const unplaced = new Map<string, string>()

@@ -414,7 +414,7 @@ test("an operation that destroys data does not follow a move, and works again wh
     const before = yield* world.cellsOf(to)
     for (const call of calls)
       for (const inProcess of [run, yield* world.start("new")])
-        expect(yield* refusalOf(inProcess(call))).toContain(`from this address to "${to}"`)
+        expect(yield* refusalOf(inProcess(call))).toContain(`from this URL to "${to}"`)
     expect(yield* world.cellsOf(to)).toEqual(before)
   }
   expect(yield* run(Migrations.drop("dropped long ago"))).toMatchObject({ existed: false })
@@ -460,11 +460,11 @@ test("a forced backup fails if a move back overwrites the old place", function* 
   yield* world.move("a", "b")
   const moveBack = yield* Effect.cached(world.move("b", "a"))
   const overtaken = Stream.runForEach(Stream.drop(Backup.stream({ force: true }), 1), () => moveBack)
-  expect(yield* refusalOf(run(overtaken))).toContain("overwrite the old place")
+  expect(yield* refusalOf(run(overtaken))).toContain("overwrite the old location")
 
   yield* world.move("a", "b")
   yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
-  expect(yield* refusalOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old place")
+  expect(yield* refusalOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old location")
 })
 
 const restoreItself = Effect.flatMap(Stream.runCollect(Backup.stream()), (chunks) =>

@@ -311,7 +311,7 @@ export const exactExportLaws: ReadonlyArray<Law> = [
         ],
         "finished"
       )
-      assert.match(String(yield* Effect.flip(importText([without()], earlier, true))), /has another Schema/)
+      assert.match(String(yield* Effect.flip(importText([without()], earlier, true))), /has a different Schema/)
       yield* importText([migrating], earlier, true)
       assert.deepEqual(yield* migrating.get(1), Option.some({ price: 100, phones: ["123"] }))
       assert.equal((yield* Effect.flip(without().get(1))).reason._tag, "SchemaMismatch")

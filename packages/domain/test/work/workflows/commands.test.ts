@@ -48,7 +48,7 @@ law("a resume does not repeat a later failure than its caller has seen", functio
   const { failureId } = (yield* inspect.show(found, it.id))!
   assert.isTrue((yield* inspect.resume(found, it.id, { failureId })).isResumed)
   yield* aWhile
-  assert.include((yield* inspect.resume(found, it.id, { failureId })).idle, "has failed anew")
+  assert.include((yield* inspect.resume(found, it.id, { failureId })).idle, "has failed again")
   yield* aWhile
   assert.lengthOf(log, 2)
 })
@@ -60,7 +60,7 @@ law("a resume in a backoff says that it does nothing", function* ({ log, note })
   assert.isFalse(yield* it.call(WeftWorkflow.resume(Law, it.id)))
   const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
   yield* all(aWhile, Effect.provide(it.resume, logger), aWhile)
-  assert.match(log.join("\n"), /^charge\n.*backoffs keep their ends$/)
+  assert.match(log.join("\n"), /^charge\n.*backoffs keep their end times$/)
 })
 
 law("each compensation sends its own resume, although a replay skips the finished ones", function* ({ log, note }) {

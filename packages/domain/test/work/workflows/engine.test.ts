@@ -486,7 +486,7 @@ describe("steps", () => {
       "the end is logged",
       Effect.sync(() => lines.length === 2)
     )
-    assert.match(lines.join("\n"), /in the step "buggy".*readsTheBasket.*has ended with a defect.*no basket/s)
+    assert.match(lines.join("\n"), /in the step "buggy".*readsTheBasket.*ended with a defect.*no basket/s)
   })
 
   law("a defect that stops an execution is stored with its step and its stack", function* () {

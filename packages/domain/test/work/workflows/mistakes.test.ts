@@ -64,7 +64,7 @@ const mistakes: Record<string, readonly [Code, RegExp]> = {
   "a repeated step": [twice(nothing), /the step "nothing" twice/],
   "a step inside its namesake": [step("nothing", nothing), /twice/],
   "one step side by side": [beside(nothing, nothing), /twice/],
-  "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry by Activity.retry/],
+  "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry with Activity.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race.*" twice/],
   "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]

@@ -87,7 +87,7 @@ law("a step whose result is too large for the store runs once, and fails its exe
 
 for (const [what, schemas, message] of [
   ["payload", { payload: { key: Schema.String.check(Schema.isMinLength(2)) } }, "can't read its payload"],
-  ["result", { success: Schema.Int as Schema.Codec<unknown> }, "its result does not fit its Schema"]
+  ["result", { success: Schema.Int as Schema.Codec<unknown> }, "its result does not match its Schema"]
 ] as const)
   law(`an execution stalls while its ${what} does not fit, and ends after a deploy`, function* () {
     const it = yield* scenario(() => Effect.succeed("done"))

@@ -133,7 +133,7 @@ law("a race with a compensation stalls if its replay has another result", functi
   yield* all(it.work, it.start, aWhile)
   result = "second"
   yield* all(it.send("go"), aWhile)
-  assert.include((yield* it.job)?.failure ?? "", "another result than before")
+  assert.include((yield* it.job)?.failure ?? "", "a different result than before")
   result = "first"
   assert.strictEqual(yield* it.result, "first")
 })

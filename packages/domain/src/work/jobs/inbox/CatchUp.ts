@@ -145,7 +145,7 @@ export class CatchUp implements CatchesUp {
         if (isDenial(error) || error.reason._tag === "SchemaMismatch") return end("forbidden")
         // If a commit of the relay fails with `CommitUnknown`, the caller would think that its own commit may have
         // taken effect. So that error becomes `Unavailable`.
-        const message = `The store did not answer while the inbox of ${JSON.stringify(queue)} was relayed. This call has changed nothing. Try again`
+        const message = `The store did not respond while the inbox of ${JSON.stringify(queue)} was relayed. This call changed nothing. Try again`
         return Effect.fail(error.mayHaveTakenEffect ? unavailable(message, { cause: error }) : error)
       }
     })

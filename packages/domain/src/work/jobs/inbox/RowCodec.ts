@@ -201,7 +201,7 @@ export class RowCodec<A> {
       onSuccess: (json) => JSON.stringify(json),
       onFailure: ({ message }) =>
         invalidInput(
-          `The value does not fit the Schema of job queue ${JSON.stringify(queue)}. Nothing was done. ${message}`
+          `The value does not match the Schema of job queue ${JSON.stringify(queue)}. Nothing was done. ${message}`
         )
     })
   }
@@ -223,7 +223,7 @@ export class RowCodec<A> {
     return Effect.suspend(() => first!.read(json)).pipe(
       Effect.catch((error) => Effect.firstSuccessOf([...others.map((other) => other.read(json)), Effect.fail(error)])),
       Effect.catchDefect((defect) => Effect.fail(messageOf(defect))),
-      Effect.mapError((error) => `The value does not fit the Schema: ${error}`)
+      Effect.mapError((error) => `The value does not match the Schema: ${error}`)
     )
   }
 }

@@ -26,7 +26,7 @@ export const toSql = Effect.fnUntraced(function* <A>(
   const { engine }: StoreShape = yield* base.store
   const { capabilities, inbox } = engine.backend
   if (inbox === undefined)
-    return yield* invalidJobInput(`\`toSql\` needs a store of PostgresBackend, not "${capabilities.name}". Use \`add\``)
+    return yield* invalidJobInput(`\`toSql\` needs a PostgresBackend store, not "${capabilities.name}". Use \`add\``)
   if (options.children !== undefined)
     return yield* invalidJobInput(
       `\`toSql\` takes no \`children\`, because a child could be done and gone before its parent arrives in ${JSON.stringify(base.name)}. Add the flow with \`add\`, in a \`PostgresTx\` if it must commit with your SQL`
@@ -51,7 +51,7 @@ export const toSql = Effect.fnUntraced(function* <A>(
   const json = [yield* codec.encodeValue(base.name, value), yield* outsideTransactions(encode)] as const
   if (json.some((text) => unstorable.test(text)))
     return yield* invalidJobInput(
-      `A job of ${JSON.stringify(base.name)} has a string with a zero or half of a character, which PostgreSQL's jsonb can't hold`
+      `A job of ${JSON.stringify(base.name)} has a string with a NUL character or a lone surrogate, which PostgreSQL's jsonb can't hold`
     )
   const { strings, values } = inbox.call(base.name, ...json)
   return {

@@ -73,7 +73,7 @@ const waitForRelay = (queue: JobQueue<any>, tx: TxView, id: string, position: Ke
 }
 
 const reasons = {
-  refused: "was added by SQL, but its queue has refused it. It stays in the inbox, and is tried again.",
+  refused: "was added by SQL, but its queue refused it. It stays in the inbox, and will be retried.",
   gone: "does not exist. It may have been removed, or have completed. To keep results, give `add` the option `keepResult`, or the queue `keepCompleted`",
   late: `has ended, and so have ${Outcomes.maxOutcomes} newer jobs with its id before this caller looked. Its outcome is no longer kept. Call \`awaitResult\` again for the newest job`,
   cancelled: "was cancelled",

@@ -129,7 +129,7 @@ class Bulk<A> {
   }
 
   resume(text: string): Effect.Effect<Cursor, StoreError> {
-    const refusal = () => invalidJobInput("The cursor comes from no call with this queue, method and filter")
+    const refusal = () => invalidJobInput("The cursor is not from a call with this queue, method and filter")
     return Schema.decodeEffect(CursorText)(text).pipe(
       Effect.mapError(refusal),
       Effect.filterOrFail(({ call }) => call === this.call, refusal)

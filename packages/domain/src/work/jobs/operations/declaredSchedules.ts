@@ -45,7 +45,7 @@ const deployMillis = 600_000
 const refusedInTenant = (queue: string) =>
   invalidInput(
     `Job queue ${JSON.stringify(queue)}: a tenant can't declare schedules, because closed tenants would miss them. Nothing was changed. ` +
-      "Declare one schedule in the shared store, and let it add a shared job for each of `Tenants.names`, with an id of the name and `run.scheduledMillis`. " +
+      "Declare one schedule in the shared store, and let it add a shared job for each of your tenant class's `names`, with an id built from the name and `run.scheduledMillis`. " +
       "For a tenant's own times, call `repeat` once. To end what was declared here, declare an empty list"
   )
 

@@ -50,7 +50,7 @@ export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string
     hold: (duration) =>
       change("hold", (before, tx) => {
         const now = Gates.nowOf(tx, cells, given, before)
-        const heldUntil = finiteMillis(now + millisOf("The time of a hold", duration))
+        const heldUntil = finiteMillis(now + millisOf("The duration of a hold", duration))
         return heldUntil > (before.heldUntil ?? now) ? { ...before, heldUntil } : before
       }),
     setLimits: (limits) =>

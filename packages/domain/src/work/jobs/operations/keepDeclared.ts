@@ -41,8 +41,8 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
   const log = ({ challenge }: Standing) =>
     Effect.logInfo(
       challenge === undefined
-        ? `${label}: the schedules of this process are in force now`
-        : `${label}: another process has declared other schedules. Those of this process take effect five minutes after the last such process has ended`
+        ? `${label}: the schedules of this process are now in effect`
+        : `${label}: another process has declared different schedules. Those of this process take effect five minutes after the last such process has ended`
     )
   let last = yield* look(undefined)
   let unanswered = 0
@@ -62,7 +62,7 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
     unanswered = 0
     if (error.isOutage) return Effect.void
     if (isNoSuchTenant(error) || error.reason._tag === "Closed") return Effect.never
-    return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${error.message}`)
+    return Effect.logWarning(`${label}: could not check its declared schedules, and will retry. ${error.message}`)
   })
   yield* Effect.forkScoped(detach(untraced(Effect.forever(despiteErrors))))
 })

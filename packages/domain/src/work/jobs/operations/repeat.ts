@@ -44,7 +44,7 @@ const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): 
     throw invalidJobInput("A schedule cannot end before it starts")
   const overlap = oneOf("overlap", Overlap.literals, options.overlap ?? "skip")
   const startWithin =
-    options.startWithin === undefined ? undefined : positiveMillis("The time of startWithin", options.startWithin)
+    options.startWithin === undefined ? undefined : positiveMillis("The duration of startWithin", options.startWithin)
   return { times: Cron.isCron(times) ? storedCron(times) : intervalOf(times), start, end, overlap, startWithin }
 }
 

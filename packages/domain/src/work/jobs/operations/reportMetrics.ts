@@ -8,7 +8,7 @@ import type { DJobs } from "../types/JobTypes.ts"
 
 const depth = Metric.gauge("weft_jobs", { description: "Jobs of a queue in a state" })
 const age = Metric.gauge("weft_job_oldest_age_millis", {
-  description: "How long the oldest job has waited that could start, in milliseconds"
+  description: "How long the oldest runnable job has waited, in milliseconds"
 })
 
 /**

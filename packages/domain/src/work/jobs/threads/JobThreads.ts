@@ -76,7 +76,7 @@ interface Thread {
  */
 const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
   const thrown = Cause.die(error.reason.cause ?? error.message)
-  const message = `The thread of the handler has crashed. ${messageOf(thrown)}`
+  const message = `The handler's thread crashed. ${messageOf(thrown)}`
   const told = Context.make(RemoteFailure, { message, cause: describeCause(thrown) })
   return Effect.failCause(Cause.annotate(Cause.fail(error), told))
 }
@@ -233,7 +233,7 @@ const methodsOf = <C>(
   ),
   saveCheckpoint: (given) =>
     Effect.matchEffect(Schema.encodeEffect(checkpoints)(given), {
-      onFailure: ({ message }) => Effect.fail(invalidJobInput(`A checkpoint does not fit its Schema: ${message}`)),
+      onFailure: ({ message }) => Effect.fail(invalidJobInput(`A checkpoint does not match its Schema: ${message}`)),
       onSuccess: (checkpoint) => Effect.asVoid(call({ _tag: "SaveCheckpoint", checkpoint }))
     })
 })

@@ -47,7 +47,7 @@ export type Json = Schema.Codec<any, unknown>
 /** Returns the codecs of a queue's values, results, errors and checkpoints. Throws if `queue` was not made by `DJobs.make`. */
 export const codecsOf = (queue: object) => {
   const description = Description.of(queue)
-  if (description?.kind !== "DJobs") throw new TypeError("JobThreads needs a queue that `DJobs.make` has returned")
+  if (description?.kind !== "DJobs") throw new TypeError("JobThreads needs a queue created by `DJobs.make`")
   const { checkpoint = Schema.Any, error = Schema.Never, result, value } = description
   // The casts drop the services that a Schema may need. They come from the context of the handler.
   const json = (schema: Schema.Constraint) => JsonCodec.of(schema) as unknown as Json

@@ -90,7 +90,7 @@ const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.
 
 const byDefault = <A>(failed: Failed<A>, cause: Cause.Cause<unknown>): Effect.Effect<Stepped> =>
   Effect.andThen(
-    Effect.logError("The retry schedule of a job queue has failed. The default one applies", cause),
+    Effect.logError("The retry schedule of a job queue failed. The default one applies", cause),
     advance(defaultRetry, failed)
   )
 

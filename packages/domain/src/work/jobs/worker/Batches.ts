@@ -82,7 +82,7 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
   const { value } = exit
   if (value?.length !== count) return noOutcome(`it returned ${value?.length ?? "none"} for ${count}`)
   const outcome = value[index]
-  if (!Exit.isExit(outcome)) return noOutcome(`its outcome at index ${index} is none`)
+  if (!Exit.isExit(outcome)) return noOutcome(`its outcome at index ${index} is not an Exit`)
   return Exit.isSuccess(outcome) && isPromise(outcome.value) ? returnedPromise.handler() : outcome
 }
 

@@ -197,7 +197,7 @@ export class OnDead<A> {
       onDeadQueue.put(tx, { ...death, failures: death.failures + 1, dueMillis: tx.nowMillis() + millis })
       return true
     })
-    const message = `Job queue ${JSON.stringify(this.base.name)}: \`onDead\` has failed for job ${JSON.stringify(death.job.id)}, and has written nothing. It runs again in ${millis / 1_000} s`
+    const message = `Job queue ${JSON.stringify(this.base.name)}: \`onDead\` failed for job ${JSON.stringify(death.job.id)}, and wrote nothing. It runs again in ${millis / 1_000} s`
     return Effect.flatMap(delay, (isDelayed) => (isDelayed ? Effect.logWarning(message, cause) : Effect.void))
   }
 }

@@ -22,7 +22,7 @@ import { JobLost, type Run } from "../types/JobTypes.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
 const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
-  const message = `Job queue ${JSON.stringify(queue)}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
+  const message = `Job queue ${JSON.stringify(queue)}: ${label} no longer belongs to this handler. It was completed, postponed, cancelled or removed, or its process lost its lease. Nothing was done`
   return new JobLost({ id, message })
 }
 

@@ -139,7 +139,7 @@ export const signalItself = Effect.fnUntraced(function* (
   // This replay has run the race again, although a winner is stored. It must have come to the same result.
   if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
     return
-  const text = `${run.label} has stalled, because ${describe(label)} has another result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`
+  const text = `${run.label} has stalled, because ${describe(label)} has a different result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`
   return yield* run.abandon(Cause.fail(new Error(text)))
 })
 

@@ -50,7 +50,7 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
 
 /** A job keeps only 500 characters of its failure, so the list comes last. */
 const refusalOf = ({ shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string =>
-  `Its child ${JSON.stringify(child[0])} has run with another payload: ${difference}. It was not run again or undone. Deploy code that passes the old one, or remove the child (${commandOf(shared.executions, "remove", child)}). Then resume. A removed child repeats its steps with the old idempotency keys, and keeps its children's results. First check ${listOf(work)}`
+  `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. It was not run again or undone. Deploy code that passes the old one, or remove the child (${commandOf(shared.executions, "remove", child)}). Then resume. A removed child repeats its steps with the old idempotency keys, and keeps its children's results. First check ${listOf(work)}`
 
 /**
  * Makes the work of a wait from the start of a child. A refusal pauses only the waits for that child. So steps in flight
@@ -81,7 +81,7 @@ export const startChild = Effect.fnUntraced(function* (
     yield* refuseCompensation(run)
     const state = run.owned.stateOf(name)
     if (state === "released" || state === "stopping") {
-      const text = `${run.label} has stalled, because a transaction starts ${describe(labelOf("signal", name))}, which is still stopping. It goes on by itself after that`
+      const text = `${run.label} has stalled, because a transaction starts ${describe(labelOf("signal", name))}, which is still stopping. It continues automatically after that`
       return yield* run.abandon(Cause.fail(new Error(text)))
     }
     if (!isDetached) (yield* CurrentStep)?.children.add(name)

@@ -30,10 +30,10 @@ const faultOf = (before: Next): string | undefined => {
   if (unknown !== undefined) return `names a ${JSON.stringify(unknown)}. Use one of ${waitKinds.join(", ")}`
   const all = waitKinds.flatMap((kind) => namesOf(before[kind]))
   if (all.length === 0) return "names nothing that follows the new step. Name a step, a sleep or a wait"
-  if (all.some((name) => typeof name !== "string")) return "has a name that is no string. Pass the name or the key"
+  if (all.some((name) => typeof name !== "string")) return "has a name that is not a string. Pass the name or the key"
   const stored = namesOf(before.signal).find((name) => isWork(labelOf("signal", name)))
   if (stored === undefined) return undefined
-  return `names the signal ${JSON.stringify(stored)}, which is no name of yours. Name the sleep, race, child or item`
+  return `names the signal ${JSON.stringify(stored)}, which is not one of your names. Name the sleep, race, child or item`
 }
 
 const refuse = (run: WorkflowRun, name: string, text: string) =>
@@ -80,7 +80,7 @@ export const patched = Effect.fnUntraced(function* (run: WorkflowRun, name: stri
   const isNew = !journal.has("patch", name)
   const runs = isNew ? yield* decide(run, name, next) : journal.get("patch", name)!.value !== false
   if (String(patches.asked.get(name)?.next ?? next) !== String(next)) {
-    const text = "is called at two places, and would give the first answer again. Add the index of the loop to the name"
+    const text = "is called in two places, and would give the first answer again. Add the index of the loop to the name"
     return yield* refuse(run, name, text)
   }
   patches.noteAsked(name, next, isNew && runs)

@@ -131,7 +131,7 @@ const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => 
   // Without the entry `begun`, an interrupt of the execution does not run the step again. That is right if the step has
   // no compensation, because nothing needs its result then.
   if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
-  const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
+  const text = `The step "${activity.name}" has run, but its result can't be stored. Fix it, and resume. ${String(defect)}`
   return { _tag: "paused", fault: text }
 }
 

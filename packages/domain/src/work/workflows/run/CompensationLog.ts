@@ -61,7 +61,7 @@ export class CompensationLog {
     if (!run.shared.recognizer.isCompensation(frame)) {
       if (run.shared.recognizer.isOfOtherCopy(frame))
         run.refuse(
-          "It uses withCompensation of another copy of Effect than that of its Workflow.make, so Weft could lose the compensation. Use the method withCompensation of the workflow, deploy, and resume"
+          "It uses withCompensation from a different copy of Effect than that of its Workflow.make, so Weft could lose the compensation. Use the method withCompensation of the workflow, deploy, and resume"
         )
       return undefined
     }

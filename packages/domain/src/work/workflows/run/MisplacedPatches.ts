@@ -67,7 +67,7 @@ export class MisplacedPatches {
         const patch = this.suspects.get(fiber)
         this.suspects.delete(fiber)
         if (patch === undefined || (yield* this.reached.hasAny(patch.next))) continue
-        return `It has taken the patch ${JSON.stringify(patch.name)}, but had already finished ${describe(patch.finished)}, which comes later. So the new step may have run for the past. Nothing was undone. Let before name what follows the patch, deploy, and resume. It has not come to the ${patch.next.join(" or the ")}`
+        return `It has taken the patch ${JSON.stringify(patch.name)}, but had already finished ${describe(patch.finished)}, which comes later. So the new step may have run retroactively. Nothing was undone. Let before name what follows the patch, deploy, and resume. It has not reached the ${patch.next.join(" or the ")}`
       }
       return undefined
     }).pipe(Effect.provideService(WorkflowInstance, this.run.instance))

@@ -127,7 +127,7 @@ export class Patches {
           bypass === undefined
             ? "Deploy code that calls patched with that name first, or interrupt the execution"
             : `Deploy code that has it. If all workers have it, a resume has changed the path. Then run: ${waive}`
-        const text = `${run.label} has stalled, because this code comes to ${describe(label)} without the patch ${JSON.stringify(name)}, which the execution has taken. Nothing is lost. ${advice}`
+        const text = `${run.label} has stalled, because this code reaches ${describe(label)} without the patch ${JSON.stringify(name)}, which the execution has taken. Nothing is lost. ${advice}`
         return yield* run.abandon(Cause.fail(new UnreadableWork(text)))
       }
     })

@@ -61,7 +61,7 @@ export class RunStorage {
    */
   explain<E>(error: E): E | WorkflowFailed {
     if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
-    const message = `${this.run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
+    const message = `${this.run.label} can't store what it has done. Fix that step, and resume it. ${error.message}`
     return new WorkflowFailed({ message })
   }
 

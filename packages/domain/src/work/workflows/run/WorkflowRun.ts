@@ -52,7 +52,7 @@ export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/Wef
 
 /** Ends the current run if it is dry. Call this before the function changes another execution. */
 export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
-  run?.isDry ? run.abandon(Cause.fail("The dry run has come to new work")) : Effect.void
+  run?.isDry ? run.abandon(Cause.fail("The dry run reached new work")) : Effect.void
 )
 
 /** Most warnings that a process remembers. Names may contain data, so there may be any number of them. */
@@ -309,9 +309,9 @@ export class WorkflowRun implements RunState {
   }: Wait): string | undefined {
     if (step !== undefined && compensations.length > 0) return compensationInside(step)
     if (step?.holds !== undefined && kind === "signal" && isTimer(name))
-      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would give that away. Use Effect.sleep or Effect.retry there, or wait outside the step. Deploy, and resume`
+      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension would release that. Use Effect.sleep or Effect.retry there, or wait outside the step. Deploy, and resume`
     if (step?.holds !== undefined && !isTimer(name))
-      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
+      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would release that. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
     if (signals.has(label, attempt) && this.history.eventOf(id) === undefined)
       return `It has received ${describe(label)} already, and would get the same value again. To share it, fork the wait once, and join that fiber. In a loop, keep that name for the first iteration, and add the index to the later ones, also at the sender. Then deploy, and resume`
     const count = (this.uses.get(label) ?? 0) + 1
@@ -323,7 +323,7 @@ export class WorkflowRun implements RunState {
     const once = isTimer(name)
       ? "fork the wait once, and join that fiber"
       : "ask once, before any branch or retry: Effect.flatMap(step, rest)"
-    return `It comes to ${describe(label)} ${often}, and would get the first outcome again. To share that, ${once}. Else add the index of the loop to the later names, or the outer Activity.CurrentAttempt. Replace Effect.retry by Activity.retry. Deploy, and resume`
+    return `It reaches ${describe(label)} ${often}, and would get the first outcome again. To share that, ${once}. Otherwise add the index of the loop to the later names, or the outer Activity.CurrentAttempt. Replace Effect.retry with Activity.retry. Deploy, and resume`
   }
 
   private add(

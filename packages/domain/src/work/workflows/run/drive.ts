@@ -41,7 +41,7 @@ const replayMoves = new Set<Move["_tag"]>(["give", "drop", "discardEvent", "skip
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
-    `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
+    `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not reach that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
     cause === undefined ? undefined : { cause }
   )
 
@@ -55,7 +55,7 @@ const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number
   const [what, limit] = hasTooMany
     ? (["too many steps, sleeps, signals and children", "maxJournalEntries"] as const)
     : ([`a journal of ${journal.bytes} bytes`, "maxJournalBytes"] as const)
-  const message = `${label} has ${what} (${limit} is ${shared[limit]}). It has stopped, and keeps what it has done. Raise ${limit} and resume it, or interrupt it. Let a long loop go on in a new execution, and keep large results in a collection`
+  const message = `${label} has ${what} (${limit} is ${shared[limit]}). It has stopped, and keeps what it has done. Raise ${limit} and resume it, or interrupt it. Let a long loop continue in a new execution, and keep large results in a collection`
   return Effect.fail(new WorkflowFailed({ message }))
 }
 

@@ -40,7 +40,7 @@ const checkAncestors = Effect.fnUntraced(function* (executions: Executions, ref:
       if (child === ref && (yield* canStartAnew(executions, parent, child))) continue
       if (!(yield* executions.results.has(parent)))
         return yield* invalidInput(
-          `Execution ${nameOf(ref)} was not removed, because it belongs to execution ${nameOf(parent)}, which has not ended. Resume or interrupt that one, and wait for its end`
+          `Execution ${nameOf(ref)} was not removed, because it belongs to execution ${nameOf(parent)}, which has not ended. Resume or interrupt that one, and wait for it to end`
         )
       seen.push(parent)
     }
@@ -98,7 +98,7 @@ const prepare = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
     return { key: [ref[0], result.at, ref[1]] as const, children: yield* childrenOf(executions, ref) }
   if (start === undefined) return undefined
   return yield* invalidInput(
-    `Execution ${nameOf(ref)} has not ended, so it was not removed. Interrupt it, and wait for its end`
+    `Execution ${nameOf(ref)} has not ended, so it was not removed. Interrupt it, and wait for it to end`
   )
 }, Tx.transact)
 

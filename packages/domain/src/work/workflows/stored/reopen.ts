@@ -119,7 +119,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   if (answer === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
     for (const label of isInDoubt ? done : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
-    const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step has made it fail"
+    const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step made it fail"
     return {
       text: `Its parent starts it again, but Weft can't tell ${what}. Name the steps that must run again`,
       choices

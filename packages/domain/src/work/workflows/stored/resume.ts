@@ -49,10 +49,10 @@ export const readFailureId = (executions: Executions, [tag, id]: Ref) =>
 const whyIdle = (job: Job | undefined, failureId: string): string | undefined => {
   if (job === undefined) return undefined
   if (hasFailed(job))
-    return failureIdOf(job) === failureId ? undefined : "it has failed anew meanwhile. Look at that failure first"
-  if (job.state !== "delayed") return job.state === "active" ? "it is running" : "it waits for a worker already"
+    return failureIdOf(job) === failureId ? undefined : "it has failed again since. Look at that failure first"
+  if (job.state !== "delayed") return job.state === "active" ? "it is running" : "it is already waiting for a worker"
   if (job.failure !== undefined) return undefined
-  return "it has not failed. It is replayed once, but its sleeps and backoffs keep their ends"
+  return "it has not failed. It is replayed once, but its sleeps and backoffs keep their end times"
 }
 
 export interface Request {
@@ -92,7 +92,7 @@ const resumeSeen = Effect.fnUntraced(function* (
   const refuse = (why: string) => invalidInput(because(why))
   if (result !== undefined && isFailure(result))
     return yield* refuse(
-      `it has ended without success. To run it again from its start, remove it, and start it anew: ${commandOf(executions, "remove", ref)}`
+      `it has ended without success. To rerun it from the beginning, remove it, and start it again: ${commandOf(executions, "remove", ref)}`
     )
   if (result !== undefined) return { isResumed: false }
   const idle = whyIdle(job, failureId)
@@ -120,7 +120,7 @@ const resumeSeen = Effect.fnUntraced(function* (
         : `it can't repeat ${JSON.stringify(unknown)}`
     const commands = names.map((name) => `\n  ${commandOf(executions, "resume", ref, "--step", name)}`).join("")
     return yield* refuse(
-      `${why}. Name the step, or "${none}" if you have mended the code. WeftWorkflow.resume takes these names as steps.${commands}`
+      `${why}. Name the step, or "${none}" if you have fixed the code. WeftWorkflow.resume takes these names as steps.${commands}`
     )
   }
   if (steps !== undefined) {

@@ -67,7 +67,7 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
     resume: change("resume", ({ heldUntilMillis: _, ...before }) => ({ ...before, isPaused: false })),
     hold: (duration) =>
       change("hold", (before, tx) => {
-        const until = finiteMillis(tx.nowMillis() + millisOf("The time of a hold", duration))
+        const until = finiteMillis(tx.nowMillis() + millisOf("The duration of a hold", duration))
         return until > (before.heldUntilMillis ?? tx.nowMillis()) ? { ...before, heldUntilMillis: until } : before
       }),
     setLimits: (limits) =>
