@@ -1,6 +1,6 @@
 /**
- * Lists the collections that a store contains, and opens them without the application that made them. Command lines,
- * web pages and exports use it.
+ * Lists the collections that a store contains, and opens them without the application that created them. The CLI, the
+ * dashboard and exports use it.
  *
  * The store keeps a description of each collection's Schemas, but no code. So values have their encoded form: a number
  * where the application's Schema gives a `DateTime`, a plain object for a class.

@@ -1,9 +1,9 @@
 /**
  * The types of what `changes` and `follow` of a collection emit. Each change has the old value, the new value and a
- * version, from which a stream can resume. If the store has forgotten some commits, the stream emits a `Gap`. Then read
+ * version, from which a stream can resume. If the store has discarded some commits, the stream emits a `Gap`. Then read
  * the collection again and continue.
  *
- * `listen` waits until a stream of changes, messages or events has begun.
+ * `listen` waits until a stream of changes, messages or events has started.
  */
 export { listen } from "../stm/waiting/listen.ts"
 export type {

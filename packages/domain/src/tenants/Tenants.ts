@@ -11,7 +11,7 @@
  * program.pipe(Effect.provide(Orgs.get("acme")), Effect.provide(Orgs.layer))
  * ```
  *
- * docs/guide/tenants.md has a whole application.
+ * docs/guide/tenants.md has a complete application.
  */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
@@ -35,36 +35,37 @@ import { withTenantLimits } from "./tenantLimits.ts"
 
 /** Options of `Service`. */
 export interface Options<K, E, R, S = never, E2 = never, R2 = never> {
-  /** Returns the backend of a namespace. Called each time the namespace opens. */
+  /** Returns the backend of a tenant. Called each time the tenant opens. */
   readonly backend: (name: K) => Layer.Layer<Backend, E, R>
   /**
    * What runs on each store, such as a server, workers and workflows: a Layer, or a function that returns one for a
-   * name. It is built fresh each time a namespace opens, and closed before its store. Only its running jobs keep the
-   * namespace open. Provide what namespaces share, such as a pool, to the class's `layer` instead. What it logs
-   * has the name in the annotation `namespace`. It may require the namespace's `Store` and `Backend`.
+   * name. It is built fresh each time a tenant opens, and closed before its store. Only its running jobs keep the
+   * tenant open. Provide what tenants share, such as a pool, to the class's `layer` instead. What it logs
+   * has the name in the annotation `namespace`. It may require the tenant's `Store` and `Backend`.
    */
   readonly layer?: LayerOption<K, S, E2, R2> | undefined
-  /** How long an unused namespace stays open. Default: it closes at once. */
+  /** How long an unused tenant stays open. Default: it closes immediately. */
   readonly idleTimeToLive?: Duration.Input | undefined
-  /** Limits of each namespace's store. */
+  /** Limits of each tenant's store. */
   readonly store?: StoreOptions | undefined
 }
 
 /** Options of a `Service` that knows its tenants. */
 export interface DirectoryOptions<D, E, R, S = never, E2 = never, R2 = never> extends Options<string, E, R, S, E2, R2> {
   /**
-   * A class made by `Store.named`. Its store lists the tenants, under the id of this service. `get` then opens only what
-   * `create` or `adopt` has added, and only on a store that has the tenant's marker.
+   * A class created by `Store.named`. Its store lists the tenants, under the id of this service. `get` then opens only
+   * what `create` or `adopt` has added, and only on a store that has the tenant's marker.
    */
   readonly directory: StoreKey<D>
   /**
    * A closed tenant wakes when it has a job or a workflow due, and closes when that is done, without `idleTimeToLive`.
-   * This is the most tenants that this process wakes at a time. Each counts for at most 5 seconds after it has opened. Give 0 to a
-   * process whose `layer` lacks some workers, so that other processes run its jobs. Default: 20, or 0 without `layer`.
+   * This is the maximum number of tenants that this process wakes at a time. Each counts for at most 5 seconds after it
+   * has opened. Give 0 to a process whose `layer` lacks some workers, so that other processes run its jobs. Default:
+   * 20, or 0 without `layer`.
    */
   readonly maxWoken?: number | undefined
   /**
-   * This process wakes no further tenant while so many are open only for their running jobs. The oldest then takes no
+   * This process wakes no further tenant while this many are open only for their running jobs. The oldest then takes no
    * new job, and closes. Too low a value delays jobs, and too high a value overloads the process with heartbeats.
    * Default: 10 times `maxWoken`, but at least 200.
    */
@@ -98,14 +99,15 @@ export interface Tenants<out E, out R, out D> {
    */
   readonly adopt: (name: string) => Effect.Effect<void, E | StoreError, R | D>
   /**
-   * Deletes all data of a tenant, and closes its store for good. Once it has returned, no process can write there, and
-   * the name is never given again. Once `names` lacks the tenant, any process with the `layer` of the class finishes a
-   * removal that fails or is stopped. Does nothing for a removed tenant.
-   * It also removes a tenant whose `create` has not ended.
+   * Deletes all data of a tenant, and closes its store permanently. Once it has returned, no process can write there,
+   * and the name is never reused. Once `names` no longer lists the tenant, any process with the `layer` of the class
+   * finishes a removal that fails or is stopped. Does nothing for a removed tenant. It also removes a tenant whose
+   * `create` has not ended.
    *
-   * - Errors: `InvalidInput` if the store is being moved, or has left its address. Nothing has changed then.
+   * - Errors: `InvalidInput` if the store is being moved, or has left its URL. Nothing has changed then.
    * - Conflicts: it stops all other use of the tenant. It can't run inside a transaction.
-   * - Cost: reads and deletes every cell. On PostgreSQL, it waits for the SQL transactions that are open in the database.
+   * - Cost: reads and deletes every cell. On PostgreSQL, it waits for the SQL transactions that are open in the
+   *   database.
    */
   readonly remove: (name: string) => Effect.Effect<void, E | StoreError, R | D>
   /**
@@ -179,14 +181,14 @@ const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOp
 }
 
 /**
- * Makes the base class of a service that opens one store per name. `get(name)` is the Layer of that store, and of the
+ * Creates the base class of a service that opens one store per name. `get(name)` is the Layer of that store, and of the
  * services of the option `layer`. With the option `directory`, the class also has the members of `Tenants`.
  *
- * - Errors: `get` fails as the namespace's backend or Layer does when it opens. Nothing stays open then, and the next
+ * - Errors: `get` fails as the tenant's backend or Layer does when it opens. Nothing stays open then, and the next
  *   `get` tries again. With a directory, it also fails as `Tenants` says, and tries a tenant again only after a
  *   backoff of 250 ms to 10 seconds. `invalidate` ends that.
- * - Conflicts: none between namespaces. No transaction spans two of them.
- * - Cost: each open namespace is a store with its own caches.
+ * - Conflicts: none between tenants. No transaction spans two of them.
+ * - Cost: each open tenant is a store with its own caches.
  */
 export const Service =
   <Self>(): {

@@ -8,10 +8,10 @@
  * yield* Archive.import(collections, text).pipe(Stream.runForEach(({ line }) => Console.log(`${line} lines`)))
  * ```
  *
- * Each value is written under the Schema that it was stored with, and an import stores the same bytes. Only numbers of
- * schemas and positions in queues change.
+ * Each value is written under the Schema that it was stored with, and an import stores the same bytes. Only schema
+ * numbers and queue positions change.
  *
- * All lines are of one version and one time. Expiry times are in milliseconds since 1970, so they stay the same. If
+ * All lines reflect one version and one time. Expiry times are in milliseconds since 1970, so they stay the same. If
  * you import an export into an empty store and export it again, you get the same bytes.
  *
  * docs/guide/collections.md shows a file. Locks, sessions and tuple spaces are not collections.
@@ -33,13 +33,12 @@ export { ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 type Collections = ReadonlyArray<{ readonly name: string }>
 
 /**
- * Streams lines, each with its line end. Each value is exported under the Schema that it was written with, also if this
- * process can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
+ * Streams lines, each with its line ending. Each value is exported under the Schema that it was written with, even if
+ * this process can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
  *
- * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, with `Unavailable` if the
- * export loses its snapshot or the store is being restored, or at `maxSnapshotBytes`. Then the last line, `{"end":true}`, is missing, and an
- * import fails.
- *
+ * - Errors: `SchemaMismatch` if a collection is stored as another kind, `Corrupt`, `Unavailable` if the export loses
+ *   its snapshot or the store is being restored, or an error at `maxSnapshotBytes`. Then the last line, `{"end":true}`,
+ *   is missing, and an import fails.
  * - Conflicts: none. It can't run inside a transaction.
  * - Cost: reads each cell of the collections once, and the changes that commit meanwhile.
  */
@@ -64,15 +63,14 @@ const relayImported = Effect.fnUntraced(function* (collection: object) {
 })
 
 /**
- * Stores the collections of an export. `text` can be cut anywhere. Runs while you read the stream, which says after
- * each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run when
- * you read them. Processes should not write to the collections meanwhile.
+ * Stores the collections of an export. `text` can be split anywhere. Runs while you read the stream, which reports
+ * after each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run
+ * when you read them. Processes should not write to the collections meanwhile.
  *
- * Fails with `ImportError` at a line that is wrong, and if the last line is missing. Steps before it remain stored, so
- * check a text with `dryRun` before you `replace` something by it. Fails before it changes anything with `InvalidInput`
- * if a collection is not empty, and with `SchemaMismatch` if the store has another kind or other keys under its name.
- * `replace` also fails with `InvalidInput` if the store has moved away from its address.
- *
+ * - Errors: `ImportError` at an invalid line, and if the last line is missing. Steps before it remain stored, so check
+ *   the input with `dryRun` before you `replace` something with it. Fails before it changes anything with
+ *   `InvalidInput` if a collection is not empty, and with `SchemaMismatch` if the store has a different kind or
+ *   different keys under its name. `replace` also fails with `InvalidInput` if the store has moved away from its URL.
  * - Conflicts: writers of these collections.
  * - Cost: writes each line's cells, in many transactions.
  */

@@ -25,7 +25,7 @@ import { FirstLine, type Heading, type PreparedCollection } from "./exportFormat
 import type { Line } from "./Layout.ts"
 import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
 
-/** A line of an import is wrong. The message says which lines are stored, and what to do. */
+/** A line of an import is invalid. The message says which lines are stored, and what to do. */
 export class ImportError extends Schema.TaggedError<ImportError>()("ImportError", {
   message: Schema.String,
   /** The line, counted from 1. */
@@ -43,7 +43,7 @@ export interface ImportOptions {
   readonly dryRun?: boolean | undefined
 }
 
-/** How far an import is. */
+/** The progress of an import. */
 export interface Progress {
   /** This line and all before it are stored. */
   readonly line: number
@@ -54,7 +54,7 @@ export interface Progress {
 /** Characters of the lines that one transaction stores, unless it is a single line. */
 const maxStepCharacters = 4_000_000
 
-/** Most cells that one transaction removes. */
+/** Maximum number of cells that one transaction removes. */
 const maxClearedCells = 1_000
 
 /** A line that is not stored yet. */
@@ -278,7 +278,7 @@ const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Eff
 
 /**
  * Removes all cells of a collection. That includes those which the public `clear` of a collection would keep. Only
- * the list of a map's indexes stays, so that running processes go on maintaining these indexes.
+ * the list of a map's indexes stays, so that running processes continue maintaining these indexes.
  *
  * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,
  * so they go first, and no step leaves an entry without its index cells.

@@ -6,9 +6,9 @@
  * yield* Backup.restore(Backup.fromFile("shop.backup")).pipe(Effect.provide(newStore))
  * ```
  *
- * A backup has the stored bytes of everything at one version: collections, tuple spaces, indexes, schemas and the rights
- * of a server's users. It needs no Schema, and it is not encrypted. For single collections as text, see `Archive`.
- * For all partitions of a set, use their `backup` and `restore`.
+ * A backup contains the stored bytes of everything at one version: collections, tuple spaces, indexes, schemas and the
+ * permissions of a server's users. It needs no Schema, and it is not encrypted. For single collections as text, see
+ * `Archive`. For all partitions of a set, use their `backup` and `restore`.
  */
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
@@ -28,27 +28,30 @@ import { writeAtomically } from "./writeAtomically.ts"
 
 export type { Progress, Summary } from "./BackupTypes.ts"
 
+/** Options shared by backups and restores. */
 export interface Options<Id> {
-  /** `Store` (default), or a class made by `Store.named`. */
+  /** `Store` (default), or a class created by `Store.named`. */
   readonly store?: StoreKey<Id> | undefined
   /** Runs after each megabyte, or more often. */
   readonly onProgress?: ((progress: Progress) => Effect.Effect<void>) | undefined
 }
 
+/** Options of `stream` and `toFile`. */
 export interface BackupOptions<Id> extends Options<Id> {
   /**
-   * For a store that has moved: backs up its old place, as it was at the move, instead of following the store. That
-   * backup lacks all later commits, so use it only if the new place is lost.
+   * For a store that has moved: backs up its old location, as it was at the move, instead of following the store. That
+   * backup lacks all later commits, so use it only if the new location is lost.
    */
   readonly force?: boolean | undefined
 }
 
+/** Options of `restore`. */
 export interface RestoreOptions<Id> extends Options<Id> {
-  /** Deletes everything that the store has. Without it, the store must be empty. */
+  /** Deletes everything in the store. Without it, the store must be empty. */
   readonly replace?: boolean | undefined
   /**
    * The index of the partition, if the backup is one file of the backup of all `Partitions`. Such a file is refused
-   * without it. The other partitions keep their later commits, so jobs from and to this one may be lost or doubled.
+   * without it. The other partitions keep their later commits, so jobs from and to this one may be lost or duplicated.
    */
   readonly partition?: number | undefined
 }
@@ -56,12 +59,11 @@ export interface RestoreOptions<Id> extends Options<Id> {
 const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => store ?? (Store as StoreKey<any>)
 
 /**
- * Streams the bytes of a backup, while others use the store. It has every commit that was acknowledged before it began,
- * and delays no writer. If the stream fails, `verify` and `restore` refuse what it has emitted.
+ * Streams the bytes of a backup, while others use the store. It contains every commit that was acknowledged before it
+ * began, and delays no writer. If the stream fails, `verify` and `restore` refuse what it has emitted.
  *
- * Fails with `Denied` unless you may read the whole store. Fails with `Unavailable` if the store forgets commits before
- * the backup has them, or begins a new epoch.
- *
+ * - Errors: `Denied` unless you may read the whole store. `Unavailable` if the store discards commits before the backup
+ *   has them, or begins a new epoch.
  * - Conflicts: none.
  * - Cost: reads each cell once, and each commit until the end. Keeps at most 16 MiB of changes in memory.
  */
@@ -106,9 +108,10 @@ export const fromFile = (path: string): Stream.Stream<Uint8Array, PlatformError,
   Stream.unwrap(Effect.map(FileSystem.FileSystem, (fs) => fs.stream(path, { chunkSize: 1024 * 1024 })))
 
 /**
- * Checks that a backup is complete, and that each byte is as it was written. Needs no store. Fails with `Corrupt`, or
- * with `InvalidInput` if the backup has another format. Returns a summary of the backup.
+ * Checks that a backup is complete, and that each byte is as it was written. Needs no store. Returns a summary of the
+ * backup.
  *
+ * - Errors: `Corrupt`, or `InvalidInput` if the backup has a different format.
  * - Conflicts: none, it needs no store.
  * - Cost: reads the backup once.
  */
@@ -119,18 +122,18 @@ export const verify = <E, R>(
   readFrames(backup, ({ endBytes }) => onProgress?.({ phase: "verify", bytes: endBytes }) ?? Effect.void)
 
 /**
- * Makes a store equal to a backup. It reads `backup` twice, so the stream must give the same bytes each time.
+ * Restores a store from a backup. It reads `backup` twice, so the stream must give the same bytes each time.
  *
  * Nothing changes if the backup is incomplete or corrupt (`Corrupt`), if a cell is too large for the store
  * (`LimitExceeded`), if you may not write the whole store (`Denied`), or if the store is not empty and `replace` is not
- * set (`InvalidInput`). A store that has moved away from its address fails with `InvalidInput`, too.
+ * set (`InvalidInput`). A store that has moved away from its URL fails with `InvalidInput`, too.
  *
  * Once these checks have passed, and until the restore ends, all operations on collections fail with `Unavailable`. All
  * sessions and locks of the store are lost. If the restore fails or is killed, the store stays unusable until you run
  * it again.
  *
- * Afterwards the store is in a new epoch, and processes go on without a restart. Locks and items that processes held at
- * the time of the backup are released, as if these processes had died. Returns a summary of the backup.
+ * Afterwards the store is in a new epoch, and processes continue without a restart. Locks and items that processes held
+ * at the time of the backup are released, as if these processes had died. Returns a summary of the backup.
  *
  * - Errors: those above, and those of `backup`. `Unavailable` if it can't finish, or another restore has begun.
  * - Conflicts: it stops all other use of the store.
@@ -158,11 +161,11 @@ const otherPartition = ({ partition }: Summary): StoreError =>
   )
 
 /**
- * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an
- * older copy with other tools, such as a snapshot of a disk. Running transactions start again, change streams report a
- * `Gap`, and no version or fencing token is used twice. `restore` does this by itself.
+ * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have restored
+ * an older copy with other tools, such as a disk snapshot. Running transactions start again, change streams report a
+ * `Gap`, and no version or fencing token is used twice. `restore` does this automatically.
  *
- * - Errors: `InvalidInput` if the backend has no epochs. `Unavailable` or `Denied` if the store does not answer or
+ * - Errors: `InvalidInput` if the backend has no epochs. `Unavailable` or `Denied` if the store does not respond or
  *   refuses.
  * - Conflicts: every running transaction starts again.
  * - Cost: 1 read and 1 call to the store.

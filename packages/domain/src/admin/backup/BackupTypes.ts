@@ -11,6 +11,7 @@ export interface Summary {
   readonly takenMillis: number
   /** The number of records: one for each cell, and one more each time that a cell changed after it was copied. */
   readonly records: number
+  /** The size of the backup in bytes. */
   readonly bytes: number
   /** Identifies the backup: 64 hexadecimal digits. */
   readonly checksum: string
@@ -18,7 +19,7 @@ export interface Summary {
   readonly partition?: { readonly backup: string; readonly index: number; readonly count: number }
 }
 
-/** How far the work has come. A restore verifies the backup, clears the store, and writes to it. */
+/** The progress of a backup or restore. A restore verifies the backup, clears the store, and writes to it. */
 export interface Progress {
   readonly phase: "backup" | "verify" | "clear" | "write"
   /** Bytes of the backup that are done in this phase. */

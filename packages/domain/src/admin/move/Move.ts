@@ -3,8 +3,8 @@
  * moment. As in a failover, holders lose their locks, and running jobs repeat. docs/internals/MOVES.md has the
  * protocol.
  *
- * The *mover* is the process that runs the move. The *fence* is a cell in the old place with the state of the move.
- * While the fence is up, writers wait. The *handover* then opens the new place.
+ * The *mover* is the process that runs the move. The *fence* is a cell in the old location with the state of the move.
+ * While the fence is up, writers wait. The *handover* then opens the new location.
  */
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -26,23 +26,26 @@ import { raiseEpoch, Target } from "./Target.ts"
 
 export { Locations } from "../../stm/store/moves/Locations.ts"
 
-/** How far a move has come. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled. */
+/**
+ * The progress of a move. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled.
+ */
 export interface Progress {
   readonly phase: "check" | "copy" | "compare" | "follow" | "fence" | "handOver"
   /** Cells that are done in this phase. */
   readonly cells: number
 }
 
+/** Options of `run`. */
 export interface Options<E, R> {
-  /** The backend in which the store is. */
+  /** The backend that holds the store now. */
   readonly from: Layer.Layer<Backend, E, R>
   /** An empty backend, or one that this store has left before. */
   readonly to: Layer.Layer<Backend, E, R>
-  /** The name by which processes find `to` in their `Locations`. It is stored, so it must have no secret. */
+  /** The name by which processes find `to` in their `Locations`. It is stored, so it must not contain a secret. */
   readonly name: string
   /**
    * Moves the store even in these cases: some processes could not open the target, the store shares transactions with
-   * your SQL, a cell barely fits the target's limits, or the target keeps nothing on a disk.
+   * your SQL, a cell barely fits the target's limits, or the target keeps nothing on disk.
    */
   readonly force?: boolean | undefined
   /** Runs when a phase begins, and after each of its steps. The mover waits for it. */
@@ -90,14 +93,14 @@ interface Mover {
 }
 
 /**
- * Moves a store: copies it, follows its changes, compares the copy, fences the old place, and hands over. Processes go on
- * at the place that their `Locations` has under `name`. The old place never again acknowledges a write, and only a forced
- * backup reads it. Keep it until no process has its address.
+ * Moves a store: copies it, follows its changes, compares the copy, fences the old location, and hands over. Processes
+ * continue at the location that their `Locations` has under `name`. The old location never again acknowledges a write,
+ * and only a forced backup reads it. Keep it until no process has its URL.
  *
- * If the move fails or is interrupted before `handOver`, the store stays where it is. Run it again to resume it, also after
- * the mover was killed. A second mover takes over from the first. Running a finished move again does nothing.
+ * If the move fails or is interrupted before `handOver`, the store stays where it is. Run it again to resume it, even
+ * after the mover was killed. A second mover takes over from the first. Running a finished move again does nothing.
  *
- * - Errors: `InvalidInput` if `copyFrom` has closed the store, or if the target is in use or unfit, with the code
+ * - Errors: `InvalidInput` if `copyFrom` has closed the store, or if the target is in use or unsuitable, with the code
  *   `NeedsForce` if `force` would help.
  *   `LimitExceeded` if a cell is too large for the target. `Corrupt` if the copy differs. `Denied` unless you are an
  *   administrator. `Unavailable` if it can't finish. Also those of the Layers.
@@ -193,7 +196,7 @@ const closeInbox = Effect.fnUntraced(function* (source: Source, mirror: Mirror) 
 })
 
 /**
- * Lets writers go on after this mover has given up. It first reads the fence again, because the reply to its last
+ * Lets writers continue after this mover has given up. It first reads the fence again, because the reply to its last
  * commit may have been lost, and the store may have moved after all.
  */
 const lift = (source: Source): Effect.Effect<void> =>
@@ -206,8 +209,8 @@ const lift = (source: Source): Effect.Effect<void> =>
   )
 
 /**
- * Begins a new epoch in the old place, then opens the new place. That epoch stops the readers and streams of the old
- * place. Only then may the new place take a write.
+ * Begins a new epoch in the old location, then opens the new location. That epoch stops the readers and streams of the
+ * old location. Only then may the new location take a write.
  */
 const handOver = Effect.fnUntraced(
   function* ({ begin, source, target }: Mover) {
@@ -245,8 +248,8 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
  * Returns `false` if no move has begun. With only `from`, it also opens a store that `copyFrom` has closed.
  *
  * - Errors: `InvalidInput` if the move has reached `handOver`, or has another `name`. `Unavailable` or `Denied` if a
- *   store does not answer or refuses. Also those of the Layers.
- * - Conflicts: the next commit of each process runs again. Sessions go on.
+ *   store does not respond or refuses. Also those of the Layers.
+ * - Conflicts: the next commit of each process runs again. Sessions continue.
  * - Cost: 2 commits, and it deletes each copied cell.
  *
  * @example

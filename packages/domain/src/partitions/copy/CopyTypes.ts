@@ -17,7 +17,7 @@ type EntryOf<C> =
       ? A
       : never
 
-/** Options of `copyFrom`. `leave` counts first, and then a `partitionBy` that is a function. */
+/** Options of `copyFrom`. `leave` takes precedence, followed by a `partitionBy` that is a function. */
 export interface CopyOptions<C extends Collections, P extends Collections> {
   /** The collections whose `partitionBy` is a function. */
   readonly collections?: C | undefined
@@ -31,7 +31,9 @@ export interface CopyOptions<C extends Collections, P extends Collections> {
    * key of an entry, as in `[orders, ([_id, order]) => order.customer]`.
    */
   readonly byEntry?: { readonly [I in keyof P]: readonly [P[I], (entry: EntryOf<P[I]>) => PartitionKey] } | undefined
-  /** The `"local"` maps, sets and refs that go into each partition. In all partitions of the source they must be equal. */
+  /**
+   * The `"local"` maps, sets and refs that go into each partition. In all partitions of the source they must be equal.
+   */
   readonly everywhere?: Collections | undefined
   /** The index of the partition that gets all of a `"local"` collection, by its name, as in `{ "weft.rights": 0 }`. */
   readonly at?: Readonly<Record<string, number>> | undefined
@@ -41,7 +43,7 @@ export interface CopyOptions<C extends Collections, P extends Collections> {
   readonly onProgress?: ((progress: CopyProgress) => Effect.Effect<void>) | undefined
 }
 
-/** How far `copyFrom` is. It reads the source in each phase, and repeats `check` if the source has changed. */
+/** The progress of `copyFrom`. It reads the source in each phase, and repeats `check` if the source has changed. */
 export interface CopyProgress {
   readonly phase: "check" | "copy"
   readonly collection: string

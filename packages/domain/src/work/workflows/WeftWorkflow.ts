@@ -9,13 +9,14 @@
  * ```
  *
  * - **Starts, signals, `interrupt` and `resume` join your transaction.**
- * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its result
- *   are one commit, so they count exactly once. Such a step can wait for data with `Tx.retry`.
- * - **An execution that fails undoes what it has done**, also on the sides of a race that have lost, and stops its children.
+ * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its
+ *   result are one commit, so they take effect exactly once. Such a step can wait for data with `Tx.retry`.
+ * - **An execution that fails undoes what it has done** (a saga), even in the losing branches of a race, and stops its
+ *   children.
  * - **An outage or a bad deploy stalls an execution**, and never ends it.
  * - **A suspended execution holds no worker.**
  *
- * docs/guide/workflows.md has a whole program.
+ * docs/guide/workflows.md has a complete program.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -63,26 +64,37 @@ export { Transact } from "./operations/steps.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
 export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
-  /** Prefix of the collections that have the executions. Default: `workflow`. */
+  /** Prefix of the collections that hold the executions. Default: `workflow`. */
   readonly name?: string | undefined
-  /** Most executions of each workflow that this process runs at the same time. Those that sleep or are suspended don't count. Default: 100. */
+  /**
+   * Maximum number of executions of each workflow that this process runs concurrently. Those that sleep or are
+   * suspended don't count. Default: 100.
+   */
   readonly concurrency?: number | undefined
-  /** Most executions of each workflow that run at the same time, over all processes. Default: unlimited. */
+  /** Maximum number of executions of each workflow that run concurrently, across all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
-  /** Limits the runs of each workflow, over all processes. Each start and each wake-up is a run. Default: unlimited. */
+  /**
+   * Limits the runs of each workflow, across all processes. Each start and each wake-up is a run. Default: unlimited.
+   */
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
   /**
-   * How long an execution is kept after its end. After that, its idempotency key starts a new execution. A signal that
+   * How long an execution is kept after it ends. After that, its idempotency key starts a new execution. A signal that
    * is sent before its execution exists is kept for the same time. Default: 30 days.
    */
   readonly keep?: Duration.Input | undefined
-  /** Most steps, sleeps, signals and children of one execution. Beyond that, it stops as failed. Default: 10,000. */
+  /**
+   * Maximum number of steps, sleeps, signals and children of one execution. Beyond that, it stops as failed. Default:
+   * 10,000.
+   */
   readonly maxJournalEntries?: number | undefined
-  /** Most bytes of one execution's payload, results and signals, as JSON. Beyond that, it stops as failed. Default: 16 MiB. */
+  /**
+   * Maximum size in bytes of one execution's payload, results and signals, as JSON. Beyond that, it stops as failed.
+   * Default: 16 MiB.
+   */
   readonly maxJournalBytes?: number | undefined
   /**
-   * How long a step, a child or a queued item may go on after its fiber has ended, until `weft problems` reports it. The
-   * execution still waits for it. Default: 5 minutes.
+   * How long a step, a child or a queued item may continue after its fiber has ended, before `weft problems` reports
+   * it. The execution still waits for it. Default: 5 minutes.
    */
   readonly settleTime?: Duration.Input | undefined
 }
@@ -104,7 +116,7 @@ const inRun = <A, R>(
 /**
  * Runs a call of the store for a method of Effect's `WorkflowEngine`, whose methods have no typed errors. Inside a
  * workflow, an error of the store ends the current run. Outside a workflow, it becomes a defect. It also becomes a
- * defect inside a transactional step, because such a step may go on waiting for data after its run has ended.
+ * defect inside a transactional step, because such a step may continue waiting for data after its run has ended.
  */
 const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
   const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
@@ -123,8 +135,8 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
 }, Tx.transact)
 
 /**
- * Lets the transaction of a caller wait, unless the execution has been deleted since the caller started or found it. The
- * journal is read outside, so that the caller does not watch it.
+ * Lets the transaction of a caller wait, unless the execution has been deleted since the caller started or found it.
+ * The journal is read outside, so that the caller does not watch it.
  */
 const retryUnlessGone = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref) {
   if (yield* Tx.outside(executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
@@ -148,7 +160,9 @@ const dieIfUnknown = Effect.fnUntraced(function* ({ executions }: Shared, ref: R
   return yield* Effect.die(new Error(text))
 })
 
-/** Effect's `resume` has no result, so this logs a resume that repeats nothing. In a workflow, it logs a refusal, too. */
+/**
+ * Effect's `resume` has no result, so this logs a resume that repeats nothing. In a workflow, it logs a refusal, too.
+ */
 const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
   const run = yield* CurrentRun
   if (run !== undefined && (yield* CurrentStep) === undefined) {
@@ -340,8 +354,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
 })
 
 /**
- * Provides Effect's `WorkflowEngine`. A process runs the workflows whose `toLayer` it has. Without any, it can still start
- * executions, send signals and wait for results.
+ * Provides Effect's `WorkflowEngine`. A process runs the workflows whose `toLayer` it has. Without any, it can still
+ * start executions, send signals and wait for results.
  *
  * - Cost: a Layer builds the codecs of its collections once, about 150 KiB. So use the same Layer for all tenants.
  */
@@ -352,13 +366,13 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
 
 /**
  * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of
- * the execution had begun anything that `before` names. A signal that has only arrived has not begun. The answer is
- * stored under `name`, so each replay gets the same. After a `true`, code that lacks the patch does not begin what
+ * the execution had started anything that `before` names. A signal that has only arrived has not started. The result is
+ * stored under `name`, so each replay gets the same. After a `true`, code that lacks the patch does not start what
  * `before` names. It leaves the execution to another worker.
  *
  * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
  * item by its idempotency key. If another new step follows, name that and what follows it, because an execution may
- * have missed the first deploy. With a wrong name, the answer is `true`.
+ * have missed the first deploy. With a wrong name, the result is `true`.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
@@ -366,8 +380,8 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  * ```
  *
  * - Errors: none. The execution is failed if `before` has a form that can never match, if a key in it also names an
- *   earlier child or item, or if one `name` is used at two places. It is also failed if, after a `true`, it comes to
- *   a step that had finished earlier, and not to what `before` names.
+ *   earlier child or item, or if one `name` is used in two places. It is also failed if, after a `true`, it reaches
+ *   a step that had finished earlier, instead of what `before` names.
  * - Cost: one entry of the journal. The first `true` takes at most one commit.
  */
 export const patched = (

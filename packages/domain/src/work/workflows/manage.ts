@@ -32,10 +32,13 @@ const withWorkflow = <A>(
 
 /** An execution, as `list` and `get` return it. Times are milliseconds since 1970. */
 export interface Execution<Payload> {
+  /** The id that the workflow's `executionId` returns, not the idempotency key. */
   readonly id: string
+  /** `ready`, `running`, `suspended`, `stalled`, `failed` or `ended`. */
   readonly state: inspect.State
   /** `None` if this code's Schema can't read it, or if the execution is being removed. */
   readonly payload: Option.Option<Payload>
+  /** When the execution started, in milliseconds since 1970. */
   readonly startedMillis: number | undefined
   /** Why a stalled or failed execution has stopped. */
   readonly failure?: string | undefined
@@ -43,6 +46,7 @@ export interface Execution<Payload> {
   readonly waitsFor?: ReadonlyArray<{ readonly kind: string; readonly name: string }>
   /** How an execution has ended. A `failure` is an error of the workflow's Schema. */
   readonly outcome?: "success" | "failure" | "defect" | "interrupted"
+  /** When the execution ended, in milliseconds since 1970. */
   readonly endedMillis?: number
 }
 
@@ -78,12 +82,12 @@ const withPayload = (workflow: Workflow.Any, row: Row) =>
  * Returns the executions of a workflow in one state: `ready`, `running`, `suspended`, `stalled`, `failed` or `ended`.
  * Of those that have ended, the latest comes first.
  *
- * The stream ends, and has each execution at most once, whatever you do with them. It has none that enters the state
- * after its first element. It is no snapshot, so an execution whose state changes meanwhile may be missing.
+ * The stream ends, and contains each execution at most once, whatever you do with them. It omits any that enters the
+ * state after its first element. It is not a snapshot, so an execution whose state changes meanwhile may be missing.
  *
  * - Errors: `StoreError`.
- * - Cost: a few round trips for each 100 executions. Except for `ended`, it reads and keeps the ids of all executions in the
- *   state before it returns the first.
+ * - Cost: a few round trips for each 100 executions. Except for `ended`, it reads and keeps the ids of all executions
+ *   in the state before it returns the first.
  */
 export const list = <W extends Workflow.Any>(
   workflow: W,
@@ -118,14 +122,14 @@ export const get = <W extends Workflow.Any>(
   )
 
 /**
- * Lets a failed or stalled execution run again, as `weft workflow resume` does. With `steps`, a failed execution repeats
- * these failed steps, and no others. With an empty list it repeats none, so that mended code goes on. It never repeats a
- * failure that comes after the call. Joins your transaction. In a workflow, a replay gets the first response.
+ * Lets a failed or stalled execution run again, as `weft workflow resume` does. With `steps`, a failed execution
+ * repeats these failed steps, and no others. With an empty list it repeats none, so that fixed code continues. It never
+ * repeats a failure that comes after the call. Joins your transaction. In a workflow, a replay gets the first response.
  *
  * If an execution has stalled at a patch after a resume, its error names what to pass in `steps`.
  *
  * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
- * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their ends.
+ * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their end times.
  *
  * - Errors: `InvalidInput` if the execution needs `steps`, can't repeat one of them, or has ended without success. The
  *   message lists the steps.
@@ -147,20 +151,21 @@ export const resume = (
   )
 
 /**
- * Deletes an execution that has ended, so that its idempotency key starts a new one. Returns `false` if no execution has
- * this id. Joins your transaction.
+ * Deletes an execution that has ended, so that its idempotency key starts a new one. Returns `false` if no execution
+ * has this id. Joins your transaction.
  *
- * The new execution has the same id, and so its steps have the same `Activity.idempotencyKey`. Another system may answer
- * such a step with its old result. A signal that is sent after the removal goes to the new execution. A caller of
- * `execute` that has not read the result yet dies, or gets the result of the new execution.
+ * The new execution has the same id, and so its steps have the same `Activity.idempotencyKey`. Another system may
+ * respond to such a step with its old result. A signal that is sent after the removal goes to the new execution. A
+ * caller of `execute` that has not read the result yet dies, or gets the result of the new execution.
  *
  * Its children keep their keys, and the new execution takes them over. A child that has succeeded stays done, unless
- * its compensation has run. Any other child goes on as after a resume of its parent. If such a child has work that
+ * its compensation has run. Any other child continues as after a resume of its parent. If such a child has work that
  * belongs to another payload, the new execution stops as failed, and its error says what to do.
  *
  * - Errors: `InvalidInput` if the execution has not ended, or if it is a child and one of its ancestors has not. A
  *   child can be removed, though, while its parent is failed and has no outcome of it.
- * - Cost: one commit for each 500 entries of its journal, and for each 200 children. If it is interrupted between two, call it again.
+ * - Cost: one commit for each 500 entries of its journal, and for each 200 children. If it is interrupted between two
+ *   commits, call it again.
  */
 export const remove = (
   workflow: Workflow.Any,

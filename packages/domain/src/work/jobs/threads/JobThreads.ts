@@ -1,5 +1,5 @@
 /**
- * `JobThreads`: runs the handlers of a job queue in threads. A handler that computes for long then neither blocks its
+ * `JobThreads`: runs the handlers of a job queue in threads. A CPU-bound handler then neither blocks its
  * process nor costs it the lease.
  *
  * ```ts
@@ -123,14 +123,14 @@ const runIn = Effect.fnUntraced(function* <R>(
 })
 
 /**
- * Returns a handler that runs each job in a thread, where `serve` must run. Pass it to `worker` or `process`, also of a
- * client of a server. It starts a thread whenever none is idle, so `concurrency` limits their number. They end with the
+ * Returns a handler that runs each job in a thread, where `serve` must run. Pass it to `worker` or `process`, even in a
+ * remote client. It starts a thread whenever none is idle, so `concurrency` limits their number. They end with the
  * scope.
  *
- * If the handler is interrupted, by a cancel, a time limit or the end of its worker, its thread ends. The thread has
+ * If the handler is interrupted, by a cancel, a timeout or the end of its worker, its thread ends. The thread has
  * one second for its finalizers (`Worker.CloseTimeout`), and is then stopped by force, even in an endless loop.
  *
- * The handler fails with the errors that fit the queue's `error` Schema, and with `WorkerError` if its thread has
+ * The handler fails with the errors that match the queue's `error` Schema, and with `WorkerError` if its thread has
  * crashed. Any other error in the thread becomes a defect with the same name and message.
  */
 export const handler = <A, B, F, C>(
@@ -239,8 +239,8 @@ const methodsOf = <C>(
 })
 
 /**
- * Runs the jobs that `handler` sends to this thread, until the worker's process ends the thread. Call it in the file of
- * the thread. Provide it the services of `run`, and those that the queue's Schemas need.
+ * Runs the jobs that `handler` sends to this thread, until the worker's process ends the thread. Call it in the
+ * thread's entry file. Provide it the services of `run`, and those that the queue's Schemas need.
  */
 export const serve = <A, B, C, E, R, B2 extends B = B>(
   queue: DJobs<A, B, any, any, C>,

@@ -17,17 +17,17 @@ export type OnChildFailure = typeof JobSchemas.OnChildFailure.Type
  *
  * - `keep`: the new value and options are dropped. Only a longer `keepResult` counts, so that this caller, too, can
  *   wait for the result.
- * - `replace`: that job gets the new value and options, and its count of attempts begins anew. An option that you leave
- *   out gets its default. The job keeps its parents and children. With `at`, it starts at that time, and joins its group
- *   then. Otherwise it keeps its time, even with a `delay`, and its place in its group, unless it lowers `concurrency`.
- *   To change only the time or the priority, use `change`.
+ * - `replace`: that job gets the new value and options, and its attempt count is reset. An option that you leave
+ *   out gets its default. The job keeps its parents and children. With `at`, it starts at that time, and joins its
+ *   group then. Otherwise it keeps its time, even with a `delay`, and its position in its group, unless it lowers
+ *   `concurrency`. To change only the time or the priority, use `change`.
  * - `debounce`: like `replace`, but the job starts after the new `delay`, or `at` the new time, and joins its group
  *   then.
  */
 export type OnDuplicate = typeof JobSchemas.OnDuplicate.Type
 
 /**
- * The id of a job, and what has become of the value that you added.
+ * The id of a job, and what happened to the value that you added.
  *
  * - `added`: it is a new job.
  * - `kept`: the existing job was kept and the value dropped, because of `onDuplicate` or `uniqueFor`.
@@ -40,11 +40,11 @@ export type Added = typeof JobSchemas.Added.Type
 /** The options of a job, whether `add` or a schedule adds it. */
 export interface JobOptions {
   /**
-   * The kind of job, in 1 to 100 characters. Plots, reports of problems and filters group jobs by name, so don't put an
+   * The kind of job, in 1 to 100 characters. Charts, problem reports and filters group jobs by name, so don't put an
    * id into it. Default: the `_tag` of the value, if it has one.
    */
   readonly name?: string | undefined
-  /** Jobs with a lower number start first. A job does not pass the earlier jobs of its `group`. Default: 0. */
+  /** Jobs with a lower number start first. A job does not overtake the earlier jobs of its `group`. Default: 0. */
   readonly priority?: number | undefined
   /**
    * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1
@@ -52,8 +52,8 @@ export interface JobOptions {
    * served round-robin, however many jobs each has. The key has at most 200 characters. `add` then reads the last job
    * of the group, so it conflicts with other additions to that group.
    *
-   * With `rateLimit`, at most `max` jobs of the group start within any time of this length, over all processes. Give
-   * all jobs of a group the same limit. `DJobs.group` changes it while the queue runs.
+   * With `rateLimit`, at most `max` jobs of the group start within any window of length `per`, across all processes.
+   * Give all jobs of a group the same limit. `DJobs.group` changes it while the queue runs.
    */
   readonly group?:
     | string
@@ -63,11 +63,11 @@ export interface JobOptions {
         readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
       }
     | undefined
-  /** Replaces the `timeout` of the queue for this job. `Duration.infinity` means none. */
+  /** Overrides the `timeout` of the queue for this job. `Duration.infinity` means none. */
   readonly timeout?: Duration.Input | undefined
   /**
    * The job is dead after this many attempts, or earlier if the queue's `retry` ends. A run whose process has died
-   * counts, and one that was interrupted or put off does not. Default: only `retry` decides.
+   * counts, and one that was interrupted or postponed does not. Default: only `retry` decides.
    */
   readonly maxAttempts?: number | undefined
   /**
@@ -78,6 +78,7 @@ export interface JobOptions {
   readonly startWithin?: Duration.Input | undefined
 }
 
+/** Options of `add` and `submit`: deduplication, start time and dependencies. */
 export interface AddOptions extends JobOptions {
   /**
    * Identifies the job, in at most 1,000 characters. While a job with this id waits, `onDuplicate` decides. While it
@@ -91,7 +92,7 @@ export interface AddOptions extends JobOptions {
    */
   readonly onDuplicate?: OnDuplicate | undefined
   /**
-   * Limits how long `debounce` can keep delaying a job. The job is due at the latest this long after its first value
+   * Limits how long `debounce` can keep delaying a job. The job is due at most this long after its first value
    * was added.
    */
   readonly maxWait?: Duration.Input | undefined
@@ -100,7 +101,7 @@ export interface AddOptions extends JobOptions {
    * It needs an `id`. Default: 0.
    */
   readonly uniqueFor?: Duration.Input | undefined
-  /** Starts the job after this time. */
+  /** Starts the job after this delay. */
   readonly delay?: Duration.Input | undefined
   /** Starts the job at this time. Give either `at` or `delay`. */
   readonly at?: DateTime.DateTime.Input | undefined
@@ -109,13 +110,16 @@ export interface AddOptions extends JobOptions {
    * in the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
    */
   readonly children?: ReadonlyArray<typeof JobSchemas.JobRef.Type> | undefined
-  /** It needs `children`. Default: `wait`. */
+  /** What the job does if a child has no result. Requires `children`. Default: `wait`. */
   readonly onChildFailure?: OnChildFailure | undefined
-  /** How long `awaitResult` answers after the job has completed, even if the queue does not keep it. Default: 0. */
+  /**
+   * How long `awaitResult` returns the result after the job has completed, even if the queue does not keep it. Default:
+   * 0.
+   */
   readonly keepResult?: Duration.Input | undefined
 }
 
-/** What `change` gives a job. The job keeps what you leave out. */
+/** The settings that `change` updates. The job keeps what you leave out. */
 export interface JobChange {
   /** Starts the job at this time. Give either `at` or `delay`. */
   readonly at?: DateTime.DateTime.Input | undefined
@@ -127,6 +131,7 @@ export interface JobChange {
 
 /** A job for `addMany`. */
 export interface NewJob<out A> extends AddOptions {
+  /** The payload that the handler receives. */
   readonly value: A
 }
 
@@ -134,6 +139,7 @@ export interface NewJob<out A> extends AddOptions {
 export interface SqlCall {
   /** The statement with `$1`, `$2` and so on, for `client.query(text, values)`. */
   readonly text: string
+  /** The statement's parameters, in order. */
   readonly values: Array<string>
   /** The statement as the parts of a template, for tags such as Drizzle's and Kysely's: `sql(strings, ...values)`. */
   readonly strings: TemplateStringsArray

@@ -4,15 +4,16 @@ import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { NoPromise } from "../../../backend/input/promises.ts"
 
+/** Options of `batchWorker`. */
 export interface BatchOptions {
-  /** Most jobs of one call, up to 1,000. */
+  /** Maximum number of jobs per call, up to 1,000. */
   readonly size: number
   /**
    * How long a call that is not full waits for more jobs. Its jobs are active meanwhile. Default: 0, so a call gets the
    * jobs that have arrived together. A deadline, a limit, or the backlog of a group ends the wait early.
    */
   readonly wait?: Duration.Input | undefined
-  /** Most calls that this worker runs at the same time. Default: 1. */
+  /** Maximum number of calls that this worker runs concurrently. Default: 1. */
   readonly concurrency?: number | undefined
   /** As in `WorkerOptions`. */
   readonly grace?: Duration.Input | undefined

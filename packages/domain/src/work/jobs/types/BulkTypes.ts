@@ -1,4 +1,4 @@
-/** The public types for finding jobs of a `DJobs` queue, and for changing many at once. */
+/** The public types for finding jobs of a `DJobs` queue, and for changing them in bulk. */
 import type * as DateTime from "effect/DateTime"
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -6,7 +6,7 @@ import type * as JobSchemas from "./JobSchemas.ts"
 
 type State = typeof JobSchemas.State.Type
 
-/** The times from `from` on, and before `before`. */
+/** A time range that includes `from` and excludes `before`. */
 interface Period {
   readonly from?: DateTime.DateTime.Input | undefined
   readonly before?: DateTime.DateTime.Input | undefined
@@ -20,20 +20,20 @@ export interface Filter<in A> {
   readonly name?: string | undefined
   /** The key of the job's group. */
   readonly group?: string | undefined
-  /** A part of the job's last error (`Job.failure`), or `true` for any error, or `false` for none. */
+  /** A substring of the job's last error (`Job.failure`), or `true` for any error, or `false` for none. */
   readonly error?: string | boolean | undefined
   /** When the job was added. */
   readonly added?: Period | undefined
-  /** Since when the job can start, or when it will. */
+  /** When the job became due, or will. */
   readonly ready?: Period | undefined
   /** When the job became completed, dead or cancelled. */
   readonly finished?: Period | undefined
-  /** Tests the job's value. It may run several times for a job. A client of a server can't send it (`InvalidInput`). */
+  /** Tests the job's value. It may run several times for a job. A remote client can't send it (`InvalidInput`). */
   readonly where?: ((value: A) => boolean) | undefined
 }
 
 /**
- * How far `retryAll`, `cancelAll` or `removeAll` has come. If a call was resumed with `from`, the numbers include the
+ * The progress of `retryAll`, `cancelAll` or `removeAll`. If a call was resumed with `from`, the numbers include the
  * work of the earlier calls.
  */
 export interface BulkProgress {
@@ -41,14 +41,15 @@ export interface BulkProgress {
   readonly changed: number
   /** How many jobs it has looked at. A job may count several times. */
   readonly examined: number
-  /** Pass it as `from`, with the same filter, to go on after this step. Any process can do that. */
+  /** Pass it as `from`, with the same filter, to continue after this step. Any process can do that. */
   readonly cursor: string
 }
 
+/** Options of `retryAll`, `cancelAll` and `removeAll`, to track and resume a long call. */
 export interface BulkOptions<out E = never, out R = never> {
   /** Runs after each step. If it fails, the call ends with its error. */
   readonly onProgress?: ((progress: BulkProgress) => Effect.Effect<unknown, E, R>) | undefined
-  /** The `cursor` of an earlier call that was interrupted or has failed. */
+  /** The `cursor` of an earlier call that was interrupted or failed. */
   readonly from?: string | undefined
 }
 
@@ -61,7 +62,7 @@ interface Flow {
  * The methods of a queue that change many jobs. Each returns how many it has changed.
  *
  * Outside of a transaction they commit up to 256 jobs at a time. Each commit tests its jobs again, so a job that no
- * longer matches stays as it is. They leave out schedules, and jobs that were added or retried after the call began. So
+ * longer matches stays as it is. They skip schedules, and jobs that were added or retried after the call began. So
  * a call ends, however busy the queue is.
  *
  * - Errors: `InvalidInput` for a filter without a condition, or with one that is `undefined`. `Undecodable` at the end,
@@ -77,6 +78,8 @@ export interface BulkActions<out A, out R> {
    *
    * `{ flow: id }` retries the dead and cancelled jobs of a flow, so that each parent waits for its children again.
    *
+   * - Errors: `InvalidInput` for an invalid filter or cursor. `Undecodable`, after all other jobs were handled, if some
+   *   values can't be decoded for `where`.
    * - Cost: reads the jobs in these states, with 1 commit per 256 that match.
    */
   readonly retryAll: <E = never, R2 = never>(
@@ -88,8 +91,11 @@ export interface BulkActions<out A, out R> {
    * cancels only those that match. A job that moves from one state to another meanwhile may be missed, unless the queue
    * is paused.
    *
-   * `{ flow: id }` cancels a job and all below it. A child goes on if a job outside the flow still waits for it.
+   * `{ flow: id }` cancels a job and all its descendants. A child continues if a job outside the flow still waits for
+   * it.
    *
+   * - Errors: `InvalidInput` for an invalid filter or cursor. `Undecodable`, after all other jobs were handled, if some
+   *   values can't be decoded for `where`.
    * - Cost: reads the jobs in these states, with 1 commit per 256 that match. For several states it reads them again,
    *   until no job matches.
    */
@@ -100,6 +106,8 @@ export interface BulkActions<out A, out R> {
   /**
    * Removes the jobs that match, as `remove` does, and frees their ids. It finds them as `cancelAll` does.
    *
+   * - Errors: `InvalidInput` for an invalid filter or cursor. `Undecodable`, after all other jobs were handled, if some
+   *   values can't be decoded for `where`.
    * - Cost: as `cancelAll`.
    */
   readonly removeAll: <E = never, R2 = never>(

@@ -9,26 +9,28 @@ import { type GroupCounts, Rate } from "./JobSchemas.ts"
 const Max = Schema.Int.check(Schema.isGreaterThan(0))
 
 /**
- * What was set for a queue while it runs. A limit that is missing comes from the options of `make`. `null` is no limit.
+ * A queue's runtime settings. A limit that is missing comes from the options of `make`. `null` means no limit.
  */
 export const Controls = Schema.Struct({
   isPaused: Schema.Boolean,
-  /** When the pause that `hold` has begun ends, in milliseconds since 1970. */
+  /** When the pause started by `hold` ends, in milliseconds since 1970. */
   heldUntilMillis: Schema.optionalKey(Schema.Finite),
   maxActive: Schema.optionalKey(Schema.NullOr(Max)),
   rateLimit: Schema.optionalKey(Schema.NullOr(Rate))
 })
 export type Controls = typeof Controls.Type
 
-/** Limits that override the options of `make`. `null` is no limit. */
+/** Limits that override the options of `make`. `null` means no limit. */
 export interface Limits {
+  /** Maximum number of active jobs, across all processes. */
   readonly maxActive?: number | null | undefined
+  /** Starts at most `max` jobs within any window of length `per`, across all processes. */
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | null | undefined
 }
 
 /**
- * The *controls* of a queue: its pause and its limits. They are stored in one cell, and apply to all processes, also to
- * those that start later.
+ * The *controls* of a queue: its pause and its limits. They are stored in one cell, and apply to all processes,
+ * including those that start later.
  *
  * A change of the controls makes the next take of each worker conflict once.
  *
@@ -36,14 +38,15 @@ export interface Limits {
  */
 export interface QueueControls<out R> {
   /**
-   * Pauses the queue. No job becomes active after this has committed. Active jobs go on, and so do `add` and schedules.
+   * Pauses the queue. No job becomes active after this has committed. Active jobs continue, and so do `add` and
+   * schedules.
    *
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write.
    */
   readonly pause: Effect.Effect<void, StoreError, R>
   /**
-   * Ends a pause, whether `pause` or `hold` has begun it.
+   * Ends a pause, whether `pause` or `hold` started it.
    *
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write.
@@ -52,14 +55,16 @@ export interface QueueControls<out R> {
   /**
    * Pauses the queue for a time, for example after an HTTP 429. It does not shorten a longer hold, or end a pause.
    *
+   * - Errors: `InvalidInput` for an invalid duration.
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write.
    */
   readonly hold: (duration: Duration.Input) => Effect.Effect<void, StoreError, R>
   /**
-   * Replaces all limits that were set before. For one that you leave out, the option of `make` counts again. Active
-   * jobs go on if they are more than `maxActive`. Fails (`InvalidInput`) unless the numbers are whole and at least 1.
+   * Replaces all limits that were set before. For one that you leave out, the option of `make` applies again. Active
+   * jobs continue if they exceed `maxActive`.
    *
+   * - Errors: `InvalidInput` unless each maximum is a whole number of at least 1.
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write. A rate limit adds 1 read and 1 range deletion.
    */
@@ -79,7 +84,7 @@ export interface QueueControls<out R> {
  *
  * A group has `concurrency` permits. A job holds one from its turn until it is done.
  *
- * A job that its group holds back keeps its place, and occupies no worker. It is `blocked` during a pause, and
+ * A job that its group holds back keeps its position, and occupies no worker. It is `blocked` during a pause, and
  * `delayed` during a hold or at the rate limit.
  *
  * - Errors: those of `DJobs`. `InvalidInput` or `LimitExceeded` for a key that `add` would refuse.
@@ -88,7 +93,8 @@ export interface QueueControls<out R> {
  */
 export interface JobGroup<out R = Store> {
   /**
-   * Pauses the group. None of its jobs becomes active after this has committed. Active jobs go on, and so does `add`.
+   * Pauses the group. None of its jobs becomes active after this has committed. Active jobs continue, and so does
+   * `add`.
    *
    * - Cost: 1 read, 1 range, 1 write, and the move of each waiting job.
    */
@@ -102,13 +108,15 @@ export interface JobGroup<out R = Store> {
   /**
    * Pauses the group for a time, for example after an HTTP 429. It does not shorten a longer hold, or end a pause.
    *
+   * - Errors: `InvalidInput` for an invalid duration.
    * - Cost: as `pause`, and 1 more write.
    */
   readonly hold: (duration: Duration.Input) => Effect.Effect<void, StoreError, R>
   /**
-   * Overrides the rate limit that the group's jobs were added with. `null` is no limit. If you leave out `rateLimit`,
-   * the limit of the jobs applies again.
+   * Overrides the rate limit that the group's jobs were added with. `null` means no limit. If you leave out
+   * `rateLimit`, the limit of the jobs applies again.
    *
+   * - Errors: `InvalidInput` unless each maximum is a whole number of at least 1.
    * - Cost: as `pause`.
    */
   readonly setLimits: (limits: Pick<Limits, "rateLimit">) => Effect.Effect<void, StoreError, R>

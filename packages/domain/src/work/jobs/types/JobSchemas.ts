@@ -1,5 +1,5 @@
 /**
- * The Schemas of what a job queue shows of its jobs. Servers, clients, the command line and the web page share them.
+ * The Schemas of what a job queue shows of its jobs. Servers, clients, the CLI and the dashboard share them.
  */
 import * as Schema from "effect/Schema"
 

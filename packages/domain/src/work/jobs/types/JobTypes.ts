@@ -22,15 +22,15 @@ import type { NoJobResult } from "./NoJobResult.ts"
 import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
 
 /**
- * Where a job is.
+ * The state of a job.
  *
  * - `waiting`: it can start now.
  * - `delayed`: it starts later.
  * - `blocked`: it waits for its children, for other jobs of its group, or for an older job with its id.
- * - `active`: a handler runs.
- * - `completed`: its handler has succeeded.
- * - `dead`: it has failed too often.
- * - `cancelled`: `cancel` has ended it.
+ * - `active`: a handler is running.
+ * - `completed`: its handler succeeded.
+ * - `dead`: it failed too many times.
+ * - `cancelled`: `cancel` ended it.
  */
 export type State = typeof JobSchemas.State.Type
 
@@ -38,12 +38,14 @@ export type State = typeof JobSchemas.State.Type
 export type FinishedState = typeof JobSchemas.FinishedState.Type
 
 /**
- * Names a job among all queues of a store. `DJobs.ref` makes a `JobRef`, and a `Run` can be passed as a `JobRef`, too.
+ * Identifies a job among all queues of a store. `DJobs.ref` creates a `JobRef`, and a `Run` can be passed as a
+ * `JobRef`, too.
  */
 export type JobRef = typeof JobSchemas.JobRef.Type
 
 /** A child as its parent sees it. The parent keeps this, even if the child is gone. */
 export interface Child<out B = unknown> {
+  /** The child's id in its own queue. */
   readonly id: string
   /** Its position in the `children` of its parent, from 0. */
   readonly index: number
@@ -55,8 +57,9 @@ export interface Child<out B = unknown> {
   readonly failure: string | undefined
 }
 
-/** A job as others see it. Times are in milliseconds since 1970. */
+/** A job as `get` and `list` return it. Times are in milliseconds since 1970. */
 export interface Job<out A, out B = unknown> {
+  /** The `id` that the job was added with, or a generated one. */
   readonly id: string
   /** The `name` that the job was added with, or else the `_tag` of its value. */
   readonly name?: string
@@ -67,20 +70,23 @@ export interface Job<out A, out B = unknown> {
   readonly unreadable?: string | undefined
   /** The result of a completed job, if the queue keeps results. */
   readonly result: Option.Option<B>
+  /** Jobs with a lower number start first. */
   readonly priority: number
-  /** How often a handler has started, including the present run. Interrupted runs don't count. */
+  /** How many times a handler has started, including the current run. Interrupted runs don't count. */
   readonly attempts: number
-  /** The last error and its causes, cut to 500 characters. `DJobs.failures` has more. */
+  /** The last error and its causes, truncated to 500 characters. `DJobs.failures` has more. */
   readonly failure: string | undefined
-  /** What the handler has last reported. */
+  /** What the handler last reported. */
   readonly progress: Schema.Json | undefined
   /** The JSON of the last checkpoint, as it is stored. A completed job has none. */
   readonly checkpoint?: Schema.Json
+  /** When the job was added, in milliseconds since 1970. */
   readonly addedMillis: number
-  /** Since when the job can start, or when it will. The fraction keeps jobs of one millisecond in order. */
+  /** When the job became due, or will. The fraction keeps jobs of one millisecond in order. */
   readonly readyMillis: number
   /** When the run began. The fraction tells runs of one millisecond apart. */
   readonly startedMillis: number | undefined
+  /** When the job became completed, dead or cancelled, in milliseconds since 1970. */
   readonly finishedMillis: number | undefined
   /** Whether this is a schedule (`repeat`). `readyMillis` is the time of its next job. */
   readonly repeats: boolean
@@ -100,45 +106,47 @@ export interface Job<out A, out B = unknown> {
   readonly parents: ReadonlyArray<JobRef>
 }
 
-/** An attempt that has failed or crashed. Times are in milliseconds since 1970. */
+/** An attempt that failed or crashed. Times are in milliseconds since 1970. */
 export interface Failure<out F = unknown> {
-  /** As `Run.attempts`. After `retry` it begins at 1 again. */
+  /** As `Run.attempts`. After `retry` it restarts at 1. */
   readonly attempt: number
   /**
    * Whether the process that ran the attempt has ended or lost its lease. `finishedMillis` is then when another process
    * noticed that.
    */
   readonly isCrash: boolean
+  /** When the attempt started, in milliseconds since 1970. */
   readonly startedMillis: number
+  /** When the attempt failed or its crash was noticed, in milliseconds since 1970. */
   readonly finishedMillis: number
   /** The session of the process that ran it. */
   readonly session: string
   /** The `Sessions.Owner` of that process, if it has one. */
   readonly worker: string | undefined
-  /** The error and its causes, cut to 500 characters. */
+  /** The error and its causes, truncated to 500 characters. */
   readonly message: string
-  /** The whole `Cause` as text, with stacks and the fields of errors. Cut to 8,000 characters. */
+  /** The whole `Cause` as text, with stacks and the fields of errors. Truncated to 8,000 characters. */
   readonly cause: string
-  /** The error, if it fits the queue's `error` Schema, and its JSON has at most 8,000 characters. */
+  /** The error, if it matches the queue's `error` Schema, and its JSON has at most 8,000 characters. */
   readonly error: Option.Option<F>
   /** Present if there is a typed error, but this process cannot read it. `error` is then `None`, and this says why. */
   readonly unreadable?: string | undefined
 }
 
 /**
- * What has happened to the job `id`. `atMillis` is the store's time. An event is also a position to resume from.
+ * What happened to the job `id`. `atMillis` is the store's time. An event is also a position to resume from.
  *
  * - `Added`: it is new, and in this `state`.
  * - `Started`, `Progress`: a run has begun, or has reported.
  * - `Failed`: a run has failed or crashed. `Delayed`, `Waiting` or `Dead` follows.
  * - `Waiting`, `Delayed`, `Blocked`, `Completed`, `Dead`, `Cancelled`: it has entered this state.
- * - `Removed`: it was removed by a caller, or because it was kept long enough. If the queue keeps no completed jobs, no
- *   `Removed` follows `Completed`.
+ * - `Removed`: it was removed by a caller, or because its retention period ended. If the queue keeps no completed jobs,
+ *   no `Removed` follows `Completed`.
  */
 export type JobEvent = typeof JobSchemas.JobEvent.Type
 
 /**
- * The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process
+ * The job no longer belongs to this handler: it was completed, postponed, cancelled or removed, or its process
  * lost its lease.
  */
 export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
@@ -146,7 +154,7 @@ export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
   id: Schema.String
 }) {}
 
-/** A handler has run for longer than its `timeout`, and was interrupted. The attempt has failed. */
+/** A handler ran longer than its `timeout`, and was interrupted. The attempt has failed. */
 export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut", {
   message: Schema.String,
   id: Schema.String,
@@ -169,10 +177,10 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
   readonly idempotencyKey: string
   /** As `Job.name`. */
   readonly name: string | undefined
-  /** How often a handler has started, including this run. */
+  /** How many times a handler has started, including this run. */
   readonly attempts: number
   /**
-   * If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each
+   * If a schedule added the job: its scheduled time, in milliseconds since 1970. It is the same in each
    * attempt.
    */
   readonly scheduledMillis: number | undefined
@@ -180,6 +188,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
    * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
    *
+   * - Errors: `JobLost` if the job no longer belongs to this run.
    * - Conflicts: changes of this job, such as a cancel. For a job with a group or parents, also changes of those.
    * - Cost: 1 read, 1 write. Ids, groups, parents and jobs that are kept add more.
    *
@@ -208,27 +217,29 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    */
   readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, JobLost | StoreError, R>
   /**
-   * Puts the job off, without using an attempt. The job runs again `delay` after this call. End the handler afterwards
+   * Postpones the job, without using an attempt. The job runs again `delay` after this call. End the handler afterwards
    * in any way: its result or error is ignored.
    *
-   * **While the handler runs**, the job stays active, and counts for `maxActive` and for its group. `retry` lets it
-   * start again as soon as the handler has ended. If you call `postpone` again, the last call counts.
+   * **While the handler runs**, the job stays active, and counts toward `maxActive` and for its group. `retry` lets it
+   * start again as soon as the handler has ended. If you call `postpone` again, the last call wins.
    *
    * **When the handler has ended**, or its process has died, the job is delayed. If its time has passed already, it
-   * waits at once. It keeps its permit in its group.
+   * is `waiting` immediately. It keeps its permit in its group.
    *
    * **If the job is cancelled or removed**, that wins. `postpone` fails with `JobLost` afterwards, and an earlier
    * `postpone` has no effect.
    *
    * **In a race with `complete`**, the first commit wins, and the other call fails with `JobLost`.
    *
+   * - Errors: `JobLost` if the job no longer belongs to this run.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
   readonly postpone: (delay: Duration.Input) => Effect.Effect<void, JobLost | StoreError, R>
   /**
-   * Shows others how far the handler is, as `Job.progress`. Takes anything that is JSON.
+   * Reports the handler's progress as `Job.progress`. Accepts any JSON value.
    *
+   * - Errors: `JobLost` if the job no longer belongs to this run. `InvalidInput` if the value is not JSON.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
@@ -237,23 +248,25 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * Returns the checkpoint that this or an earlier run of the job has last saved. Read it in the transaction that saves
    * the next one.
    *
+   * - Errors: `JobLost` if the job no longer belongs to this run.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read.
    */
   readonly checkpoint: Effect.Effect<Option.Option<C>, JobLost | StoreError, R>
   /**
-   * Saves how far the handler has come. Call it in the transaction that stores that work. Then both take effect, or
-   * neither does, and the next attempt goes on from there. A checkpoint that differs from the last one resets the count
-   * of crashes.
+   * Saves a checkpoint of the handler's work. Call it in the transaction that stores that work. Then both take effect,
+   * or neither does, and the next attempt continues from there. A checkpoint that differs from the last one resets the
+   * crash count.
    *
-   * - Errors: `InvalidInput` if the queue has no `checkpoint` Schema. `LimitExceeded` above 16,000 characters of JSON.
+   * - Errors: `JobLost`, as for `complete`. `InvalidInput` if the queue has no `checkpoint` Schema. `LimitExceeded`
+   *   above 16,000 characters of JSON.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
   saveCheckpoint(this: void, checkpoint: C): Effect.Effect<void, JobLost | StoreError, R>
   /**
    * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while
-   * the job does. It writes nothing, so many transactions of one handler can run at the same time.
+   * the job does. It writes nothing, so many transactions of one handler can run concurrently.
    *
    * - Conflicts: changes of this job, such as a cancel or a checkpoint.
    * - Cost: 1 read.
@@ -261,8 +274,9 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
   readonly check: Effect.Effect<void, JobLost | StoreError, R>
 }
 
+/** Options of `worker`: concurrency and graceful shutdown. */
 export interface WorkerOptions {
-  /** Most handlers that this worker runs at the same time. Default: 1. */
+  /** Maximum number of handlers that this worker runs concurrently. Default: 1. */
   readonly concurrency?: number | undefined
   /**
    * How long running handlers may continue after you have interrupted the worker. Then they are interrupted too, and
@@ -279,12 +293,15 @@ export interface WorkerOptions {
  */
 export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown, out C = unknown>
   extends QueueControls<R>, BulkActions<A, R> {
+  /** The name passed to `make`, which identifies the queue in its store. */
   readonly name: string
   /** Adds a job and returns its id. */
   readonly add: {
     /**
      * Adds a job and returns its id.
      *
+     * - Errors: `InvalidInput` for an invalid value or option, a missing child, or the id of a schedule.
+     *   `LimitExceeded` if the id, name or group key is too long, or there are too many children.
      * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
      * - Cost: 1 write (2 with an `id` or a delay), 1 addition, and the wake-up of one worker. It reads only an `id`, a
      *   group and children.
@@ -318,29 +335,30 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     (value: A): Effect.Effect<string, StoreError, R>
   }
   /**
-   * Like `add`, but also tells what has happened if a job with the id existed.
+   * Like `add`, but also reports what happened if a job with the id existed.
    *
+   * - Errors: as `add`.
    * - Conflicts: as `add`.
    * - Cost: as `add`.
    */
   readonly submit: (value: A, options?: AddOptions) => Effect.Effect<Added, StoreError, R>
   /**
    * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and
-   * children in one round trip, and up to two more if such jobs wait or run. They must fit into one transaction
-   * (`LimitExceeded`).
+   * children in one round trip, and up to two more if such jobs wait or run.
    *
+   * - Errors: as `add`. `LimitExceeded` if the jobs don't fit into one transaction.
    * - Conflicts: as `add`, for each job.
    * - Cost: as `add` for each job, in one commit.
    */
   readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
   /**
    * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The
-   * job exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
-   * `add`. Each run of the statement adds a job. See docs/guide/sql.md.
+   * job exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job
+   * from `add`. Each run of the statement adds a job. See docs/guide/sql.md.
    *
-   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of
+   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store uses
    *   `PostgresBackend`.
-   * - Conflicts: none, also for the statement.
+   * - Conflicts: none, even for the statement.
    * - Cost: no round trip, once the Schema is registered. The statement makes one insert, and notifies an idle worker.
    */
   readonly toSql: (
@@ -349,12 +367,12 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   ) => Effect.Effect<SqlCall, StoreError, R>
   /**
    * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema
-   * for results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult` if
-   * the job is dead, cancelled or gone, or if SQL has added it and the queue has refused it.
+   * for results. If a newer value replaces that job, the result is that of the newer one.
    *
    * A queue without `result` keeps no completed jobs by default, so add the job with `keepResult`. A job starts only
    * after its commit, so wait outside of the transaction that adds it.
    *
+   * - Errors: `NoJobResult` if the job is dead, cancelled or gone, or was added from SQL and refused by the queue.
    * - Conflicts: changes of the job.
    * - Cost: 1 read at each change of the job, and no polling.
    */
@@ -364,9 +382,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * workers there are. By default a time is skipped while the previous job is not done. Times that were missed because
    * no worker ran become one job.
    *
-   * This replaces an earlier schedule with this id, and fails (`InvalidInput`) if the id belongs to a job that is not
-   * done. `remove` ends the schedule. Give a `Cron` a time zone. Otherwise that of the worker's machine counts.
+   * This replaces an earlier schedule with this id. `remove` ends the schedule. Give a `Cron` a time zone. Otherwise
+   * the worker's local time zone applies.
    *
+   * - Errors: `InvalidInput` for an invalid value, interval or option, or if the id belongs to a job that is not done.
    * - Conflicts: changes of the job or schedule with this id.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
    *
@@ -396,20 +415,20 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   ) => Effect.Effect<void, StoreError, R>
   /**
    * Declares the whole *set* of schedules that your service has. It sets these schedules, and ends those that an
-   * earlier version of your application has declared and this one has not. Call it in each process when that starts,
+   * earlier version of your application has declared and this one has not. Call it in each process at startup,
    * and keep the scope open while it runs. Use the name of your service as `name`. Schedules of `repeat`, and sets with
    * another `name`, stay as they are.
    *
-   * A set that was never declared before takes effect at once. So does the set of an earlier version, unless a deploy
-   * was going on within the last ten minutes. In that case the earlier set waits until no process has declared the
-   * present set for five minutes. So an old process that restarts during a deploy changes nothing, and a rollback still
-   * works.
+   * A set that was never declared before takes effect immediately. So does the set of an earlier version, unless a
+   * deploy was in progress within the last ten minutes. In that case the earlier set waits until no process has
+   * declared the current set for five minutes. So an old process that restarts during a deploy changes nothing, and a
+   * rollback still works.
    *
    * - Errors: those of `repeat`. `InvalidInput` without a `name`, and in a tenant of a directory unless the list is
    *   empty. It can't run inside a transaction.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
-   * - Cost: one commit with all schedules. Then nothing while the processes agree, and otherwise 2 reads and 1 write every
-   *   15 seconds.
+   * - Cost: one commit with all schedules. Then nothing while the processes agree, and otherwise 2 reads and 1 write
+   *   every 15 seconds.
    */
   readonly declareSchedules: (
     schedules: Iterable<DeclaredSchedule<A>>,
@@ -418,6 +437,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Returns up to `limit` (100) schedules, in the order of their ids. For the next page, pass the last id as `after`.
    *
+   * - Errors: `InvalidInput` for an invalid `limit`.
    * - Conflicts: changes of the schedules, up to the last one returned.
    * - Cost: 1 range, 1 read per schedule.
    */
@@ -426,13 +446,14 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     readonly limit?: number | undefined
   }) => Effect.Effect<ReadonlyArray<JobSchedule<A>>, StoreError, R>
   /**
-   * Runs jobs until you interrupt it. If a handler fails, its job is retried, and the worker goes on. A handler may run
-   * twice for one job, for example after its process has died. See `Run.complete` for results that count once.
+   * Runs jobs until you interrupt it. If a handler fails, its job is retried, and the worker continues. A handler may
+   * run twice for one job, for example after its process has died. See `Run.complete` for exactly-once results.
    *
+   * - Errors: `InvalidInput` for an invalid `concurrency` or `grace`.
    * - Conflicts: none with other workers, because the store decides each take. With `maxActive` or `rateLimit`, their
    *   takes conflict.
    * - Cost: one commit completes jobs and takes the next ones. Groups and parents add a round trip of reads.
-   *   Unless jobs are frequent, the worker rests between them and makes no calls. A job then needs one more round trip.
+   *   Unless jobs are frequent, the worker idles between them and makes no calls. A job then needs one more round trip.
    *
    * @example
    * ```ts run
@@ -458,9 +479,9 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
    * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same
-   * order. If the call fails, or returns another number of outcomes, each of its jobs has failed.
+   * order. If the call fails, or returns a different number of outcomes, each of its jobs has failed.
    *
-   * Each job has its own `run`, attempts and backoff, and counts for limits and for its group. The shortest `timeout`
+   * Each job has its own `run`, attempts and backoff, and counts toward limits and its group. The shortest `timeout`
    * of its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
    *
    * - Errors: `InvalidInput` for a `size` above 1,000.
@@ -477,7 +498,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * If the handler fails, this call fails, and the job is retried later. If a cancel interrupts the handler, the call
    * fails with `JobLost`. If this process loses its lease during the run, the call takes another job and runs that.
    *
-   * - Errors: also those of the handler, `JobTimedOut` after the job's time limit, and `InvalidInput` or
+   * - Errors: also those of the handler, `JobTimedOut` after the job's timeout, and `InvalidInput` or
    *   `LimitExceeded` if the result can't be stored. The attempt has then failed. After `CommitUnknown`, the job is
    *   either completed or runs again.
    * - Conflicts: other takes from this queue. The handler does not run again for a conflict.
@@ -528,9 +549,9 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
-   * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
+   * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or finished. Active jobs keep
    * the order in which they waited. For the next page, pass the last job as `after`. A page ends early when it has 4
-   * MiB, so go on until a page is empty.
+   * MiB, so continue until a page is empty.
    *
    * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes
    * its state meanwhile may be missing, or appear twice. If this process can't decode a job's value for `where`, the
@@ -562,8 +583,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     page?: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined }
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, R>
   /**
-   * Returns the attempts of a job that have failed or crashed, in their order: the first one and the latest 49. They
-   * stay as long as the job does, also after `retry`.
+   * Returns the attempts of a job that failed or crashed, in their order: the first one and the latest 49. They
+   * stay as long as the job does, even after `retry`.
    *
    * - Conflicts: new failures of the job, and its removal.
    * - Cost: 1 range.
@@ -571,8 +592,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly failures: (id: string) => Effect.Effect<ReadonlyArray<Failure<F>>, StoreError, R>
   /**
    * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`.
-   * Emits a `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes
-   * them. They tell the outcome of each transaction, not its steps.
+   * Emits a `Gap` if the store has discarded some commits. Events are derived from the store's changes, so they need no
+   * writes. They report the outcome of each transaction, not its steps.
    *
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed.
@@ -591,16 +612,18 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly oldestAgeMillis: Effect.Effect<number, StoreError, R>
   /** Returns the controls and the counts of one group, such as `jobs.group("ada").hold("1 minute")`. */
   readonly group: (key: string) => JobGroup<R>
-  /** Names a job of this queue, so that another job can have it as a child. */
+  /** Identifies a job of this queue, so that another job can have it as a child. */
   readonly ref: (id: string) => JobRef
   /**
    * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler,
-   * pass its `run`. Fails with `Undecodable` if a result was written under a Schema that `result` can't read.
+   * pass its `run`.
    *
-   * Without `page`, this returns all children, or fails with `LimitExceeded` if they have more than 64 MiB. A page has
+   * Without `page`, this returns all children. A page has
    * up to `limit` (100) children, and ends early when it has 4 MiB. Pass its last child as `after`, until a page is
    * empty.
    *
+   * - Errors: `Undecodable` if a result was written under a Schema that `result` can't read. `LimitExceeded` without
+   *   `page`, if the children exceed 64 MiB.
    * - Conflicts: children of `parent` that end.
    * - Cost: 2 ranges in a few round trips.
    */
@@ -635,7 +658,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Cancels a job, and the job that was added to follow it under the same id. Returns `true` if the job ends as
    * `cancelled`.
    *
-   * **A waiting, delayed or blocked job** is cancelled at once, and does not start. Its parents become dead, unless
+   * **A waiting, delayed or blocked job** is cancelled immediately, and does not start. Its parents become dead, unless
    * they have `onChildFailure: "continue"`.
    *
    * **An active job** has its handler interrupted, in whichever process that runs. The job stays active, with
@@ -644,13 +667,13 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * **A job from SQL that the queue has refused** is removed, and leaves no cancelled job.
    *
-   * **A job that is done**, or does not exist, stays as it is, and the result is `false`. **For a schedule**, this
-   * fails with `InvalidInput`: use `remove`.
+   * **A job that is done**, or does not exist, stays as it is, and the result is `false`.
    *
    * **In a race with the job's completion**, the first commit wins. If that is the completion, this returns `false`,
    * unless another job has taken the id. If it is the cancel, `run.complete` fails with `JobLost`, so its transaction
    * stores nothing. What the handler has already done is not undone.
    *
+   * - Errors: `InvalidInput` for the id of a schedule. Use `remove` for that.
    * - Conflicts: changes of the job.
    * - Cost: 2 to 4 reads, 4 writes.
    */
@@ -659,14 +682,14 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Removes a job or a schedule, and frees its id. Also removes the job that was added to follow it under the same id.
    * Returns whether there was a job, in the queue, in the inbox (`toSql`), or in the outbox of a partition.
    *
-   * **A waiting, delayed or blocked job** is gone at once. Its parents become dead, unless they have
+   * **A waiting, delayed or blocked job** is gone immediately. Its parents become dead, unless they have
    * `onChildFailure: "continue"`.
    *
    * **An active job** has its handler interrupted, as by `cancel`. The job stays active until the handler has ended,
    * and is gone then. A job that you add with its id meanwhile starts after that.
    *
-   * **A job that is done** is gone at once, with its result and its failures. **A schedule** ends, but the jobs that it
-   * has added stay.
+   * **A job that is done** is gone immediately, with its result and its failures. **A schedule** ends, but the jobs
+   * that it has added stay.
    *
    * **In a race with the job's completion**, the first commit wins. If that is the completion, this removes the
    * completed job, or returns `false` if the queue has not kept it. If it is the removal, `run.complete` fails with
@@ -677,11 +700,11 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly remove: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Gives a waiting, delayed or blocked job another time or priority. Returns `false`, and changes nothing, if the job
+   * Gives a waiting, delayed or blocked job a new time or priority. Returns `false`, and changes nothing, if the job
    * is active, is done or does not exist. The job keeps its value, its other options, its attempts and its checkpoint.
    * Its `startWithin` counts from the new time.
    *
-   * **A job that is due** keeps its place if the new time has come, too. Otherwise it leaves its group, and joins it
+   * **A job that is due** keeps its position if the new time has come, too. Otherwise it leaves its group, and joins it
    * again at that time. A job that waits for its next attempt still holds up its group.
    *
    * **In a race with a worker**, the first commit wins. So after `true`, the job does not start before its new time.
@@ -709,16 +732,16 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Starts a job again as soon as possible, and resets its attempts. Returns whether it did.
    *
-   * **A delayed job** stops waiting for its time or its backoff. So does a job that was put off and is still active.
+   * **A delayed job** stops waiting for its time or its backoff. So does a job that was postponed and is still active.
    *
    * **A completed, dead or cancelled job** runs again with the same value and options. Its result is dropped, and its
    * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending. Its parents wait for
    * it again, unless they have become ready or have completed.
    *
-   * **A checkpoint** stays, so the job goes on from there. A completed job has none, and begins anew.
+   * **A checkpoint** stays, so the job continues from there. A completed job has none, and starts from the beginning.
    *
-   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that
-   * does not exist. **A schedule** adds a job now, and keeps its next time.
+   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. The same applies to a job
+   * that does not exist. **A schedule** adds a job now, and keeps its next time.
    *
    * **In a race with the end of a run**, the first commit wins. If the job is still active, this returns `false`, and
    * causes no further run. To get one more run in any case, `add` a job with the same id.

@@ -1,8 +1,9 @@
 import * as Schema from "effect/Schema"
 
 /**
- * A job that you waited for has no result. It is `dead` or `cancelled`, or SQL has added it and its queue has `refused` it.
- * Or else it is `gone`: it never existed, was removed, or is done and was not kept. So a job that is gone may have completed.
+ * A job that you waited for has no result. It is `dead` or `cancelled`, or it was added from SQL and its queue
+ * `refused` it. Otherwise it is `gone`: it never existed, was removed, or is done and was not kept. So a job that is
+ * gone may have completed.
  */
 export class NoJobResult extends Schema.TaggedError<NoJobResult>()("NoJobResult", {
   message: Schema.String,

@@ -12,23 +12,27 @@ import type { JobOptions } from "./AddTypes.ts"
  */
 export type Overlap = typeof JobSchemas.Overlap.Type
 
+/** Options of `repeat`. Those of `JobOptions` apply to each job that the schedule adds. */
 export interface RepeatOptions extends JobOptions {
   /** The earliest time. An interval counts from here, so this is its first time. Default: 1970, in UTC. */
   readonly start?: DateTime.DateTime.Input | undefined
   /** The latest time. After its last time the schedule is removed. Default: none. */
   readonly end?: DateTime.DateTime.Input | undefined
-  /** Default: `skip`. */
+  /** What happens if the previous job is not done yet. Default: `skip`. */
   readonly overlap?: Overlap | undefined
 }
 
 /** A schedule for `declareSchedules`, with the arguments of `repeat`. */
 export interface DeclaredSchedule<out A> extends RepeatOptions {
+  /** Identifies the schedule in its queue. Must be unique in the set. */
   readonly id: string
+  /** When to add a job: a `Cron` or an interval. */
   readonly times: Cron.Cron | Duration.Input
+  /** The payload of each job. */
   readonly value: A
 }
 
-/** A schedule as others see it. Times are in milliseconds since 1970. */
+/** A schedule as `schedules` returns it. Times are in milliseconds since 1970. */
 export interface JobSchedule<out A> {
   readonly id: string
   /** The value that the schedule's jobs get. `None` only together with `unreadable`. */
@@ -37,10 +41,14 @@ export interface JobSchedule<out A> {
   readonly unreadable?: string | undefined
   /** Its `Cron`, or its interval in milliseconds. */
   readonly times: Cron.Cron | number
+  /** The `start` option, in milliseconds since 1970. */
   readonly startMillis: number | undefined
+  /** The `end` option, in milliseconds since 1970. */
   readonly endMillis: number | undefined
   readonly overlap: Overlap
+  /** The priority of its jobs. A lower number starts first. */
   readonly priority: number
+  /** When its next job is due, in milliseconds since 1970. */
   readonly nextMillis: number
   /** The id of its last job, which may be gone. */
   readonly lastJob: string | undefined

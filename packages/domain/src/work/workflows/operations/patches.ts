@@ -11,8 +11,11 @@ import { waitKinds } from "../stored/WaitNames.ts"
 
 /** What follows a new step. */
 export interface Next {
+  /** The names of activities. */
   readonly step?: string | ReadonlyArray<string> | undefined
+  /** The names of durable sleeps. */
   readonly sleep?: string | ReadonlyArray<string> | undefined
+  /** The names of signals (`DurableDeferred`). */
   readonly signal?: string | ReadonlyArray<string> | undefined
   /** The name of a `DurableDeferred.raceAll` or an `Activity.raceAll`. */
   readonly race?: string | ReadonlyArray<string> | undefined
