@@ -59,7 +59,7 @@ test("a run that is put off is not logged as a failure, unless that was undone",
     yield* Effect.flip(jobs.process((_, run) => Effect.andThen(run.postpone(0), Effect.fail("429"))))
     expect(log).toEqual([])
     yield* Effect.flip(jobs.process((_, run) => Tx.transact(Effect.andThen(run.postpone(0), Effect.fail("undone")))))
-    expect(log.filter((line) => line.includes("has failed"))).toHaveLength(1)
+    expect(log.filter((line) => line.includes(" failed"))).toHaveLength(1)
   }))
 
 test("callers that share an id get the result if one of them has asked to keep it", () =>
