@@ -52,6 +52,7 @@ import { topicKind } from "./collections/topic.ts"
 import { storedTuplesMember } from "./collections/tuples/stored.ts"
 import { coordinationMember } from "./collections/locks/coordination.ts"
 import { treeMember } from "./collections/locks/tree.ts"
+import { type PayloadInput, type PayloadOption, schemasOf } from "./protocol/calls/payloads.ts"
 
 export type { Declaration, Declarations } from "./collections/Kind.ts"
 
@@ -114,14 +115,16 @@ export interface OfMap extends OfValues {
 }
 
 export interface OfCalls extends InStore {
-  readonly payload: Schema.Struct.Fields
-  readonly success: Schema.Constraint & SchemaHint
+  readonly payload?: PayloadOption | undefined
+  readonly success?: (Schema.Constraint & SchemaHint) | undefined
   readonly error?: (Schema.Constraint & SchemaHint) | undefined
 }
 
 /** The type that the Schema in a field of the options decodes to. */
 type TypeAt<O, Field extends string, Default = never> =
   O extends Readonly<Record<Field, Schema.Constraint>> ? O[Field]["Type"] : Default
+
+type Input<O> = PayloadInput<O extends { readonly payload: infer P extends PayloadOption } ? P : Schema.Void>
 
 type Value<O> = TypeAt<O, "value">
 
@@ -313,19 +316,15 @@ export const election = (name: string, options: InStore = {}): Declaration<Coord
 export const query = <const O extends OfCalls>(
   name: string,
   options: O
-): Declaration<ServerQuery<Schema.Struct.Type<O["payload"]>, TypeAt<O, "success">, TypeAt<O, "error">, any>, O> =>
-  declaration(queryMember({ ...options, name, store: storeOf(options) }), options)
+): Declaration<ServerQuery<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error">, any>, O> =>
+  declaration(queryMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }), options)
 
 /** Declares a `ServerFunction`. The server adds `run` to the options. `retry` and `timeout` add their errors. */
-export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout">>(
+export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout"> = {}>(
   name: string,
-  options: O
+  // The cast is right, because `O` is `{}` without options.
+  options: O = {} as O
 ): Declaration<
-  ServerFunction<
-    Schema.Struct.Type<O["payload"]>,
-    TypeAt<O, "success">,
-    TypeAt<O, "error"> | Tx.RetryError<O> | Tx.TimeoutError<O>,
-    any
-  >,
+  ServerFunction<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error"> | Tx.RetryError<O> | Tx.TimeoutError<O>, any>,
   O
-> => declaration(functionMember({ ...options, name, store: storeOf(options) }), options)
+> => declaration(functionMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }), options)

@@ -50,6 +50,8 @@ type SignatureOf<H> =
 
 type Of<A extends Declarations, N extends keyof A> = SignatureOf<NonNullable<A[N]["~handle"]>>
 
+type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
+
 type Names<A extends Declarations, Kind> = { [N in keyof A]: Of<A, N>["kind"] extends Kind ? N : never }[keyof A]
 
 /**
@@ -98,7 +100,7 @@ export interface Atoms<A extends Declarations> {
    */
   readonly query: <N extends Names<A, "query">>(
     name: N,
-    payload: Of<A, N>["payload"]
+    ...payload: Arguments<Of<A, N>["payload"]>
   ) => Atom.Atom<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>>
   /**
    * Like `query`, for a query that is declared with `Paging`. A write to the atom loads one more page, and the result is
@@ -186,7 +188,7 @@ export const make = <const A extends Declarations>(
   )
   const connection = Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting")
   const atoms = {
-    query: (name: PropertyKey, payload: unknown) => queries(keyOf(name, payload)),
+    query: (name: PropertyKey, payload: unknown = {}) => queries(keyOf(name, payload)),
     pages: (name: PropertyKey, payload: unknown) => lists(keyOf(name, payload)),
     mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
     pendingMutations: Atom.withServerValue(view.openCalls, () => 0),

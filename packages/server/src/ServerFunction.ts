@@ -23,6 +23,7 @@ import type { Policy } from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { callSite, Definition } from "@weft/domain/internal/client"
 import { onlyOnOwnStore } from "./auth/ownStore.ts"
 import { visibleCaller } from "./auth/visibleCaller.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
@@ -32,6 +33,8 @@ import { asFunction } from "./serve/errors/advice.ts"
 import { bodyLimit } from "./serve/limits/bodyLimit.ts"
 import { sessionId } from "./serve/locks/sessionHandlers.ts"
 import { inPartition } from "./serve/partitions/partitionOf.ts"
+import { type PayloadInput, type PayloadOption, type PayloadType, schemasOf } from "./protocol/calls/payloads.ts"
+import { withPayload } from "./serve/calls/withPayload.ts"
 
 export { JobLease } from "./collections/jobs.ts"
 export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
@@ -60,8 +63,8 @@ type BoundErrors<Retry, Timeout> =
  * - Cost: 1 round trip for a client, and the transaction on the server.
  */
 export const make = <
-  const F extends Schema.Struct.Fields,
-  S extends Schema.Constraint,
+  const F extends PayloadOption = Schema.Void,
+  S extends Schema.Constraint = Schema.Void,
   ES extends Schema.Constraint = Schema.Never,
   R = never,
   Id = Store,
@@ -94,12 +97,14 @@ export const make = <
     readonly rememberKeysFor?: Duration.Input | undefined
   }
 ): ServerFunction<
-  Schema.Struct.Type<F>,
+  PayloadInput<F>,
   S["Type"],
   ES["Type"] | BoundErrors<Retry, Timeout>,
   Needs<R, Id, Set, Provided>
 > => {
   checkFeatures("ServerFunction.make", others, [])
+  const schemas = schemasOf(name, { payload, success })
+  const definition = Definition.ofFunction(name, callSite())
   const store: StoreKey<any> = given ?? Store
   const keyMillis = millisOption("rememberKeysFor", rememberKeysFor)
   const options: Tx.Options = {
@@ -109,10 +114,10 @@ export const make = <
     ...(timeout !== undefined && { timeout: millisOption(`The timeout of function ${JSON.stringify(name)}`, timeout) })
   }
   const limited = timeout === undefined ? bodyLimit(name, store) : identity
-  const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], any, any> =>
-    Tx.transactWith(limited(asFunction(() => run(input))), options)
-  return Object.assign(inPartition(name, { partition, store: given }, call), {
-    "~serverFunction": { name, store, payload, success, error, keyMillis, partition }
+  const call = (input: PayloadType<F>): Effect.Effect<S["Type"], any, any> =>
+    definition.around(Tx.transactWith(limited(asFunction(() => run(input))), options))
+  return Object.assign(withPayload(name, schemas.payload, inPartition(name, { partition, store: given }, call)), {
+    "~serverFunction": { name, store, ...schemas, error, keyMillis, partition }
   })
 }
 

@@ -9,14 +9,17 @@
  * The body may run several times, but its writes take effect once. Put side effects that can't be undone into
  * `onCommit`.
  */
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { dual } from "effect/Function"
 import type * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
 import type { RequestResolver } from "effect/RequestResolver"
+import { isSchedule } from "effect/Schedule"
 import * as Stream from "effect/Stream"
+import type { unassigned } from "effect/Types"
+import type { Hint } from "../backend/input/hints.ts"
 import type { KnownOptions } from "../backend/input/knownOptions.ts"
 import type { NoPromise } from "../backend/input/promises.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -43,6 +46,8 @@ import { InWorkflow } from "./context/inWorkflow.ts"
 import { outsideTransactions, withoutTransaction } from "./context/outsideTransactions.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./operations/withVersion.ts"
+import { callSite, Definition } from "./interop/Definition.ts"
+import { functionBody } from "./run/functionBody.ts"
 
 export type { Explanation } from "./explain/Explanation.ts"
 export type { StoreMismatch, Needs } from "./kernel/Needs.ts"
@@ -89,7 +94,7 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
 
 /**
  * Runs an effect as one transaction. It is atomic and strictly serializable, and no attempt ever reads an inconsistent
- * state. If the effect fails or is interrupted, nothing is written.
+ * state. If the effect fails or is interrupted, nothing is written. For options, use `transactWith`.
  *
  * A nested transaction commits with the one around it. If it fails and you handle the failure, only its own writes and
  * `onCommit` effects are dropped.
@@ -132,9 +137,19 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
  * ```
  */
-export const transact = <A, E, R>(
+export const transact: <A, E, R>(
   self: Effect.Effect<A, E, R> & NoPromise<A>
-): Effect.Effect<A, E | StoreError, Store | Needs<R, Store>> => run(self, Store, noOptions)
+) => Effect.Effect<A, E | StoreError, Store | Needs<R, Store>> = (self: AnyEffect, extra?: Options) => {
+  // In `Effect.fn(body, Tx.transact)`, `extra` is the first argument of a call, which may have a `timeout` or a `label`
+  // of its own. So only options that can't be data are refused.
+  if (extra && (isSchedule(extra.retry) || typeof extra.retry === "function" || Context.isKey(extra.store)))
+    throw new TypeError(
+      "Tx.transact takes no options. Use Tx.transactWith(body, options). Instead of Effect.fn(body, Tx.transact), use Tx.fn(name)(body)"
+    )
+  return run(self, Store, noOptions)
+}
+
+type AnyEffect = Effect.Effect<any, any, any>
 
 const noOptions = {}
 
@@ -313,30 +328,47 @@ export const live = <A, E, R, Id = Store>(
  * transform the effect of each call.
  */
 export interface Fn<O> {
-  <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>>(
-    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>
+  <Eff extends AnyEffect, A, Args extends Array<any>>(
+    body: (this: unassigned, ...args: Args) => Body<Eff, A>
   ): (...args: Args) => CallOf<O, Eff, A>
-  <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>, B>(
-    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>,
-    b: (call: CallOf<O, Eff, A>, ...args: Args) => B
-  ): (...args: Args) => B
-  <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>, B, C>(
-    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>,
-    b: (call: CallOf<O, Eff, A>, ...args: Args) => B,
-    c: (call: B, ...args: Args) => C
-  ): (...args: Args) => C
-  <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>, B, C, D>(
-    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>,
-    b: (call: CallOf<O, Eff, A>, ...args: Args) => B,
-    c: (call: B, ...args: Args) => C,
-    d: (call: C, ...args: Args) => D
-  ): (...args: Args) => D
+  <Self, Eff extends AnyEffect, A, Args extends Array<any>>(
+    body: (this: Self, ...args: Args) => Body<Eff, A>
+  ): (this: Self, ...args: Args) => CallOf<O, Eff, A>
+  <Self, Eff extends AnyEffect, A, Args extends Array<any>>(
+    options: { readonly self: Self },
+    body: (this: Self, ...args: Args) => Body<Eff, A>
+  ): (...args: Args) => CallOf<O, Eff, A>
+  <Eff extends AnyEffect, A, Args extends Array<any>, B, C = B, D = C, E = D, F = E, G = F, H = G, I = H>(
+    body: (this: unassigned, ...args: Args) => Body<Eff, A>,
+    ...changes: Changes<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
+  ): (...args: Args) => Last<I>
+  <Self, Eff extends AnyEffect, A, Args extends Array<any>, B, C = B, D = C, E = D, F = E, G = F, H = G, I = H>(
+    body: (this: Self, ...args: Args) => Body<Eff, A>,
+    ...changes: Changes<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
+  ): (this: Self, ...args: Args) => Last<I>
+  <Self, Eff extends AnyEffect, A, Args extends Array<any>, B, C = B, D = C, E = D, F = E, G = F, H = G, I = H>(
+    options: { readonly self: Self },
+    body: (this: Self, ...args: Args) => Body<Eff, A>,
+    ...changes: Changes<Args, CallOf<O, Eff, A>, B, C, D, E, F, G, H, I>
+  ): (...args: Args) => Last<I>
 }
-type CallOf<O, Eff, A> = Effect.Effect<
-  A,
-  EffE<Eff> | StoreError | RetryError<O> | TimeoutError<O>,
-  StoreOf<O> | Needs<EffR<Eff>, StoreOf<O>>
->
+type Body<Eff, A> = (Generator<Eff, A, never> | (Eff & Effect.Effect<A, any, any>)) & NoPromise<A>
+type Changes<Args extends Array<any>, A, B, C, D, E, F, G, H, I> = [
+  b: (call: A, ...args: Args) => B,
+  c?: (call: B, ...args: Args) => C,
+  d?: (call: C, ...args: Args) => D,
+  e?: (call: D, ...args: Args) => E,
+  f?: (call: E, ...args: Args) => F,
+  g?: (call: F, ...args: Args) => G,
+  h?: (call: G, ...args: Args) => H,
+  i?: (call: H, ...args: Args) => I
+]
+/** Like `NoInfer`, but it leaves no trace in the type that an editor shows. */
+type Last<T> = [T] extends [infer Result] ? Result : never
+/** The tuple makes an editor show `Effect<A, E, R>` instead of the name of this alias. */
+type CallOf<O, Eff, A> = [
+  Effect.Effect<A, EffE<Eff> | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<EffR<Eff>, StoreOf<O>>>
+][0]
 type EffE<Eff> = [Eff] extends [never] ? never : [Eff] extends [Effect.Effect<infer _A, infer E, infer _R>] ? E : never
 type EffR<Eff> = [Eff] extends [never] ? never : [Eff] extends [Effect.Effect<infer _A, infer _E, infer R>] ? R : never
 
@@ -345,7 +377,11 @@ export const fn: {
   /**
    * Makes a function that runs each call as one transaction. The name is also the label.
    *
-   * Functions after the body get the whole transaction: `Tx.fn("signUp")(body, Effect.retry({ times: 3 }))`.
+   * As with `Effect.fn`, the body is a generator function or returns an Effect, and `{ self }` before it binds `this`.
+   * The stack of a failure names the function, and the line that defines it.
+   *
+   * Functions after the body get the whole transaction:
+   * `Tx.fn("rename")(body, Effect.catchTag("KeyNotFound", () => Effect.void))`.
    *
    * - Errors: each call fails as `transactWith` does.
    * - Conflicts: as `transact`.
@@ -372,21 +408,25 @@ export const fn: {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  (name: string): Fn<{}>
+  (name: string & Hint<"Give the function a name: Tx.fn(name)(body)">): Fn<{}>
   <const O extends KnownOptions<Omit<Options, "label">, O>>(name: string, options: O): Fn<O>
 } = (name: string, options?: Omit<Options, "label">): Fn<any> => {
-  const all = { ...options, label: name, recordsError: true as const }
+  if (typeof name !== "string")
+    throw new TypeError('Tx.fn needs a name, which labels its transactions: Tx.fn("transfer")(function* () { ... })')
+  const definition = Definition.ofFunction(name, callSite())
+  const all = { ...options, label: name, definition, recordsError: true as const }
   const store = all.store ?? Store
-  return (
-    body: (...args: Array<any>) => Generator<any, any, never>,
-    ...changes: ReadonlyArray<(call: any, ...args: Array<any>) => any>
-  ) => {
-    const make = Effect.fnUntraced(body)
-    return (...args: Array<any>) => {
-      let call = run(make(...args), store, all)
+  return (first: any, ...changes: Array<any>) => {
+    const body = typeof first === "function" ? first : changes.shift().bind(first.self)
+    const make = functionBody(name, body)
+    const transactional = function (this: unknown, ...args: Array<any>): any {
+      let call: unknown = run(make.apply(this, args), store, all)
+      if (changes.length === 0) return call
       for (const change of changes) call = change(call, ...args)
-      return call
+      // A change such as `Effect.orDie` makes a new failure.
+      return Effect.isEffect(call) ? definition.around(call) : call
     }
+    return Object.defineProperty(transactional, "length", { value: body.length })
   }
 }
 

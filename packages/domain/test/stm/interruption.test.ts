@@ -110,7 +110,7 @@ const interruptAt = (at: number, options: { readonly sync: boolean; readonly han
         })
       })
       hanging = options.hangs
-      const fiber = yield* Effect.forkChild(Tx.transact(body))
+      const fiber = yield* Effect.forkChild(Tx.fn("victim")(() => body)())
       points.victim = fiber
       const exit = yield* Fiber.await(fiber)
       const unknown = Exit.isFailure(exit)

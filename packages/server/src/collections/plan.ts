@@ -2,7 +2,6 @@
  * Derives a *plan* from an API: its members, each with its table of operations, and the RPC group with
  * one RPC for each operation. Client and server make the same plan, so they agree on all tags and Schemas.
  */
-import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { JsonCodec } from "@weft/domain/internal"
@@ -18,6 +17,7 @@ import { liveMembers } from "./liveTable.ts"
 import { sessionMembers } from "./locks/sessionTable.ts"
 import { checkedPayload } from "./sentFields.ts"
 import { signatureMembers } from "./signatureTable.ts"
+import { structOf } from "../protocol/calls/payloads.ts"
 
 export interface Plan {
   readonly api: ApiIdentity
@@ -36,8 +36,7 @@ const commonFailures = failuresOf(undefined)
 /** `isOfApi`: the payload may have keys or values of the application. */
 const rpcOf = (tag: string, isOfApi: boolean, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
-    payload:
-      writes(mode) || isOfApi ? checkedPayload(payload, hasArguments) : JsonCodec.unambiguous(Schema.Struct(payload)),
+    payload: writes(mode) || isOfApi ? checkedPayload(payload, hasArguments) : JsonCodec.unambiguous(structOf(payload)),
     success: JsonCodec.unambiguous(wire(success)),
     error: error === undefined ? commonFailures : JsonCodec.unambiguous(failuresOf(error)),
     stream: mode === "feed"

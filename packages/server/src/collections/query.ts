@@ -22,9 +22,9 @@ import { valuePrefix } from "../protocol/live/liveFrames.ts"
 import { failuresOf, ServerDefect } from "../protocol/protocolError.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
-import { argumentFields } from "./sentFields.ts"
 import type { Declaration, ServerNeeds } from "./serverFunction.ts"
 import { compareCall } from "./signatureTable.ts"
+import { argumentsOf } from "../protocol/calls/payloads.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
 export interface Query<in P, out A, out E, out R> {
@@ -45,11 +45,11 @@ export interface RemoteQuery<in P, out A, out E> extends Query<P, A, E, Remote> 
 
 /** A query as the server has it, which runs directly on its store. */
 export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R> {
-  readonly "~serverQuery": Declaration & QueryBody<P, A, E>
+  readonly "~serverQuery": Declaration & QueryBody<any, A, E>
 }
 
 const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>, declaration: Declaration) => {
-  const args: Wire<P> = wire(Schema.Struct(argumentFields(declaration.payload)))
+  const args: Wire<P> = wire(argumentsOf(declaration.payload))
   const value: Wire<A> = wire(declaration.success)
   const error = declaration.error && wire<E>(declaration.error)
   return { call: rpc("read", { args }, value, (p) => h(p.args), { error }) }
@@ -65,8 +65,8 @@ const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCo
  * Returns a function that makes the `LiveQuery` of a payload: its key, its encoded payload, and how to decode a result.
  * The first character of a result's text tells a value from an error.
  */
-const liveQueriesOf = <P, A, E>({ api, tag }: Origin, { error, name, payload, store, success }: Declaration) => {
-  const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(argumentFields(payload))))
+const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store, success }: Declaration) => {
+  const encode = Schema.encodeUnknownExit(textCodec(argumentsOf(payload)))
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
   const cannotWait = () =>
@@ -85,7 +85,7 @@ const liveQueriesOf = <P, A, E>({ api, tag }: Origin, { error, name, payload, st
     if (Exit.isFailure(failure)) return unreadable(failure)
     return isServerDefect(failure.value) ? Exit.die(failure.value) : Exit.fail(failure.value)
   }
-  return (args: P): LiveQuery<A, E> => {
+  return (args: unknown = {}): LiveQuery<A, E> => {
     const encoded = encode(args)
     const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
     const refusal = Exit.isSuccess(encoded)
@@ -102,12 +102,12 @@ const liveQueriesOf = <P, A, E>({ api, tag }: Origin, { error, name, payload, st
 }
 
 const queryHandle = <P, A, E>(
-  { connection, send }: Stub<QueryTable<P, A, E>>,
+  { connection, send }: Stub<QueryTable<unknown, A, E>>,
   origin: Origin,
   declaration: Declaration
 ): RemoteQuery<P, A, E> => {
-  const liveQuery = liveQueriesOf<P, A, E>(origin, declaration)
-  return Object.assign((args: P) => send("call", { args }), {
+  const liveQuery = liveQueriesOf<A, E>(origin, declaration)
+  return Object.assign((args: unknown = {}) => send("call", { args }), {
     with: liveQuery,
     "~connection": connection,
     live: (args: P) =>
@@ -120,7 +120,7 @@ const queryHandle = <P, A, E>(
 
 export interface QueryKind extends KindTypes {
   readonly types: this["handle"] extends ServerQuery<infer P, infer A, infer E, infer R>
-    ? Types<QueryTable<P, A, E>, RemoteQuery<P, A, E>, ServerNeeds<R>>
+    ? Types<QueryTable<Exclude<P, void>, A, E>, RemoteQuery<P, A, E>, ServerNeeds<R>>
     : never
 }
 

@@ -12,6 +12,7 @@ import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isEncoded, UnencodablePayload } from "../client/calls/fixedPayload.ts"
 import { outdated } from "../protocol/calls/signatures.ts"
+import { argumentsOf, fieldsOf, type Payload } from "../protocol/calls/payloads.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
 const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
@@ -48,13 +49,6 @@ export const decodeNoticing = <A, R>(
   )
 
 /**
- * Returns the fields of a function's or query's payload. `Schema.Struct({})` lets any field pass unnoticed. So a
- * payload without fields gets one that no value has, and is then checked like other structs.
- */
-export const argumentFields = (fields: Schema.Struct.Fields): Schema.Struct.Fields =>
-  Object.keys(fields).length > 0 ? fields : { "": Schema.optionalKey(Schema.Never) }
-
-/**
  * A payload that does not fit its Schema is decoded to an empty object, its *stand-in*. This has the reason for each.
  */
 const misfits = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
@@ -74,8 +68,9 @@ const misfit = (why: string): object => {
  * `areArguments` says that the fields are the arguments of an application's function or query. Otherwise they are
  * Weft's own, and unknown fields at the top level are ignored, because they come from a newer version of Weft.
  */
-export const checkedPayload = (fields: Schema.Struct.Fields, areArguments: boolean): Schema.Codec<object, unknown> => {
-  const struct: Schema.Constraint = Schema.Struct(areArguments ? argumentFields(fields) : fields)
+export const checkedPayload = (declared: Payload, areArguments: boolean): Schema.Codec<object, unknown> => {
+  const fields = fieldsOf(declared)
+  const struct: Schema.Constraint = areArguments ? argumentsOf(declared) : Schema.Struct(fields)
   let made: Schema.Codec<object, Schema.Json> | undefined
   // The cast is right: a payload is a struct, and the types of a served API allow no services.
   const codec = () => (made ??= JsonCodec.of(struct) as Schema.Codec<object, Schema.Json>)

@@ -17,8 +17,14 @@ import type { Remote } from "../client/Remote.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
-import { argumentFields } from "./sentFields.ts"
 import { compareCall } from "./signatureTable.ts"
+import {
+  argumentsOf,
+  fieldsOf,
+  type Payload,
+  type PayloadOption,
+  type PayloadType
+} from "../protocol/calls/payloads.ts"
 
 type KeyOfUser = Effect.Effect<PartitionKey, StoreError>
 
@@ -39,7 +45,7 @@ export interface Partition<P, Set = any, Provided = any> {
 
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. `E`: errors that need no Schema. */
 export interface Options<
-  F extends Schema.Struct.Fields,
+  F extends PayloadOption,
   S extends Schema.Constraint,
   ES extends Schema.Constraint,
   R,
@@ -48,10 +54,10 @@ export interface Options<
   Set = never,
   Provided = never
 > {
-  /** The fields of the input. */
-  readonly payload: F
-  /** Schema of the result. For a live query, it also decides whether two results are the same. */
-  readonly success: S & SchemaHint
+  /** The input: its fields, a `Schema.Struct` or a `Schema.Class`. Default: none. */
+  readonly payload?: F | undefined
+  /** Schema of the result. For a live query, it also decides whether two results are the same. Default: `Void`. */
+  readonly success?: (S & SchemaHint) | undefined
   /** Schema of the errors of `run` besides `StoreError`. A call that fails has changed nothing. */
   readonly error?: ES | undefined
   /** The store of the transaction. Default: `Store`. */
@@ -60,10 +66,10 @@ export interface Options<
    * Runs the transaction in a partition, with the services of that partition's `layer`. Clients need not know of it. Such
    * calls keep no order among each other, unless they are mutations.
    */
-  readonly partition?: Partition<NoInfer<Schema.Struct.Type<F>>, Set, Provided> | undefined
+  readonly partition?: Partition<NoInfer<PayloadType<F>>, Set, Provided> | undefined
   /** The body of the transaction. It may run several times. `login.identity` and `Permissions.User` name the caller. */
   readonly run: (
-    payload: NoInfer<Schema.Struct.Type<F>>
+    payload: NoInfer<PayloadType<F>>
   ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"] | E> | StoreError, R>
 }
 
@@ -79,7 +85,7 @@ export type ServerNeeds<R> = [Extract<R, { readonly key: `@weft/Store/${string}`
 export interface Declaration {
   readonly name: string
   readonly store: StoreKey<any>
-  readonly payload: Schema.Struct.Fields
+  readonly payload: Payload
   readonly success: Schema.Constraint
   readonly error?: Schema.Constraint | undefined
 }
@@ -89,7 +95,7 @@ export interface ServerFunction<in out P, out A, out E, out R> {
   (payload: P): Effect.Effect<A, E | StoreError, R>
   readonly "~serverFunction": Declaration & {
     readonly keyMillis: number
-    readonly partition?: Partition<P> | undefined
+    readonly partition?: Partition<any> | undefined
   }
 }
 
@@ -128,8 +134,8 @@ type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Eff
 
 /** Makes the client's handle. `hasLease`: the payload has a `JobLease`, so the caller is the handler of a job. */
 const functionHandle =
-  <P, A, E>({ connection, send }: Stub<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
-  (args, { idempotencyKey } = {}) => {
+  <A, E>({ connection, send }: Stub<FunctionTable<unknown, A, E>>, hasLease: boolean): RemoteFunction<unknown, A, E> =>
+  (args = {}, { idempotencyKey } = {}) => {
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
     // The call is retried under overload. Otherwise the handler of the job would fail, and its work would be done
     // again. The retries can't go on for ever, because the handler ends with its lease.
@@ -138,7 +144,7 @@ const functionHandle =
 
 export interface FunctionKind extends KindTypes {
   readonly types: this["handle"] extends ServerFunction<infer P, infer A, infer E, infer R>
-    ? Types<FunctionTable<P, A, E>, RemoteFunction<P, A, E>, ServerNeeds<R>>
+    ? Types<FunctionTable<Exclude<P, void>, A, E>, RemoteFunction<P, A, E>, ServerNeeds<R>>
     : never
 }
 
@@ -148,8 +154,8 @@ type AnyFunction = ServerFunction<unknown, unknown, unknown, unknown>
  * Makes the member for a function. `local` is the real function. A client does not have it, and never runs the table.
  */
 export const functionMember = ({ error, name, payload, store, success }: Declaration, local?: AnyFunction): Member => {
-  const hasLease = Object.values(payload).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
-  const args = wire<unknown>(Schema.Struct(argumentFields(payload)))
+  const hasLease = Object.values(fieldsOf(payload)).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
+  const args = wire<unknown>(argumentsOf(payload))
   // The result needs no check here: the server checks it against `success` before the commit (`serve/conforming.ts`).
   const common = { success, error, mode: "write" } as const
   const table: Table = {

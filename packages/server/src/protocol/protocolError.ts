@@ -63,7 +63,7 @@ export const failuresOf = (error: Schema.Constraint | undefined) =>
   error === undefined ? undeclared : withDeclared(error)
 
 /** Returns the defect that came instead of a response, if any. */
-export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknown } | undefined => {
+export const defectOf = (cause: Cause.Cause<unknown>): Cause.Die | undefined => {
   const reason = cause.reasons.find(({ _tag }) => _tag === "Die")
   return reason?._tag === "Die" ? reason : undefined
 }

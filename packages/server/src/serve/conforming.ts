@@ -5,15 +5,18 @@
  * `effect/rpc` would notice the mismatch only when it encodes the response. By then a function has committed. The
  * server would log nothing, and the client would conclude that the server is of another release.
  */
+import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
+import { withFramesOf } from "@weft/domain/internal/client"
 import type { Member, Operation } from "../collections/Kind.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
 import { countFailure } from "./errors/countFailure.ts"
+import { catchWithCause } from "./errors/catchWithCause.ts"
 
 type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
@@ -45,11 +48,16 @@ export const conforming = ({ name, need, store }: Member, { error, mode, success
   if (need !== "function") return identity
   const checkResult = checkOf(success, (_, issue) => `its result does not fit its Schema: ${issue}`)
   const checkError = checkOf(failuresOf(error), describeError)
+  const failChecked = (error: unknown, cause: Cause.Cause<unknown>) =>
+    Effect.matchCauseEffect(checkError(error), {
+      onSuccess: () => Effect.failCause(cause),
+      onFailure: (mismatch) => Effect.failCause(withFramesOf(cause, mismatch))
+    })
   // A query's result is checked after its transaction has succeeded. So the reports of this process, which count failed
   // transactions, must be told of a mismatch.
   const checkAndCount = (value: unknown) =>
     Effect.tapCause(checkResult(value), (cause) => countFailure(store!, name, cause))
   // The mode "write" means a function. Its result is checked within its transaction, so a mismatch fails that
   // transaction, and is counted with it.
-  return (run) => Effect.tap(Effect.tapError(run, checkError), mode === "write" ? checkResult : checkAndCount)
+  return (run) => Effect.tap(catchWithCause(run, failChecked), mode === "write" ? checkResult : checkAndCount)
 }

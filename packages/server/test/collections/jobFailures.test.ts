@@ -29,7 +29,7 @@ function renderTemplate(): never {
 it("the failures of a client's handlers say why, and a client sees events and linked spans", () =>
   run(
     Effect.gen(function* () {
-      const served = StoreServer.layerWith(collections, { port: 0 })
+      const served = StoreServer.layerWith(collections, { port: 0, rawStore: true })
       const { address } = Context.get(
         yield* Layer.build(Layer.provide(served, Store.layer(MemoryBackend.layer()))),
         SocketServer

@@ -95,9 +95,20 @@ export class RunLoop<A, E, R> {
     const body = work === undefined ? this.runBody(attempt) : Effect.flatMap(work, () => this.runBody(attempt))
     return Effect.matchCauseEffect(body, {
       onSuccess: (value) =>
-        this.afterBody(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
-      onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
+        this.locatedRest(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
+      onFailure: (cause) => this.locatedRest(attempt, Exit.failCause(cause))
     })
+  }
+
+  /**
+   * Continues as `afterBody`, and makes a failure name the user's function. The rest of the first attempt includes all
+   * later ones. Wrapping the whole transaction instead would slow one in memory by a tenth.
+   */
+  private locatedRest(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+    const { number, options } = this.transaction
+    const rest = this.afterBody(attempt, exit)
+    const hasSucceeded = rest === exit && exit._tag === "Success"
+    return hasSucceeded || number > 1 ? rest : (options.definition?.around(rest) ?? rest)
   }
 
   private runBody(attempt: Attempt): Effect.Effect<A, E | StoreError, R> {

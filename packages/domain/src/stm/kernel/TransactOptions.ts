@@ -18,6 +18,8 @@ export interface TransactOptions {
   readonly label?: string | undefined
   readonly escalate?: boolean | undefined
   readonly readOnly?: boolean | undefined
+  /** Adds the user's function to the stack of a failure. The kernel does not know the class `Definition`. */
+  readonly definition?: Readonly<Record<"around" | "aroundUnmasked", Wrapper>> | undefined
   /** The label is Weft's own, not the user's. */
   readonly isOwn?: boolean | undefined
   /** Its span records its whole error, as that of an `Effect.fn` does. Other spans record only the error's type. */
@@ -36,6 +38,8 @@ export interface TransactOptions {
   /** Called before each operation, with the context of its fiber. An operation for which it returns a defect does not run. */
   readonly refuse?: (context: Context.Context<never>) => Effect.Effect<never> | undefined
 }
+
+type Wrapper = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 /** A version of the store that is held, and the store's time at that version. */
 export interface PastState {

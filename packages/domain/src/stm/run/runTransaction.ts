@@ -63,7 +63,8 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       // Without a tracer no span is made, because a span costs more than a transaction in memory.
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
       const withSpan: typeof withRedactedSpan = options.recordsError === true ? Effect.withSpan : withRedactedSpan
-      return withSpan(startLazily(self, engine, options), label, { attributes: { "weft.store": store.key } })
+      const spanOptions = { attributes: { "weft.store": store.key }, captureStackTrace: false }
+      return withSpan(startLazily(self, engine, options), label, spanOptions)
     }
     if (attempt.engine !== engine)
       return inOtherEngine(
@@ -74,7 +75,8 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
         engineIn(attempt),
         attempt
       )
-    return nestedTransaction(self, attempt, fiber, options)
+    const nested = nestedTransaction(self, attempt, fiber, options)
+    return options.definition?.aroundUnmasked(nested) ?? nested
   })
 
 const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: TransactOptions): AnyEffect =>
@@ -98,7 +100,14 @@ const runWithTimeLimit = (
     const interrupted = progress.transaction && engine.interruptedCommits.get(progress.transaction)
     return interrupted === undefined ? Effect.void : requeueInterrupted(engine, interrupted)
   })
-  return withTimeout(run, { timeout, label: options.label, progress, tally: tallyOf(engine, options), onAbandoned })
+  const limited = withTimeout(run, {
+    timeout,
+    label: options.label,
+    progress,
+    tally: tallyOf(engine, options),
+    onAbandoned
+  })
+  return options.definition?.around(limited) ?? limited
 }
 
 /**

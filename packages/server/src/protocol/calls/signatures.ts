@@ -8,6 +8,7 @@ import { murmur3 } from "@weft/domain/core/keys/murmur3"
 import { type Shape, toSend as shapeOf } from "@weft/domain/core/values/Shape"
 import { schemaMismatch } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { type Payload, structOf } from "./payloads.ts"
 
 /**
  * The name under which a server offers the call that compares the digests of signatures. No name in an API equals it.
@@ -33,7 +34,7 @@ export interface Signature {
 }
 
 interface Schemas {
-  readonly payload: Schema.Struct.Fields
+  readonly payload: Payload
   readonly success: Schema.Constraint
   readonly error?: Schema.Constraint | undefined
 }
@@ -43,7 +44,7 @@ export const signatureOf = (kind: Shapes["kind"], { error = Schema.Never, payloa
   let made: Signature | undefined
   return (): Signature => {
     if (made !== undefined) return made
-    const shapes = { kind, payload: shapeOf(Schema.Struct(payload)), success: shapeOf(success), error: shapeOf(error) }
+    const shapes = { kind, payload: shapeOf(structOf(payload)), success: shapeOf(success), error: shapeOf(error) }
     const text = JSON.stringify(shapes satisfies Shapes)
     return (made = { text, digest: murmur3(text) })
   }

@@ -8,6 +8,7 @@ import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { storeError, unavailable } from "@weft/domain/internal/errors"
+import { formatFrames } from "@weft/domain/internal/client"
 import { defectOf, ServerDefect } from "../../protocol/protocolError.ts"
 import { seesDefects } from "./visibility.ts"
 
@@ -30,23 +31,26 @@ const adviceFor = (defect: unknown): string =>
     : ""
 
 /** Logs a defect, and returns what the caller may know of it. */
-const report = (name: string, defect: unknown): Effect.Effect<string> =>
-  Effect.andThen(
-    Effect.logError(`${name} has a defect${adviceFor(defect)}`, Cause.die(defect)),
-    Effect.map(seesDefects, (sees) => {
-      const shown = sees ? defect : hidden
-      return `The server has failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`
-    })
-  )
+const report = Effect.fnUntraced(function* (name: string, died: Cause.Die) {
+  const cause = Cause.fromReasons([died])
+  yield* Effect.logError(`${name} has a defect${adviceFor(died.defect)}`, cause)
+  const sees = yield* seesDefects
+  const shown = sees ? died.defect : hidden
+  return {
+    what: `The server has failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`,
+    frames: sees ? formatFrames(cause) : ""
+  }
+})
 
 /** `commit`: the call may have made this commit before the defect. */
-const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> =>
-  Effect.flatMap(report(name, defect), (what) => Effect.fail(storeError(reasonOf(what, commit))))
+const failed = (name: string, died: Cause.Die, commit?: CommitId): Effect.Effect<never, StoreError> =>
+  Effect.flatMap(report(name, died), ({ what }) => Effect.fail(storeError(reasonOf(what, commit))))
 
-const failedAsDefect = (name: string, defect: unknown): Effect.Effect<never, ServerDefect> =>
+const failedAsDefect = (name: string, died: Cause.Die): Effect.Effect<never, ServerDefect> =>
   Effect.flatMap(
-    report(name, defect),
-    (what) => new ServerDefect({ message: `${what}. Nothing was changed. The log of the server has more` })
+    report(name, died),
+    ({ frames, what }) =>
+      new ServerDefect({ message: `${what}. Nothing was changed. The log of the server has more${frames}` })
   )
 
 /** `Closed` would tell a client to give up. But this server may start again, and another one may have the store. */
@@ -61,14 +65,15 @@ export const withoutDefects = <A, R>(
 ): Effect.Effect<A, StoreError, R> =>
   Effect.catchCause(call, (cause) => {
     const died = defectOf(cause)
-    return died === undefined
-      ? Effect.failCause(Cause.map(cause, closedAsUnavailable))
-      : failed(name, died.defect, commit)
+    return died === undefined ? Effect.failCause(Cause.map(cause, closedAsUnavailable)) : failed(name, died, commit)
   })
 
 /** For the calls of an application, which should see a bug as a bug. */
 export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E, R>) =>
-  Effect.catchDefect(call, (defect) => failedAsDefect(name, defect))
+  Effect.catchCause(call, (cause): Effect.Effect<never, E | ServerDefect> => {
+    const died = defectOf(cause)
+    return died === undefined ? Effect.failCause(cause) : failedAsDefect(name, died)
+  })
 
 /**
  * A function may interrupt itself, for example by joining an interrupted fiber. A page would take that for a shutdown, and
@@ -78,13 +83,13 @@ export const ownInterruptionAsDefect = <A, E, R>(call: Effect.Effect<A, E, R>): 
   Effect.catchCauseIf(call, Cause.hasInterruptsOnly, () => Effect.die(new Error("it has interrupted itself")))
 
 const catchingDefects =
-  <F>(fail: (name: string, defect: unknown) => Effect.Effect<never, F>) =>
+  <F>(fail: (name: string, died: Cause.Die) => Effect.Effect<never, F>) =>
   <A, E, R>(name: string, feed: Stream.Stream<A, E, R>): Stream.Stream<A, E | F | StoreError, R> =>
     Stream.catchCause(feed, (cause): Stream.Stream<never, E | F | StoreError> => {
       const died = defectOf(cause)
       return died === undefined
         ? Stream.failCause(Cause.map(cause, closedAsUnavailable))
-        : Stream.fromEffect(fail(name, died.defect))
+        : Stream.fromEffect(fail(name, died))
     })
 
 export const streamWithoutDefects = catchingDefects(failed)

@@ -2,6 +2,7 @@
  * Takes the details out of a `StoreError`, for a caller who may not see them (`visibility.ts`). That caller gets the
  * reason, its code and its outcome, and the server's log gets the message.
  */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import {
   commitUnknown,
@@ -18,6 +19,7 @@ import {
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { RetriesExhausted } from "@weft/domain/Tx"
+import { formatFrames } from "@weft/domain/internal/client"
 import { refusals } from "../../auth/refusals.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 import { type MaySee, unlessEndUser } from "./visibility.ts"
@@ -81,32 +83,32 @@ export const isAboutCollection = (error: unknown): boolean =>
   StoreError.is(error) && ["NotUnique", "Undecodable", "SchemaMismatch"].includes(error.reason._tag)
 
 /** Returns an error without its details, or the same error if it has none to hide. */
-type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
+type RedactErrors = <E>(error: E, cause?: Cause.Cause<unknown>) => Effect.Effect<E | StoreError>
 
 /**
- * Returns a function that redacts an error, and logs the original. Users can cause such errors at any rate, so it logs
- * only some of each reason.
+ * Returns a function that redacts an error, and logs the original with the frames of its cause. Users can cause such
+ * errors at any rate, so it logs only some of each reason.
  */
 export const redactErrors = (label: string): RedactErrors => {
   // Only the log has these details, so one failure must not hide the next.
   const refused = refusals({ maxCharacters: 2_000, maxMessages: 10 })
-  return (error) => {
+  return (error, cause = Cause.empty) => {
     // The cast is right, because the class stays the same.
     if (isRetriesExhausted(error)) return Effect.succeed(withoutKeys(error) as typeof error)
     if (!StoreError.is(error)) return Effect.succeed(error)
     const shown = hidden(label, error)
     if (shown === undefined) return Effect.succeed(error)
     const { _tag, message } = error.reason
-    return Effect.as(refused({ what: "call", reason: _tag, who: label, message }), shown)
+    return Effect.as(refused({ what: "call", reason: _tag, who: label, message: message + formatFrames(cause) }), shown)
   }
 }
 
 /** Returns a function that fails with an error, as the current caller may see it. */
 export const failForCaller = (label: string, maySee: MaySee = unlessEndUser) => {
   const redact = redactErrors(label)
-  return <E>(error: E): Effect.Effect<never, E | StoreError> =>
+  return <E>(error: E, cause?: Cause.Cause<unknown>): Effect.Effect<never, E | StoreError> =>
     Effect.flatMap(
       Effect.orElseSucceed(maySee(error), () => false),
-      (sees) => (sees ? Effect.fail(error) : Effect.flip(redact(error)))
+      (sees) => (sees ? Effect.fail(error) : Effect.flip(redact(error, cause)))
     )
 }

@@ -12,6 +12,7 @@ import { invalidInput, isStoreFailure, limitExceeded } from "@weft/domain/intern
 import { Store, type StoreShape } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { withFramesOf } from "@weft/domain/internal/client"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
 import type { Place, QueryBody } from "../../collections/Kind.ts"
 import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
@@ -24,6 +25,7 @@ import { failForCaller, redactErrors } from "../errors/redactErrors.ts"
 import type { MaySee } from "../errors/visibility.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
 import type { ResultText } from "./ResultText.ts"
+import type { Payload } from "../../protocol/calls/payloads.ts"
 
 /** How a run has ended. `None`: it would wait, by `Tx.retry`. */
 export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
@@ -52,7 +54,7 @@ export const failureText: (error: unknown) => Effect.Effect<ResultText> = encode
 )
 
 /** Memoized, so that the servers of all tenants share the codec of a payload. */
-const decoderOf = memoize((payload: Schema.Struct.Fields) =>
+const decoderOf = memoize((payload: Payload) =>
   Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(payload, true)))
 )
 
@@ -73,7 +75,7 @@ export class ServedQuery {
   private readonly decode: (json: string) => Effect.Effect<unknown, StoreError>
   private readonly failForCaller: ReturnType<typeof failForCaller>
   private readonly valueText: Encoder
-  private readonly errorText: (error: unknown) => Effect.Effect<ResultText>
+  private readonly errorText: (cause: Cause.Cause<unknown>) => Effect.Effect<ResultText>
 
   constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, maySee: MaySee) {
     this.label = `${tag}.live`
@@ -94,8 +96,9 @@ export class ServedQuery {
     this.valueText = encoderOf("result", valuePrefix, query.success)
     const errorText = encoderOf("error", errorPrefix, failuresOf(query.error))
     const redact = redactErrors(this.label)
-    this.errorText = Effect.fnUntraced(function* (error) {
-      const redacted = yield* redact(error)
+    this.errorText = Effect.fnUntraced(function* (cause) {
+      const error = Cause.squash(cause)
+      const redacted = yield* redact(error, cause)
       const text = yield* errorText(redacted)
       if (redacted !== error) text.details = { error, text: yield* errorText(closedAsUnavailable(error)) }
       return text
@@ -152,11 +155,14 @@ export class ServedQuery {
           onSome: (value) => this.valueText(value, earlier)
         })
       : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
-        ? this.errorText(Cause.squash(outcome.cause))
+        ? this.errorText(outcome.cause)
         : Effect.die(Cause.squash(outcome.cause))
     const count = (cause: Cause.Cause<unknown>) => countFailure(store, this.name, cause)
     const counted = Exit.isFailure(outcome)
-      ? Effect.andThen(count(outcome.cause), encoded)
+      ? Effect.andThen(
+          count(outcome.cause),
+          Effect.catchCause(encoded, (died) => Effect.failCause(withFramesOf(outcome.cause, died)))
+        )
       : Effect.onError(encoded, (cause) => count(cause))
     const refuse = (error: StoreError) => Effect.andThen(count(Cause.fail(error)), failureText(error))
     return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, counted), {

@@ -36,6 +36,7 @@ import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { type DJobs, JobLost, type Run } from "../types/JobTypes.ts"
 import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
+import { callSite, Definition } from "../../../stm/interop/Definition.ts"
 
 /**
  * The part of `Run` that a handler in a thread gets. The thread has no store. It sends each call to the worker's
@@ -245,8 +246,9 @@ const methodsOf = <C>(
 export const serve = <A, B, C, E, R, B2 extends B = B>(
   queue: DJobs<A, B, any, any, C>,
   run: (value: A, run: ThreadRun<never, C>) => Effect.Effect<B2, E, R> & NoPromise<B2>
-): Effect.Effect<void, WorkerError, R | WorkerRunner.WorkerRunnerPlatform> =>
-  Effect.gen(function* () {
+): Effect.Effect<void, WorkerError, R | WorkerRunner.WorkerRunnerPlatform> => {
+  const definition = Definition.ofHandler(queue.name, run, callSite())
+  return Effect.gen(function* () {
     const codecs = codecsOf(queue)
     const runner = yield* (yield* WorkerRunner.WorkerRunnerPlatform).start<FromThread, ToThread>()
     const replies = new Map<number, Deferred.Deferred<Reply>>()
@@ -284,7 +286,7 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
         return { _tag: "Succeeded", result: json } satisfies Ending
       })
       return Effect.flatMap(
-        Effect.catchCause(succeeded, (cause) => endingOf(codecs.error, cause)),
+        Effect.catchCause(definition.around(succeeded), (cause) => endingOf(codecs.error, cause)),
         (ending) => {
           hasEnded = true
           return runner.send(port, ending)
@@ -298,3 +300,4 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
       return undefined
     })
   })
+}

@@ -28,6 +28,7 @@ import type { RunObserver } from "./observeRun.ts"
 import { loggingItsEnd } from "./runWorker.ts"
 import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
+import type { Definition } from "../../../stm/interop/Definition.ts"
 
 /** Most jobs of one call. The active list has them all, and `counts` reads that list. */
 const maxBatchJobs = 1_000
@@ -108,6 +109,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   static readonly make = Effect.fnUntraced(
     function* <A, B, Run extends { readonly id: string }>(
       observer: RunObserver,
+      definition: Definition,
       handler: BatchHandler<A, B, Run, unknown, any>,
       { concurrency = 1, size, wait = 0 }: BatchOptions
     ) {
@@ -123,7 +125,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
       const observed: typeof handler = (jobs) =>
         observer.observeBatch(
           jobs.length,
-          Effect.suspend(() => withoutPromise("handler", handler(jobs)))
+          definition.around(Effect.suspend(() => withoutPromise("handler", handler(jobs))))
         )
       return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
     },

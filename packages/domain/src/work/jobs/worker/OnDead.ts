@@ -5,7 +5,7 @@
  *
  * One transaction runs `onDead` and removes the death. So `onDead` takes effect once, and needs no lease.
  */
-import type * as Cause from "effect/Cause"
+import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -23,6 +23,8 @@ import { despiteOutages } from "../../../stm/context/patiently.ts"
 import { transactWith } from "../../../stm/Tx.ts"
 import type { Death, OnDeadQueue } from "../stored/states/OnDeadQueue.ts"
 import { tracked } from "./LocalWork.ts"
+import type { Definition } from "../../../stm/interop/Definition.ts"
+import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 
 /** The option `onDead`. */
 export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<unknown, unknown, R>
@@ -82,16 +84,18 @@ export class OnDead<A> {
   private readonly base: Collection<A>
   private readonly queue: OnDeadQueue
   private readonly handler: DeathHandler<A, any>
+  private readonly definition: Definition
   /**
    * One mutex for each engine. Without it, concurrent calls of `process` would all run the handler for the same death,
    * and only one of them would commit.
    */
   private readonly mutexes = new WeakMap<object, Semaphore.Semaphore>()
 
-  constructor(base: Collection<A>, onDeadQueue: OnDeadQueue, handler: DeathHandler<A, any>) {
+  constructor(base: Collection<A>, onDeadQueue: OnDeadQueue, handler: DeathHandler<A, any>, definition: Definition) {
     this.base = base
     this.queue = onDeadQueue
     this.handler = handler
+    this.definition = definition
   }
 
   /** Handles some deaths that are due. Returns whether more may be. */
@@ -182,10 +186,15 @@ export class OnDead<A> {
     const body = Effect.flatMap(take, (found) =>
       found === undefined
         ? Effect.void
-        : Effect.orDie(withoutPromise("handler", this.handler(found.value, { ...death.job })))
+        : Effect.catchCauseIf(
+            withoutPromise("handler", this.handler(found.value, { ...death.job })),
+            Cause.hasFails,
+            (cause) => Effect.failCause(withFramesOf(cause, Cause.die(Cause.squash(cause))))
+          )
     )
     const options = { store: base.store, label: `${base.name}.onDead`, timeout: timeoutMillis }
-    return Effect.catchCause(transactWith(Effect.asVoid(body), options), (cause) => this.backOff(death, cause))
+    const handled = this.definition.around(transactWith(Effect.asVoid(body), options))
+    return Effect.catchCause(handled, (cause) => this.backOff(death, cause))
   }
 
   private backOff(death: Death, cause: Cause.Cause<unknown>): Effect.Effect<void, StoreError, any> {

@@ -34,6 +34,7 @@ import { type Entry, isTimer, labelOf, type Outcome } from "../stored/entries.ts
 import { now, together } from "../stored/Executions.ts"
 import { encodeExit } from "../stored/outcomes.ts"
 import { abortable, runInsideTransaction, type Transactor } from "./insideTransaction.ts"
+import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 
 type AnyActivity = Activity.Activity<any, any, any>
 
@@ -61,7 +62,7 @@ const refused = Symbol.for("@weft/domain/WeftWorkflow/refused")
 
 const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
   const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
-  return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
+  return run.abandon(withFramesOf(cause, Cause.fail(new Error(text, { cause: Cause.squash(cause) }))))
 }
 
 /**

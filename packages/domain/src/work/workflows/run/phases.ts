@@ -28,11 +28,14 @@ import { awaitedLabels, dueOf } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
+import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 
 /** The execution has failed, and waits until an operator resumes it. */
 export interface Halted extends Question, Repair {
   readonly _tag: "Halted"
   readonly error?: unknown
+  /** Has the frames of `error`. */
+  readonly cause?: Cause.Cause<unknown>
   readonly isInCompensation: boolean
 }
 
@@ -71,7 +74,7 @@ const haltedBy = (run: WorkflowRun, cause: Cause.Cause<unknown>, isInCompensatio
         ? "Its code has failed"
         : "Its code has failed. Later steps may have handled a failure, or undone earlier work. So a resume repeats a step only if you name it"
   const error = (Cause.hasDies(cause) && label !== undefined && run.defects.get(label)) || Cause.squash(cause)
-  return { ...haltedFor(text, isInCompensation), ...repair, error }
+  return { ...haltedFor(text, isInCompensation), ...repair, error, cause }
 }
 
 const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
@@ -138,7 +141,7 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   // An execution that was interrupted must end, instead of waiting for a resume or being retried.
   if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
   if (halts) return halted
-  if (escapes) return yield* Effect.die(Cause.squash(exit.cause))
+  if (escapes) return yield* Effect.failCause(withFramesOf(exit.cause, Cause.die(Cause.squash(exit.cause))))
   return Exit.failCause(Cause.fromReasons(exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason))))
 })
 

@@ -15,9 +15,14 @@ export type Ref = readonly [workflow: string, id: string]
 export const isSameRef = (a: Ref | undefined, b: Ref): boolean => a?.[0] === b[0] && a[1] === b[1]
 
 /** An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. */
-export type Outcome =
-  | { readonly value: Schema.Json }
-  | { readonly cause: ReadonlyArray<{ readonly error?: Schema.Json; readonly defect?: Schema.Json }> }
+export type Outcome = { readonly value: Schema.Json } | { readonly cause: ReadonlyArray<StoredReason> }
+
+export type StoredReason = {
+  readonly error?: Schema.Json
+  readonly defect?: Schema.Json
+  /** The steps and functions in which it has failed, innermost first. */
+  readonly frames?: ReadonlyArray<readonly [name: string, site: string | null]>
+}
 
 export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
 export type Ending = typeof Ending.Type

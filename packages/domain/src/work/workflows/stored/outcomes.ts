@@ -7,13 +7,15 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
+import { CurrentStackFrame, type StackFrame } from "effect/References"
 import { sharedByCopies } from "../../../backend/copies.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
 import { despiteErrors } from "../../../stm/context/patiently.ts"
 import { Store } from "../../../stm/store/Store.ts"
-import type { Outcome } from "./entries.ts"
+import type { Outcome, StoredReason } from "./entries.ts"
+import { frameOf, framesOf, withFrames } from "../../../stm/interop/stackFrames.ts"
 
 /** The Schemas of an activity, a `DurableDeferred` or a workflow. */
 export interface Schemas {
@@ -44,6 +46,24 @@ export const defects: Codec = jsonCodec(Schema.Defect())
 
 const encodeDefect = (defect: unknown) => Effect.map(Effect.orDie(defects.encode(defect)), (json) => ({ defect: json }))
 
+const encodeFrames = (reason: Cause.Reason<unknown>): StoredReason => {
+  const frames = reason._tag === "Interrupt" ? [] : framesOf(frameOf(reason))
+  return frames.length === 0 ? {} : { frames: frames.map(({ name, stack }) => [name, stack() ?? null]) }
+}
+
+/** Puts the stored frames before those of the reader. A step has had those of its workflow, so these are left out. */
+const restoreFrames = (
+  reason: Cause.Reason<unknown>,
+  { frames = [] }: StoredReason,
+  reader: StackFrame | undefined
+) => {
+  const known = framesOf(reader)
+  const inner = frames
+    .map(([name, site]) => ({ name, stack: () => site ?? undefined }))
+    .filter((frame) => !known.some(({ name, stack }) => name === frame.name && stack() === frame.stack()))
+  return inner.length === 0 ? reason : withFrames(reason, inner, reader)
+}
+
 /** An error that does not fit its Schema is stored as a defect. Dies if a value does not fit. */
 export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
   if (Exit.isSuccess(exit))
@@ -55,7 +75,9 @@ export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>):
       onFailure: () => encodeDefect(reason.error)
     })
   })
-  return Effect.map(reasons, (cause) => ({ cause }))
+  return Effect.map(reasons, (all) => ({
+    cause: exit.cause.reasons.map((reason, index) => ({ ...all[index], ...encodeFrames(reason) }))
+  }))
 }
 
 /**
@@ -81,7 +103,9 @@ export const decodeExit = (
     if ("defect" in reason) return Effect.map(decodeError(defects, reason.defect), Cause.makeDieReason)
     return Effect.succeed(Cause.makeInterruptReason())
   })
-  return Effect.map(reasons, (all) => Exit.failCause(Cause.fromReasons(all)))
+  return Effect.zipWith(reasons, CurrentStackFrame, (all, reader) =>
+    Exit.failCause(Cause.fromReasons(all.map((reason, index) => restoreFrames(reason, outcome.cause[index]!, reader))))
+  )
 }
 
 /** The reasons of a `StoreError` that follow from what the step itself has asked for. */

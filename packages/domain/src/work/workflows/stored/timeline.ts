@@ -62,7 +62,7 @@ export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: E
   // The cast is right, because the entries of steps, signals and results have an outcome.
   const outcome = json as Outcome
   if ("value" in outcome) return { outcome: "success", value: outcome.value ?? undefined }
-  const errors = outcome.cause.flatMap((reason) => Object.values(reason))
+  const errors = outcome.cause.flatMap(({ frames: _, ...reason }) => Object.values(reason))
   if (errors.length === 0) return { outcome: "interrupted" }
   const isDefect = outcome.cause.some((reason) => "defect" in reason)
   return { outcome: isDefect ? "defect" : "failure", value: errors.length === 1 ? errors[0]! : errors }

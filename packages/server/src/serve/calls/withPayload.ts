@@ -1,0 +1,23 @@
+/** Gives a direct call of a function or a query the payload that a server would have decoded. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { classOf, type Payload } from "../../protocol/calls/payloads.ts"
+
+export const withPayload = <A, E, R>(
+  name: string,
+  payload: Payload,
+  call: (input: any) => Effect.Effect<A, E, R>
+): ((given: unknown) => Effect.Effect<A, E | StoreError, R>) => {
+  const Class = classOf(payload)
+  if (Class === undefined) return (given = {}) => call(given)
+  return (given) =>
+    Effect.matchEffect(Class.makeEffect(given), {
+      onSuccess: call,
+      onFailure: (issue) =>
+        invalidInput(
+          `The payload of ${JSON.stringify(name)} is invalid, so it did not run: ${new Schema.SchemaError(issue).message}`
+        )
+    })
+}

@@ -1,0 +1,157 @@
+/** Functions and queries are declared like an `Rpc`, and their failures say where they are. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as Option from "effect/Option"
+import * as AtomRegistry from "effect/reactivity/AtomRegistry"
+import * as References from "effect/References"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import * as Stream from "effect/Stream"
+import { expect, it } from "vitest"
+import { DCounter, DJobs, DMap, Store, Tx } from "@weft/domain"
+import * as Api from "../../src/Api.ts"
+import * as Atoms from "../../src/Atoms.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { run } from "../support/served.ts"
+
+const Range = Schema.Struct({ from: Schema.BigInt, to: Schema.BigInt }).check(
+  Schema.makeFilter(({ from, to }) => from <= to || "it ends before it begins")
+)
+
+class Span extends Schema.Class<Span>("Span")(Range) {
+  get length() {
+    return Number(this.to - this.from)
+  }
+}
+
+const success = Schema.Number
+const declared = {
+  like: Api.fn("like"),
+  count: Api.query("count", { success }),
+  ofStruct: Api.fn("ofStruct", { payload: Range, success }),
+  ofClass: Api.fn("ofClass", { payload: Span, success }),
+  length: Api.query("length", { payload: Span, success })
+}
+
+const likes = DCounter.make("likes")
+const seats = DMap.make("seats", { key: Schema.Int, value: Schema.Int })
+const mistakes = { defect: Effect.die("bug"), undeclared: Effect.fail("oops"), hidden: seats.get(1.5) }
+const inner = Tx.fn("inner")(
+  ({ kind }: { readonly kind: keyof typeof mistakes }) => mistakes[kind] as Effect.Effect<void>
+)
+const kinds = Schema.Literals(["defect", "undeclared", "hidden"])
+
+const implemented = Api.implement(declared, {
+  like: ServerFunction.make("like", { run: () => Effect.as(likes.add(1), "ignored") }),
+  count: ServerQuery.make("count", { ...declared.count.options, run: () => likes.get }),
+  ofStruct: ServerFunction.make("ofStruct", {
+    payload: Range,
+    success,
+    run: ({ from, to }) => Effect.succeed(Number(to - from))
+  }),
+  ofClass: ServerFunction.make("ofClass", { ...declared.ofClass.options, run: (span) => Effect.succeed(span.length) }),
+  length: ServerQuery.make("length", { payload: Span, success, run: (span) => Effect.succeed(span.length) })
+})
+const api = {
+  ...implemented,
+  write: ServerFunction.make("write", { payload: { kind: kinds }, run: inner }),
+  read: ServerQuery.make("read", { payload: { kind: kinds }, run: inner }),
+  jobs: DJobs.make("jobs", { value: Schema.Int })
+}
+const remote = Collections.remote(api)
+
+const start = Effect.fnUntraced(function* (rawStore = false) {
+  const log: Array<string> = []
+  const logger = Logger.make(({ cause, message }) => log.push(`${String(message)} ${Cause.pretty(cause)}`))
+  const server = yield* StoreServer.layerWith(api, { port: 0, rawStore }).pipe(
+    Layer.provideMerge(Store.layerMemory),
+    Layer.provide([Logger.layer([logger]), Layer.succeed(References.MinimumLogLevel, "Warn")]),
+    Layer.build
+  )
+  const address = String(Context.get(server, SocketServer).address)
+  return { address, log, services: Context.merge(server, yield* Layer.build(Client.layer(api, `weft://${address}`))) }
+})
+
+const first = <A, E, R>(results: Stream.Stream<A, E, R>) => Effect.map(Stream.runHead(results), Option.getOrThrow)
+const stackOf = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(Effect.sandbox(self)), Cause.pretty)
+const range = { from: 1n, to: 4n }
+
+it("takes no payload, a struct or a class, from clients and directly", () =>
+  run(
+    Effect.gen(function* () {
+      const { services } = yield* start()
+      yield* Effect.gen(function* () {
+        for (const handles of [api, remote, Api.remote(declared)]) {
+          const before = yield* handles.count()
+          yield* handles.like()
+          yield* handles.like({})
+          expect(yield* first<number, unknown, any>(handles.count.live())).toBe(before + 2)
+          for (const span of [range, new Span(range)]) {
+            for (const call of [handles.ofStruct, handles.ofClass, handles.length]) expect(yield* call(span)).toBe(3)
+            expect(yield* first<number, unknown, any>(handles.length.live(span))).toBe(3)
+          }
+        }
+        expect(yield* remote.like(undefined, { idempotencyKey: "a" })).toBeUndefined()
+        for (const span of [range, new Span(range)])
+          expect(yield* remote.ofClass(span, { idempotencyKey: "b" })).toBe(3)
+        for (const call of [remote.ofStruct, remote.ofClass, remote.length, api.ofClass]) {
+          const { reason } = yield* Effect.flip<number, any, any>(call({ from: 2n, to: 1n }))
+          expect([reason._tag, reason.message]).toEqual(["InvalidInput", expect.stringContaining("ends before")])
+        }
+      }).pipe(Effect.provideContext(services as Context.Context<any>))
+    })
+  ))
+
+it("takes them from atoms", () =>
+  run(
+    Effect.gen(function* () {
+      const atoms = Atoms.make(declared, `ws://${(yield* start()).address}`)
+      const registry = Context.get(yield* Layer.build(AtomRegistry.layer), AtomRegistry.AtomRegistry)
+      yield* Effect.promise(() => registry.get(atoms.mutation("like").promise)())
+      expect(yield* AtomRegistry.getResult(registry, atoms.query("count"))).toBe(1)
+      expect(yield* AtomRegistry.getResult(registry, atoms.query("length", new Span(range)))).toBe(3)
+    })
+  ))
+
+it("refuses another payload where it is declared", () => {
+  for (const make of [ServerFunction.make, ServerQuery.make, Api.fn, Api.query] as Array<any>)
+    for (const payload of [Schema.String, { id: String }, null])
+      expect(() => make("f", { payload })).toThrow('The payload of "f" must be')
+})
+
+const located = /at inner \(definition\) \(.*likeRpcs\.test\.ts.*at (write|read) \(definition\) \(.*likeRpcs\.test\.ts/s
+
+it.each([false, true])("logs the frames of a failure. The caller may see defects: %s", (seesDefects) =>
+  run(
+    Effect.gen(function* () {
+      const { log, services } = yield* start(seesDefects)
+      yield* Effect.gen(function* () {
+        for (const kind of kinds.literals.filter((each) => !seesDefects || each !== "hidden")) {
+          const live = first(remote.read.live({ kind }))
+          for (const call of [
+            remote.write({ kind }),
+            remote.write({ kind }, { idempotencyKey: kind }),
+            remote.read({ kind }),
+            live
+          ]) {
+            const stack = yield* stackOf(call)
+            expect(log.splice(0).join("\n"), kind).toMatch(located)
+            // Clients share the run of a live query, so none gets its defect.
+            if (seesDefects && call !== live) expect(stack).toMatch(located)
+            else expect(stack).not.toMatch(/likeRpcs|inner/)
+          }
+        }
+        const id = yield* api.jobs.add(1)
+        yield* Effect.exit(api.jobs.process(() => Effect.die(new Error("bug"))))
+        expect(JSON.stringify(yield* remote.jobs.failures(id)).includes("likeRpcs")).toBe(seesDefects)
+      }).pipe(Effect.provideContext(services))
+    })
+  )
+)
