@@ -343,7 +343,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   private invalidTuple(tuple: unknown): StoreError {
-    const message = `This value is no tuple of space "${this.name}", and was not added: ${this.describe(tuple)}`
+    const message = `This value is not a tuple of space "${this.name}", and was not added: ${this.describe(tuple)}`
     return invalidInput(message)
   }
 

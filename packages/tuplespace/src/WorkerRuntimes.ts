@@ -41,7 +41,7 @@ export const threads = (url: URL, options?: Options): WorkerRuntime =>
     const thread = new WorkerThreads.Worker(url, { argv: [...(options?.argv ?? [])] })
     thread.on("message", listener.message)
     thread.on("error", (error) =>
-      listener.end({ _tag: "Died", message: `its thread ended by an error: ${String(error)}` })
+      listener.end({ _tag: "Died", message: `its thread ended with an error: ${String(error)}` })
     )
     thread.on("exit", (exitCode) =>
       listener.end({ _tag: "Died", message: `its thread ended with code ${exitCode}`, exitCode })

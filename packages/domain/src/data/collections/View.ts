@@ -94,9 +94,7 @@ export const current = <A>(view: View<A, unknown>): Effect.Effect<A, StoreError>
 /** The error for the readers of a view whose effect has failed, or has thrown an exception. */
 const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
   Option.getOrElse(Cause.findErrorOption(cause), () =>
-    invalidInput(
-      `The effect of a view has thrown ${String(Cause.squash(cause))}. The view is outdated until it succeeds`
-    )
+    invalidInput(`The effect of a view threw ${String(Cause.squash(cause))}. The view is outdated until it succeeds`)
   )
 
 /**
@@ -149,7 +147,7 @@ export const make = <A, R, Id = Store>(
         SubscriptionRef.set(ref, { value: computed.value, version: computed.version, error }),
         isStoreFailure(error)
           ? Effect.void
-          : Effect.logWarning(`A view is outdated, and stays so until it can read again. ${error.message}`)
+          : Effect.logWarning(`A view is outdated until it can read again. ${error.message}`)
       )
     }
     // The view retries after every failure, because any may be temporary. That includes a value that only a newer

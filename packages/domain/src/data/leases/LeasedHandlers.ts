@@ -322,7 +322,7 @@ export class LeasedHandlers<H extends LeasedItem> {
         return false
       if (engine.isClosing) {
         yield* Effect.logWarning(
-          `${this.provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. End all workers before the Layer of the store closes`
+          `${this.provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. Stop all workers before the Layer of the store closes`
         )
         return false
       }

@@ -188,7 +188,7 @@ export class KeyOf<K> {
 
   private invalid(why: string, prefix: Key): StoreError {
     return invalidInput(
-      `A key of ${this.label} does not fit its Schema: ${why}. Nothing was read or written`,
+      `A key of ${this.label} does not match its Schema: ${why}. Nothing was read or written`,
       inCollection(prefix)
     )
   }
@@ -245,7 +245,7 @@ const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown
     }
     if (Array.isArray(given) && encode !== undefined) {
       const exit = requireSynchronous(`the keys of ${label}`, encode(given))
-      if (Exit.isFailure(exit)) throw refuse(`it does not fit the first parts of their Schema: ${messageOf(exit)}`)
+      if (Exit.isFailure(exit)) throw refuse(`it does not match the first parts of their Schema: ${messageOf(exit)}`)
       // The cast is right: the type `Check` has ensured that each element encodes to a part.
       return exit.value as ReadonlyArray<Part>
     }

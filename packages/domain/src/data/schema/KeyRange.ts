@@ -107,7 +107,7 @@ export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefine
   }
   if ("equals" in range) {
     if (range.equals === undefined)
-      throw invalidInput(`\`equals\` is undefined, which is no key of ${key.label}. Nothing was read or written`)
+      throw invalidInput(`\`equals\` is undefined, which is not a key of ${key.label}. Nothing was read or written`)
     within(key.encode(items, range.equals))
   }
   if (range.prefix !== undefined) within(key.encodePrefix(items, range.prefix))

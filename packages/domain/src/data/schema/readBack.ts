@@ -51,7 +51,7 @@ const formatPart = (part: unknown): string => {
 /** Says what would be lost, and what to do. */
 export const formatDiff = ({ path, read, written }: RoundTripDiff): string => {
   const at = path.length === 0 ? "" : ` at ${path.map((key) => `[${Formatter.format(key)}]`).join("")}`
-  const example = written instanceof Date ? ", for example by `Schema.Date`" : ""
+  const example = written instanceof Date ? ", for example with `Schema.Date`" : ""
   return (
     `${formatPart(written)}${at} would read back as ${formatPart(read)}. Describe this part exactly${example}: ` +
     "`Schema.Unknown` keeps only JSON, and the members of a union need a tag or different stored types"

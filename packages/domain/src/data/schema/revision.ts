@@ -70,7 +70,7 @@ export const isSuccessor = (comparison: Comparison, verdicts: ReadonlyArray<Verd
 export const wasDropped = (name: string): StoreError =>
   schemaMismatch(
     `Collection ${JSON.stringify(name)} was dropped after this process opened it, or got another Schema while it was empty. Its name may belong to another one now. ` +
-      "Nothing was written. Stop this process, or start it again if it should use the new collection",
+      "Nothing was written. Stop this process, or restart it if it should use the new collection",
     { collection: name, code: "Dropped" }
   )
 
@@ -78,6 +78,6 @@ export const wasMigrated = (name: string, newVersion: string): StoreError =>
   mismatchOf(
     name,
     `Migrations.migrate has converted ${JSON.stringify(name)} from this process's Schema to another one, so this process must not write to it, or build one of its indexes. ` +
-      `Nothing was written. Deploy the release that has run migrate. To go back, give this release a migrationBack, run migrate with it and the option { ahead: true }, and start this process again. ` +
-      `If this is a later release that returns to an earlier Schema, add ${newVersion} to that Schema, and a migration unless the stored values fit it and mean the same. ${withoutValues(name)}`
+      `Nothing was written. Deploy the release that ran migrate. To go back, give this release a migrationBack, run migrate with it and the option { ahead: true }, and restart this process. ` +
+      `If this is a later release that returns to an earlier Schema, add ${newVersion} to that Schema, and a migration unless the stored values match it and mean the same. ${withoutValues(name)}`
   )

@@ -87,7 +87,7 @@ const runEach = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: strin
   }
   if (failure === undefined) return
   yield* Effect.logWarning(
-    `Session ${JSON.stringify(sid)} has ended, but a part of what it held can't be given back. All else was released. Weft tries again until the collection is repaired`,
+    `Session ${JSON.stringify(sid)} has ended, but part of what it held can't be released. Everything else was. Weft retries until the collection is repaired`,
     failure
   )
 })

@@ -75,6 +75,6 @@ export const leaseOf = (
     const message =
       millis > 0 && millis < Number.POSITIVE_INFINITY
         ? leaseProblem(millis, failoverMillis)
-        : `A lease must be longer than 0 and must end, not ${millis} ms. The session was not opened`
+        : `A lease must be positive and finite, not ${millis} ms. The session was not opened`
     return message === undefined ? Effect.succeed(millis) : Effect.fail(invalidInput(message))
   })

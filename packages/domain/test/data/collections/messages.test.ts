@@ -79,7 +79,7 @@ it.effect("a Schema that can't be stored gets the advice for its own fault", () 
   Effect.gen(function* () {
     const [texts, numbers] = [Schema.Array(text), Schema.Array(Schema.Int)]
     expect(() => mapOf(Schema.Union([texts, numbers]))).toThrow("For arrays, use one array of a union")
-    expect(() => mapOf(Schema.instanceOf(WeakMap))).toThrow(/toCodec\. Give each class of your own a codec/)
+    expect(() => mapOf(Schema.instanceOf(WeakMap))).toThrow(/toCodec\. Give each of your own classes a codec/)
 
     const mixed = mapOf(Schema.Array(Schema.Union([text, Schema.Int])))
     expect(yield* Effect.andThen(mixed.set("a", [1]), mixed.values())).toEqual([[1]])

@@ -158,7 +158,7 @@ describe("schemas of a collection", () => {
     })
     const error = await program(Effect.flip(codes.get("a")))
     expect(error.reason._tag).toBe("Undecodable")
-    expect(error.message).toContain("the migration returned a string, which does not fit: Expected")
+    expect(error.message).toContain("the migration returned a string, which is invalid: Expected")
   })
 
   it("reject another kind of collection and another key", async () => {

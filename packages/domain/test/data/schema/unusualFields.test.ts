@@ -93,7 +93,7 @@ it("skips the fast codec while a transformation returns effects, and then return
 it("normalizes a decimal also for the process that wrote it, but checks it as it was given", () => {
   const { read, write } = codecOf(Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale <= 2)))
   expect(read(write(BigDecimal.make(150n, 2))).scale).toBe(1)
-  expect(() => write(BigDecimal.make(1500n, 3))).toThrow("does not fit")
+  expect(() => write(BigDecimal.make(1500n, 3))).toThrow("does not match")
 })
 
 it("does not keep a large byte array twice", () => {
@@ -114,11 +114,11 @@ it("gives a missing field to all of its transformations", () => {
 
 it("runs the checks of a defaulted field and of a class", () => {
   const short = codecOf(plan.check(Schema.isMaxLength(3)))
-  expect(() => short.write("paid")).toThrow("does not fit")
+  expect(() => short.write("paid")).toThrow("does not match")
   expect(() => short.read(codecOf(plan).write("paid"))).toThrow("does not decode")
   class Account extends Schema.Class<Account>("Account")({ plan }) {}
   const paying = codecOf(Account.check(Schema.makeFilter((account) => account.plan === "paid")))
-  expect(() => paying.write(new Account({ plan: "free" }))).toThrow("does not fit")
+  expect(() => paying.write(new Account({ plan: "free" }))).toThrow("does not match")
 })
 
 it("keeps the declared order of the fields inside a delegated field", () => {

@@ -259,7 +259,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         [60, 560]
       )
       const [found] = yield* Migrations.check([after()], { resumeAt: cursors.slice(0, 1) })
-      assert.match(`${found?.severity} ${found?.message}`, /^error .*other keys for entry 530/)
+      assert.match(`${found?.severity} ${found?.message}`, /^error .*different keys for entry 530/)
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
       // A process needs no check to notice it, but does so only in the background.

@@ -57,7 +57,7 @@ export const runEndLaws: ReadonlyArray<Law> = [
         ["JobLost", "JobTimedOut"],
         Effect.die
       )
-      yield* expectRefusal(refused, "InvalidInput", /does not fit its Schema/)
+      yield* expectRefusal(refused, "InvalidInput", /does not match its Schema/)
       yield* jobs.process((_, run) => Effect.as(run.postpone("1 day"), 1.5))
       yield* jobs.process((_, run) => Effect.as(run.complete(1), 1.5))
       yield* expectStates(jobs, { refused: "dead", "put off": "delayed", completed: "completed" })

@@ -169,7 +169,7 @@ type StoredTuplesTable<T extends Tuple> = ReturnType<typeof storedTuplesTable<T>
 
 const leaseLost = (name: string): StoreError =>
   invalidInput(
-    `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
+    `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple was requeued, so its work may be done twice`
   )
 
 const doneUnknown = (name: string, id: CallId): StoreError =>

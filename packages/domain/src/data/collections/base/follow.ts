@@ -274,7 +274,7 @@ export const follow = <K, V>(
       )
       const { untilGap } = new Follower(base, key, { start, end }, engine)
       const afterGap = Effect.logWarning(
-        `follow of ${JSON.stringify(base.name)} has missed changes, because it was too slow or the store has begun a new epoch. It reads a new snapshot`
+        `follow of ${JSON.stringify(base.name)} missed changes, because it was too slow or the store started a new epoch. It is reading a new snapshot`
       )
       const restored = engine.outages.retryStream(untilGap, isRestoreNotComplete)
       return Stream.forever(Stream.concat(restored, Stream.fromEffectDrain(afterGap)))

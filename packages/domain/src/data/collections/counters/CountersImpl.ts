@@ -150,7 +150,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
       const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, lostSumMillis), Option.none))
       const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
       if (after !== undefined) return toCounter(after.value)!
-      const message = `The addition to ${formatEntry(count)} was committed, but its response was lost, and the store does not tell the sum. Don't add again. \`get\` returns the present number`
+      const message = `The addition to ${formatEntry(count)} was committed, but its response was lost, and the store does not report the sum. Don't add again. \`get\` returns the current value`
       return yield* undecodable(message, { key: format(count), code: "ResultOfWrite" })
     })
   }

@@ -97,5 +97,7 @@ export class BackgroundWork {
  */
 const withoutCommitId = (error: StoreError): StoreError =>
   error.reason._tag === "CommitUnknown"
-    ? unavailable("The store did not answer while an index was built. Nothing was written. Try again", { cause: error })
+    ? unavailable("The store did not respond while an index was being built. Nothing was written. Try again", {
+        cause: error
+      })
     : error

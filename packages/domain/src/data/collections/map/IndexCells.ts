@@ -597,10 +597,10 @@ export class IndexCells<K, V> {
   /** Returns the error for an entry whose stored index keys are not those of this process. */
   differsAt(entrySuffix: Key): StoreError {
     const next = (this.options.version ?? 1) + 1
-    const [what, code] = this.kind === "total" ? ["keys or another amount", "`of`, its `sum`"] : ["keys", "`of`"]
+    const [what, code] = this.kind === "total" ? ["keys or a different amount", "`of`, its `sum`"] : ["keys", "`of`"]
     return schemaMismatch(
-      `The ${this.label} has other ${what} for entry ${formatEntry(entrySuffix)} than this process computes, so its ${code}, a default or a migration has changed. Nothing was read or written. ` +
-        `Give the ${this.kind} \`version: ${next}\`, and it is built anew. If a release that was rolled back has built it, you can instead call DMap.dropUnusedIndexes with a release that lacks it. If no other release runs, Migrations.migrate mends it, too`,
+      `The ${this.label} has different ${what} for entry ${formatEntry(entrySuffix)} than this process computes, so its ${code}, a default or a migration has changed. Nothing was read or written. ` +
+        `Give the ${this.kind} \`version: ${next}\`, and it is rebuilt. If it was built by a release that was rolled back, you can instead call DMap.dropUnusedIndexes with a release that lacks it. If no other release runs, Migrations.migrate also fixes it`,
       { collection: this.base.name }
     )
   }

@@ -74,7 +74,7 @@ class Findings {
     for (const [key, sum] of this.sums) {
       if (Number.isSafeInteger(sum)) continue
       this.flaws.add(
-        `Reads of the ${this.index.label} fail, because its sum for ${formatEntry(key)} is no safe integer. Correct or remove entries of that key, or let \`sum\` use a larger unit and raise \`version\``
+        `Reads of the ${this.index.label} fail, because its sum for ${formatEntry(key)} is not a safe integer. Correct or remove entries of that key, or let \`sum\` use a larger unit and raise \`version\``
       )
     }
   }

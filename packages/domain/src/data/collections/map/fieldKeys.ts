@@ -129,7 +129,7 @@ const fieldOf = (value: AST, name: string, isFirst: boolean, label: string): Fie
   const path = name.split(".")
   const types = typesAt(value, path)
   if (types.length === 0)
-    throw new RangeError(`The ${label} names ${JSON.stringify(name)}, which is no field of the values`)
+    throw new RangeError(`The ${label} names ${JSON.stringify(name)}, which is not a field of the values`)
   const single = types.flatMap((type) => (isList(type) ? [...type.elements, ...type.rest].flatMap(presentOf) : [type]))
   // Several members of a union may have a field of the same type.
   const distinct = new Map(single.flatMap(widen).map((type) => [typeIdOf(type) || type, schemaOf(type)]))

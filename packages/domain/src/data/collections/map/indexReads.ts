@@ -212,7 +212,7 @@ const itemsOf = (matches: ReadonlyArray<Match>) => matches.map(({ item }) => ite
 
 const builtAnew = ({ label }: IndexCells<any, any>): StoreError =>
   unavailable(
-    `The ${label} was replaced by another build, so this stream can't go on. Nothing was written. Start it again`,
+    `The ${label} was replaced by another build, so this stream can't continue. Nothing was written. Start it again`,
     {
       code: "SnapshotLost"
     }

@@ -259,7 +259,7 @@ export class IndexUpkeep {
           if (replaced === maxReplacements) return yield* neverAgrees(index)
           const refusal = yield* indexes.operation((tx) => needsNewVersion(tx, indexes, index, declared))
           if (refusal !== undefined) return yield* refusal
-          yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
+          yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is being rebuilt`)
           yield* replace(indexes, declared, index, missing ?? [])
           again.push(declared)
         }
@@ -287,6 +287,6 @@ export class IndexUpkeep {
 const neverAgrees = ({ base, label }: IndexCells<any, any>): StoreError =>
   mismatchOf(
     base.name,
-    `The ${label} was built anew, and lacks entries again. Reads of it may miss them. ` +
+    `The ${label} was rebuilt, and lacks entries again. Reads of it may miss them. ` +
       "Its `of` must always return the same keys for an entry. Correct it, or stop the processes that have another one, and run Migrations.migrate again"
   )

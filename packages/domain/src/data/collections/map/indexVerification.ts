@@ -288,7 +288,7 @@ export const needsNewVersion = (
   if (field === undefined) return undefined
   return mismatchOf(
     base.name,
-    `The ${index.label} was built anew by a release with another default for ${JSON.stringify(field)}, so this process can't use it. It is unchanged. ` +
+    `The ${index.label} was rebuilt by a release with another default for ${JSON.stringify(field)}, so this process can't use it. It is unchanged. ` +
       `Give the ${index.kind} \`version: ${declared.definition.version + 1}\`, and each release has its own`
   )
 }

@@ -19,6 +19,6 @@ export const tooLongTogether = (length: number, max: number): string =>
 export const indexKeyTooLong = (label: string, cellKey: Key, length: number, max: number): StoreError =>
   limitExceeded(
     `The ${label} can't take ${formatEntry(cellKey)}: ${tooLongTogether(length, max)}. Nothing was written. ` +
-      "Shorten the indexed value, or declare the index by `key` and `of`, and return a hash or the beginning of that value",
+      "Shorten the indexed value, or declare the index with `key` and `of`, and return a hash or a prefix of that value",
     { limit: "keyBytes", max, actual: length, ...atKey(cellKey) }
   )

@@ -36,7 +36,7 @@ const decodeCursor = (cursor: string, { label, prefix }: PageSource): Position =
     return { key, isDown: text[0] === "<" }
   }
   throw invalidInput(
-    `This is not a cursor of the ${label}, or the index has changed since. Nothing was read. Begin again without a cursor`,
+    `This is not a cursor of the ${label}, or the index has changed since. Nothing was read. Start again without a cursor`,
     { code: "InvalidPage" }
   )
 }

@@ -270,7 +270,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     })
     if (end < 0) return items.length
     if (end >= min) return end
-    const message = `${min} items of queue ${JSON.stringify(this.name)} are too large for one take. Nothing was taken. Take fewer at once`
+    const message = `${min} items of queue ${JSON.stringify(this.name)} are too large for one take. Nothing was taken. Take fewer at a time`
     throw limitExceeded(message, { limit: "requestBytes", max, actual: bytes })
   }
 
@@ -292,8 +292,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       return inSmallSteps(max, (limit) => this.#takeSome("takeBetween", min, limit))
     return inSmallSteps(max, (limit) =>
       this.base.operation("takeBetween", (tx) => {
-        checkCount("The least number to take", min, 0)
-        checkCount("The greatest number to take", max, min)
+        checkCount("The minimum number to take", min, 0)
+        checkCount("The maximum number to take", max, min)
         return this.#takeValues(tx, min, Math.max(min, limit))
       })
     )

@@ -28,13 +28,13 @@ const placeOf = (what: string, nodes: ReadonlyArray<Key>): string => `${nodes.ma
 export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${nodes.length === 0 ? what : `lock on ${placeOf(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a right, or the store has moved or may have lost commits. Nothing that ran under it after that was committed. Take it again`
+      message: `The ${nodes.length === 0 ? what : `lock on ${placeOf(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Nothing that ran under it after that was committed. Take it again`
     })
   })
 
 export const notHeld = (what: string): Lock.LockError =>
   new Lock.LockError({
-    reason: new Lock.LockLost({ message: `The ${what} was released already. Take it again` })
+    reason: new Lock.LockLost({ message: `The ${what} was already released. Take it again` })
   })
 
 export const notCovered = (what: string, node: Key): StoreError =>
@@ -71,7 +71,7 @@ export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string)
 
 /** The time of a request has ended while the store was silent. The lock may be free. */
 export const unanswered = (what: string, timeoutMillis: number): Lock.LockError => {
-  const message = `The ${what} was not granted within ${timeoutMillis} ms, because the store did not answer. Nothing was taken`
+  const message = `The ${what} was not granted within ${timeoutMillis} ms, because the store did not respond. Nothing was taken`
   return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis, wasWaiting: false }) })
 }
 
@@ -156,4 +156,6 @@ export const otherParties = (barrier: string, theirs: number, ours: number): Sto
   )
 
 export const otherDefinition = (what: string, theirs: string, ours: string): StoreError =>
-  invalidInput(`The ${what} is in use as "${theirs}", not as "${ours}". Nothing was taken. Define it alike everywhere`)
+  invalidInput(
+    `The ${what} is in use as "${theirs}", not as "${ours}". Nothing was taken. Define it identically everywhere`
+  )

@@ -55,7 +55,7 @@ const fromJson = (json: Schema.Json): unknown => {
   if (name === "Uint8Array") return bytes!.decode(value)
   if (name === "number" && ["NaN", "Infinity", "-Infinity", "-0"].includes(value as string)) return Number(value)
   if (name === "literal" && typeof value === "object" && value !== null) return mapFields(value, fromJson)
-  throw new TypeError(`The type tag ${JSON.stringify(name)} is unknown, or does not fit its value`)
+  throw new TypeError(`The type tag ${JSON.stringify(name)} is unknown, or does not match its value`)
 }
 
 /**
