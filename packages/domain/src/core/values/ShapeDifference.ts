@@ -22,6 +22,11 @@ import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
 import { mayGetTypeTag, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
 
+const newRequiredField = "a new field must be optional or have a default, because stored values do not have it"
+
+/** Whether a line of `differences` reports a new field without a default. */
+export const isNewRequiredField = (difference: string): boolean => difference.endsWith(newRequiredField)
+
 /**
  * Returns the reasons why `next` can't read all values written under `old`, one line each with its path. Empty if every
  * value reads as the same value. Reports a difference whenever it can't prove that a change is safe.
@@ -232,8 +237,7 @@ class Comparison {
       if (Object.hasOwn(old.fields, name)) continue
       this.missing.add(field)
       const at = `${path}.${name}`
-      if (!field.optional)
-        this.report(at, "a new field must be optional or have a default, because stored values do not have it")
+      if (!field.optional) this.report(at, newRequiredField)
       else if (old.index.length > 0) this.report(at, "a field was added to a record, which may have a key of that name")
     }
     // Of several signatures, the first that fits a key decides its bytes.

@@ -111,6 +111,20 @@ describe("schemas of a collection", () => {
     })
   }
 
+  it("recommend a default if new fields are the only difference, and that fixes it", async () => {
+    const { program } = world()
+    await program(DMap.make("m", { key, value: V1 }).set("k", { name: "x" }))
+    const read = (fields: Record<string, Schema.Codec<unknown, unknown>>) =>
+      DMap.make("m", { key, value: Schema.Struct(fields) }).get("k")
+    const added = await program(reasonOf(read({ ...V1.fields, plan: Schema.String })))
+    expect(added.message).toContain("a default with `Schema.withDecodingDefaultKey`")
+    expect(added.message).not.toContain("Migrations.drop")
+    const renamed = await program(reasonOf(read(V3.fields)))
+    expect(renamed.message).not.toContain("withDecodingDefaultKey")
+    const plan = Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
+    expect(await program(read({ ...V1.fields, plan }))).toEqual(Option.some({ name: "x", plan: "free" }))
+  })
+
   it("are migrated: old values by their old Schema, and new ones not at all", async () => {
     const { program, schemas } = world()
     await program(DMap.make("m", { key, value: V1 }).set("a", { name: "Ada Lovelace" }))
