@@ -28,7 +28,7 @@ import { type SpaceLimits, limitsOf } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import { reportListening } from "@weft/domain/internal/client"
 
-/** Makes a space in this process. Every call makes a new space, even with the same name. A server can't offer it. */
+/** Creates a space in this process. Each call creates a new space, even with the same name. A server can't offer it. */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
   name: string,
   definition: Definition<TS, Ps> & (TS["Type"] extends ReadonlyArray<unknown> ? unknown : "A space holds tuples")

@@ -18,14 +18,15 @@ export type { Any, Is, Match, Template, Where } from "./core/Template.ts"
 
 /** A leased tuple. If the scope closes before `done`, the tuple goes back to its old position. */
 export interface Leased<A> {
+  /** The matching tuple, which other callers can't take while the lease lasts. */
   readonly tuple: A
-  /** How often the tuple was leased and returned before. Interruptions don't count. */
+  /** How many times the tuple was leased and returned before. Interruptions don't count. */
   readonly returns: number
   /**
    * Removes the tuple permanently. Call it when the work is done.
    *
-   * - Errors: `InvalidInput` if the lease is over and the tuple went back. `Unavailable` or `CommitUnknown` if the
-   *   store does not answer. Over RPC also `CommitUnknown` if the session ends during the call.
+   * - Errors: `InvalidInput` if the lease is over and the tuple was requeued. `Unavailable` or `CommitUnknown` if the
+   *   store does not respond. Over RPC also `CommitUnknown` if the session ends during the call.
    * - Conflicts: none with other takers.
    * - Cost: 1 commit.
    */
@@ -34,6 +35,7 @@ export interface Leased<A> {
 
 /** A take or read that waits for a tuple. */
 export interface Interest {
+  /** `true` for a take, `false` for a read. */
   readonly takes: boolean
   /** The template, with `any`, `is` and `where(name)` as text. */
   readonly template: ReadonlyArray<unknown>
@@ -42,8 +44,9 @@ export interface Interest {
 }
 
 /**
- * A new tuple, or a sign that the listener was too slow and missed some. `count` is how many tuples it missed in a local
- * space. In a store, it is how many versions of the store it missed, or 1 for a tuple that this process can't read.
+ * A new tuple, or a sign that the listener was too slow and missed some. `count` is how many tuples it missed in a
+ * local space. In a store, it is how many versions of the store it missed, or 1 for a tuple that this process can't
+ * read.
  */
 export type Notice<A> =
   | { readonly _tag: "Out"; readonly tuple: A }
@@ -55,10 +58,11 @@ export type Notice<A> =
  * Conflicts and costs are those of a space in a store. A local space has no conflicts and needs no round trip.
  *
  * - Errors: those of all collections. `Store` lists them, and explains conflicts and costs. A tuple or a template that
- *   does not fit the space is `InvalidInput`. A take, read or count fails with `Undecodable` if it meets a tuple that
- *   this process can't read, and that may match. `Migrations.removeUnreadable` removes such tuples.
+ *   does not match the space is `InvalidInput`. A take, read or count fails with `Undecodable` if it encounters a tuple
+ *   that this process can't read, and that may match. `Migrations.removeUnreadable` removes such tuples.
  */
 export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {
+  /** In a store, spaces with the same name share their tuples. Local spaces never do. */
   readonly name: string
   /** Adds a tuple. */
   readonly out: {
@@ -68,7 +72,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
      *
      * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
      * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
-     * - Cost: 1 commit, with 1 write for the tuple and 1 per index. Also 1 read the first time, in a transaction, or with `maxTuples`.
+     * - Cost: 1 commit, with 1 write for the tuple and 1 per index. Also 1 read the first time, in a transaction, or
+     *   with `maxTuples`.
      *
      * @example
      * ```ts run
@@ -98,7 +103,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    *
    * - Errors: `Overloaded` if more than `maxWaiters` wait.
    * - Conflicts: other takers of the same tuple.
-   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a few reads and a commit for a ticket, and no polling. A new tuple wakes one taker, which has it after 1 commit.
+   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a few reads and a commit for a ticket, and no
+   *   polling. A new tuple wakes one taker, which has it after 1 commit.
    *
    * @example
    * ```ts run
@@ -123,8 +129,9 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   readonly take: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<Match<T, P>, StoreError, R>
   /**
    * Returns the oldest match and leaves it in the space. Waits if there is none, and then sees every new tuple, even
-   * one that is taken at once.
+   * one that is taken immediately.
    *
+   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: takers of that tuple.
    * - Cost: reads the index entries and tuples that may match, up to the first match.
    *
@@ -150,6 +157,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Removes and returns the oldest match that no waiting taker is due to get, or `None`. Never waits.
    *
+   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: other takers of the same tuple. Without a match, new tuples that may match.
    * - Cost: as `take` if a match is there.
    */
@@ -159,6 +167,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Returns the oldest match and leaves it in the space, or returns `None`. Never waits.
    *
+   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: takers of that tuple. Without a match, new tuples that may match.
    * - Cost: reads the index entries and tuples that may match, up to the first match.
    */
@@ -178,6 +187,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Returns all current matches, oldest first, and leaves them in the space.
    *
+   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: outs and takes of tuples that may match.
    * - Cost: reads the index entries and tuples that may match.
    */
@@ -187,15 +197,17 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Returns the number of current matches.
    *
+   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: as `readAll`.
    * - Cost: as `readAll`.
    */
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
-   * Takes a tuple on a lease. If the scope closes without `done`, the tuple goes back. After `maxReturns` returns it
-   * becomes a dead letter. An interruption, as in an orderly stop, counts as no return. So put a time limit inside the
-   * scope, where it is a failure. It can't run inside a transaction.
+   * Takes a tuple on a lease. If the scope closes without `done`, the tuple is requeued. After `maxReturns` returns it
+   * becomes a dead letter. An interruption, as in a graceful shutdown, does not count as a return. So put a timeout
+   * inside the scope, where it is a failure. It can't run inside a transaction.
    *
+   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: as `take`.
    * - Cost: as `take`, a session for the process, and 1 commit to end the lease.
    */
@@ -237,13 +249,13 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Returns the waiting takes and reads, oldest first. In a store, these are the takes of all processes, and the reads
    * of this one.
    *
-   * - Conflicts: takers that begin or stop waiting.
+   * - Conflicts: takers that start or stop waiting.
    * - Cost: reads the ticket of each waiting taker.
    */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>, StoreError, R>
   /**
-   * Removes and returns the tuples that were leased and returned too often. If they are very many or large, these are
-   * the first of them. So call this until it returns none.
+   * Removes and returns the tuples that were leased and returned too often. If they are numerous or large, it returns
+   * only the first ones, so call this until it returns none.
    *
    * - Conflicts: other writers of dead letters.
    * - Cost: reads and deletes each dead letter that it returns.
@@ -255,19 +267,22 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
 export interface Definition<TS extends Schema.Constraint, Ps extends Predicates> {
   /** A `Schema.Tuple`, or a `Schema.Union` of tuples. */
   readonly tuple: TS & TupleHint
-  /** Predicates that templates can use by `where`. */
+  /** Predicates that templates can use with `where`. */
   readonly predicates?: Ps | undefined
-  /** How often a leased tuple may go back to the space before it becomes a dead letter. Default 5. */
+  /** How many times a leased tuple may go back to the space before it becomes a dead letter. Default: 5. */
   readonly maxReturns?: number | undefined
-  /** Takes and reads that may wait at once. The next one fails with `Overloaded`. Default 100,000. */
+  /**
+   * The maximum number of takes and reads that may wait concurrently. The next one fails with `Overloaded`. Default:
+   * 100,000.
+   */
   readonly maxWaiters?: number | undefined
   /**
-   * Tuples that fit into the space, including leased ones and dead letters. If it is full, `out` fails with
+   * The maximum number of tuples in the space, including leased ones and dead letters. If it is full, `out` fails with
    * `LimitExceeded`, even if a taker waits for the tuple. A returned tuple is never refused. Default: 10,000,000 in a
-   * local space, unbounded in a store. You can add, change or remove it while a space in a store is in use. Each process
-   * applies its own limit, and counts the tuples of all. A lower one removes no tuple.
+   * local space, unbounded in a store. You can add, change or remove it while a space in a store is in use. Each
+   * process applies its own limit, and counts the tuples of all. A lower one removes no tuple.
    */
   readonly maxTuples?: number | undefined
-  /** Notices to keep for a slow listener. Default 1,024. */
+  /** Notices to keep for a slow listener. Default: 1,024. */
   readonly listenerBuffer?: number | undefined
 }

@@ -25,7 +25,7 @@ export class WorkerDied extends Schema.TaggedError<WorkerDied>()("WorkerDied", {
 /** A worker failed with an error that it doesn't declare. */
 export class WorkerDefect extends Schema.TaggedError<WorkerDefect>()("WorkerDefect", {
   message: Schema.String,
-  /** Class name of the exception, or "" if it was no `Error`. */
+  /** Class name of the exception, or "" if it was not an `Error`. */
   errorClass: Schema.String,
   /** Stack trace. */
   trace: Schema.String
@@ -49,14 +49,22 @@ export type FailedTuple<E> = E extends { readonly _tag: infer Tag } ? readonly [
 
 /** A named program with an input. */
 export interface Worker<out Name extends string, in out In, out E, out R> {
+  /** Identifies the worker to its supervisor, and in failure tuples. */
   readonly name: Name
+  /** The Schema of the argument of `run`. */
   readonly input: Schema.Codec<In, any>
+  /** The Schema of the declared `errors`. */
   readonly error: Schema.Codec<E, any>
+  /** The worker's program. Its result is discarded. */
   readonly run: (input: In) => Effect.Effect<unknown, E, R>
 }
+/** A worker with any name, input, errors and services. */
 export type Any = Worker<string, any, any, any>
+/** Extracts a worker's input type. */
 export type InputOf<W> = W extends Worker<string, infer In, any, any> ? In : never
+/** Extracts a worker's declared errors. */
 export type ErrorOf<W> = W extends Worker<string, any, infer E, any> ? E : never
+/** Extracts the services that a worker requires. */
 export type ServicesOf<W> = W extends Worker<string, any, any, infer R> ? R : never
 
 /**
@@ -86,12 +94,14 @@ export const make = <
 
 /** The failure of a worker. */
 export interface Failure<out E> {
+  /** The name of the worker that failed. */
   readonly worker: string
+  /** A declared error, `WorkerDied` if its thread or process died, or `WorkerDefect` for anything else. */
   readonly error: E | WorkerDied | WorkerDefect
 }
 
 /**
- * Makes the Schema of failure tuples, for the definition of a space. It has one kind for each error class, including
+ * Creates the Schema of failure tuples, for the definition of a space. It has one kind for each error class, including
  * `WorkerDied` and `WorkerDefect`. `["failed", "ValueError", any, any]` matches one class, `["failed", any, any, any]`
  * all of them.
  */
@@ -106,7 +116,7 @@ export const failures = <const Errors extends ReadonlyArray<ErrorClass>>(
   return Schema.Union(tuples) as unknown as Schema.Codec<any, any>
 }
 
-/** Makes the tuple of a failure. */
+/** Creates the tuple of a failure. */
 export const toTuple = <E extends { readonly _tag: string }>({
   error,
   worker
@@ -120,6 +130,8 @@ export class Evaluator extends Context.Service<
   { readonly start: (worker: Any, input: unknown) => Effect.Effect<void, WorkerRefused> }
 >()("@weft/tuplespace/Worker/Evaluator") {}
 
-/** Starts another worker from within a worker. Ends when it has started. If it fails later, the space gets a tuple. */
+/**
+ * Starts another worker from within a worker. Returns once it has started. If it fails later, the space gets a tuple.
+ */
 export const start = <W extends Any>(worker: W, input: InputOf<W>): Effect.Effect<void, WorkerRefused, Evaluator> =>
   Effect.flatMap(Evaluator, (evaluator) => evaluator.start(worker, input))

@@ -1,6 +1,5 @@
 /**
- * Runs each worker of a tuple space in a thread or process of its own. The module at `url` must call
- * `WorkerHost.serve`.
+ * Runs each worker of a tuple space in its own thread or process. The module at `url` must call `WorkerHost.serve`.
  *
  * This uses Node's API directly, because Effect's worker platform doesn't report the signal that killed a process.
  */
@@ -16,10 +15,11 @@ import { type Ending, type Job } from "./workers/workerJobs.ts"
 import { ToSupervisor, type ToWorker } from "./workers/workerMessages.ts"
 import type { WorkerRuntime } from "./Workers.ts"
 
+/** Options of `threads` and `processes`. */
 export interface Options {
   /** `process.argv` of the module, from its third item. */
   readonly argv?: ReadonlyArray<string> | undefined
-  /** Time to end after a request to stop. Then the worker is killed. Default 5 seconds. */
+  /** How long a worker has to stop before it is killed. Default: 5 seconds. */
   readonly grace?: Duration.Input | undefined
 }
 
@@ -35,7 +35,7 @@ interface Listener {
   readonly end: (ending: Ending) => void
 }
 
-/** Runs each worker in a thread of its own. */
+/** Runs each worker in its own thread. */
 export const threads = (url: URL, options?: Options): WorkerRuntime =>
   makeRuntime(options, (listener) => {
     const thread = new WorkerThreads.Worker(url, { argv: [...(options?.argv ?? [])] })
@@ -49,7 +49,7 @@ export const threads = (url: URL, options?: Options): WorkerRuntime =>
     return { send: (message) => thread.postMessage(message), kill: () => void thread.terminate() }
   })
 
-/** Runs each worker in a process of its own. It shares this process's output. */
+/** Runs each worker in its own process. It shares this process's output. */
 export const processes = (url: URL, options?: Options): WorkerRuntime =>
   makeRuntime(options, (listener) => {
     const child = ChildProcess.fork(fileURLToPath(url), [...(options?.argv ?? [])])

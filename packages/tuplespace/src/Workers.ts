@@ -19,22 +19,26 @@ import { onlyOutside } from "@weft/domain/internal"
 export type { Ending, Job } from "./workers/workerJobs.ts"
 
 /**
- * Runs workers in some place, such as a thread. If `run` is interrupted, it stops the worker and waits until that has
- * ended.
+ * Runs workers in an execution environment, such as a thread. If `run` is interrupted, it stops the worker and waits
+ * until that has ended.
  */
 export interface WorkerRuntime<out R = never> {
+  /** Runs one worker to completion, and returns how it ended. */
   readonly run: (job: Job) => Effect.Effect<Ending, never, R>
 }
 
 /** Default number of workers that may run at once. */
 const defaultMaxWorkers = 1024
 
+/** Options of `Workers.make` and `Workers.makeIn`. */
 export interface Options<T, W extends Worker.Any> {
   /** All workers that may be started, including those that workers start. */
   readonly workers: ReadonlyArray<W>
-  /** Makes the tuple of a failure. Use `Worker.toTuple` if the space has `Worker.failures`. */
+  /** Creates the tuple of a failure. Use `Worker.toTuple` if the space has `Worker.failures`. */
   readonly failed: (failure: Worker.Failure<Worker.ErrorOf<W>>) => T
-  /** Workers that may run at once. The next one fails with `WorkerRefused`. Default 1,024. */
+  /**
+   * The maximum number of workers that may run concurrently. The next one fails with `WorkerRefused`. Default: 1,024.
+   */
   readonly maxWorkers?: number | undefined
 }
 
@@ -54,7 +58,7 @@ export interface Workers<in W extends Worker.Any> {
   readonly running: Effect.Effect<number>
 }
 
-/** Makes a supervisor that runs its workers as fibers of this process. */
+/** Creates a supervisor that runs its workers as fibers of this process. */
 export const make = <T extends ReadonlyArray<unknown>, R, const W extends Worker.Any>(
   space: TupleSpace<T, any, R>,
   options: Options<NoInfer<T>, W>
@@ -62,7 +66,7 @@ export const make = <T extends ReadonlyArray<unknown>, R, const W extends Worker
   // The caller provides the services of the workers.
   makeIn({ run: runJob } as WorkerRuntime<Exclude<Worker.ServicesOf<W>, Worker.Evaluator>>, space, options)
 
-/** Makes a supervisor that runs its workers elsewhere, such as in threads. */
+/** Creates a supervisor that runs its workers elsewhere, such as in threads. */
 export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Worker.Any, RP>(
   runtime: WorkerRuntime<RP>,
   space: TupleSpace<T, any, R>,

@@ -35,12 +35,15 @@ export class Where<out Name extends string> {
   }
 }
 
+/** A template field that matches any value, as in `["job", any]`. */
 export const any: Any = Object.freeze({ [anyTag]: true as const })
 /**
  * Whether a field is `any`. It tests the tag and not the identity, because each loaded copy of Weft has its own `any`.
  */
 export const isAny = (field: unknown): field is Any => typeof field === "object" && field !== null && anyTag in field
+/** Creates a template field that matches the values of a Schema, as in `["job", is(Schema.Int)]`. */
 export const is = <S extends Schema.Constraint>(schema: S): Is<S["Type"]> => new Is(Schema.is(schema), schema)
+/** Creates a template field that matches the values accepted by one of the space's `predicates`. */
 export const where = <const Name extends string>(predicate: Name): Where<Name> => new Where(predicate)
 
 /** Names of the predicates that accept a field of type `A`. */
@@ -78,6 +81,7 @@ export type Match<T, P> =
       : never
     : never
 
+/** Predicates by name, which templates refer to with `where`. */
 export type Predicates = Readonly<Record<string, (value: never) => boolean>>
 
 /** A compiled template. */

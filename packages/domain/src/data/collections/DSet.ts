@@ -1,10 +1,10 @@
 /**
  * `DSet`: a set in a store, ordered by element. An element can be whatever a map key can be, such as a string, a number
- * or a tuple of them. Two elements are equal if they encode equally.
+ * or a tuple of them. Two elements are equal if they encode identically.
  *
  * Conflicts: `add`, `remove` and `has` conflict only with transactions that add or remove the same element. Adding an
  * element that is there writes nothing. `size` conflicts with added and removed elements. Writers never conflict
- * because of the size. Cost: one cell of the store per element, and another one if it has a time to live.
+ * because of the size. Cost: one cell of the store per element, and another one if it has a TTL.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -38,13 +38,14 @@ export type { Range } from "../schema/KeyRange.ts"
 /**
  * A set in a store. Each method is a transaction, or joins the one that it runs in.
  *
- * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
- * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an
- * interrupted removal, so other callers may briefly find the entry missing, and their removal then has no effect.
+ * An interrupted write may or may not have happened. For a timeout, use `Tx.transactWith({ timeout })`, which reports
+ * the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an interrupted
+ * removal, so other callers may briefly find the entry missing, and their removal then has no effect.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
 export interface DSet<in out A, out R = Store> {
+  /** Identifies the collection in its store. Handles with the same name share their data. */
   readonly name: string
   /**
    * Returns whether the element is in the set, and has not expired.
@@ -56,8 +57,9 @@ export interface DSet<in out A, out R = Store> {
   /** Adds an element. */
   readonly add: {
     /**
-     * Adds an element. Returns whether it is new. With a time to live, an existing element gets a new expiry time.
+     * Adds an element. Returns whether it is new. With a TTL, an existing element gets a new expiry time.
      *
+     * - Errors: `InvalidInput` if a value does not match the Schema.
      * - Conflicts: writers of the element. Adding one that is there writes nothing, unless its expiry time changes.
      * - Cost: 1 read. For a new element also 1 write, and 1 addition to the size.
      */
@@ -68,6 +70,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Adds elements. Returns how many are new.
    *
+   * - Errors: `InvalidInput` if a value does not match the Schema.
    * - Conflicts: as `add`, for each element.
    * - Cost: as `add` for each element, with all reads in one round trip.
    */
@@ -89,6 +92,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns the elements in order.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers in the range, up to the last element returned.
    * - Cost: 1 range, with all its elements in memory.
    */
@@ -96,6 +100,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns the lowest element of the range, or the highest if `reverse` is set. Returns `None` if the range is empty.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers in the range, up to that element.
    * - Cost: 1 range of 1 element.
    */
@@ -103,6 +108,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Removes the element that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers in the range, up to that element.
    * - Cost: 1 range of 1 element, 1 write, 1 addition to the size.
    */
@@ -140,8 +146,9 @@ export interface DSet<in out A, out R = Store> {
    */
   readonly removeRange: (bounds: Bounds<A>) => Effect.Effect<number, StoreError, R>
   /**
-   * Deletes up to `limit` (256) expired elements and returns how many. You need not call it.
+   * Deletes up to `limit` (default: 256) expired elements and returns how many. You don't need to call it.
    *
+   * - Errors: `InvalidInput` for a negative or fractional `limit`.
    * - Conflicts: writers of the expired elements.
    * - Cost: 2 writes per element.
    */
@@ -162,20 +169,23 @@ export interface DSet<in out A, out R = Store> {
   readonly follow: (range?: Bounds<A>) => Stream.Stream<Changes.Followed<A, void>, StoreError, R>
 }
 
+/** Options of `DSet.make`. */
 export interface MakeOptions<S extends Schema.Constraint, Id> {
+  /** The Schema of the elements. It must be valid as the key of a map. */
   readonly value: S & Check<S>
+  /** The service key of the store that holds the data. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
   /**
-   * How long an element lives after it was added. Default: forever. A change applies to those that are added from then
-   * on. The others keep their expiry time, or stay without one.
+   * Time to live (TTL): how long an element lives after it was added. Default: forever. A change applies to those that
+   * are added from then on. The others keep their expiry time, or stay without one.
    */
   readonly timeToLive?: Duration.Input | undefined
-  /** Says in which of the `Partitions` an element lives, as for `DMap.make`. The function gets the element. */
+  /** Selects the partition of an element in `Partitions`, as for `DMap.make`. The function gets the element. */
   readonly partitionBy?: PartitionBy<S["Type"]> | undefined
 }
 
 /**
- * Makes a set called `name`. Nothing is read or written until its first operation.
+ * Creates a set called `name`. Nothing is read or written until its first operation.
  *
  * @example
  * ```ts run

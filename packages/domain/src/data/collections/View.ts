@@ -41,6 +41,7 @@ const defaultMaxAgeMillis = 10_000
 
 /** The value of a view and its version. */
 export interface Viewed<A> {
+  /** The latest result of the view's effect. */
   readonly value: A
   /** The version of the store that `value` was read at. */
   readonly version: Version
@@ -57,15 +58,15 @@ interface ComputedView<A> extends QueryResult<A> {
 }
 
 /**
- * A local copy that follows the store in which it was made, wherever it is used.
+ * A local copy that follows the store in which it was created, wherever it is used.
  *
- * - Errors: those of the effect that it was made of.
+ * - Errors: those of the effect that it was created from.
  */
 export interface View<in out A, out R = Store> {
   /** The latest known value, and all later ones. */
   readonly ref: SubscriptionRef.SubscriptionRef<Viewed<A>>
   /**
-   * Returns the value. Inside a transaction the commit validates it. Outside, this is a transaction of its own.
+   * Returns the value. Inside a transaction the commit validates it. Outside, this is its own transaction.
    *
    * - Conflicts: writers of what that effect reads.
    * - Cost: no read if the copy is current. Otherwise, or after a write in the same transaction, it runs that effect.
@@ -84,7 +85,7 @@ export interface View<in out A, out R = Store> {
  * Returns the latest known value from memory. The value was current at most `maxAge` ago.
  *
  * - Errors: the error of the view's effect, while that fails for a lasting reason, such as `Undecodable` or `Denied`.
- *   `Unavailable` if the store has not answered for `maxAge`, or the view can't keep up with its changes.
+ *   `Unavailable` if the store has not responded for `maxAge`, or the view can't keep up with its changes.
  * - Conflicts: none.
  * - Cost: no round trip. While the view is in use, it compares what it has read with the store twice in `maxAge`, in
  *   the background. After a longer pause, the first reader waits for that.
@@ -98,9 +99,9 @@ const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
   )
 
 /**
- * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
- * Fails with `InvalidInput` if `read` writes. If `read` fails later, the view logs a warning, tells its readers, and
- * tries again every second.
+ * Creates a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope
+ * closes. Fails with `InvalidInput` if `read` writes. If `read` fails later, the view logs a warning, tells its
+ * readers, and retries every second.
  *
  * - Conflicts: none, it only reads.
  * - Cost: runs `read` now, and again after each change of what it has read. For a large map, `follow` is cheaper.
@@ -108,8 +109,9 @@ const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
 export const make = <A, R, Id = Store>(
   read: Effect.Effect<A, StoreError, R>,
   options?: {
+    /** The service key of the store to read from. Default: `Store`. */
     readonly store?: StoreKey<Id> | undefined
-    /** How long ago the value of `View.current` may have been current. Default: 10 seconds. */
+    /** The maximum staleness of `View.current`. Default: 10 seconds. */
     readonly maxAge?: Duration.Input | undefined
   }
 ): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> => {

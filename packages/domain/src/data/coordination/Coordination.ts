@@ -36,18 +36,20 @@ export type {
   Term
 } from "./CoordinationTypes.ts"
 
+/** Options of `Coordination.make`. */
 export interface Options<Id = Store> {
-  /** Store to use. Take the store of the data that the locks protect. Default: `Store`. */
+  /** Store to use. Use the store of the data that the locks protect. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
   /**
-   * Requests that may wait at once, over all processes of the store. Counted for each lock with modes, and for all
-   * mutexes and read-write locks together. The next one fails with `Overloaded`. Default 100,000.
+   * The maximum number of requests that may wait concurrently, across all processes of the store. Counted for each lock
+   * with modes, and for all mutexes and read-write locks together. The next one fails with `Overloaded`. Default:
+   * 100,000.
    */
   readonly maxWaiters?: number | undefined
 }
 
 /**
- * Makes coordination tools in a store. All processes of the store share their names.
+ * Creates coordination primitives in a store. All processes of the store share their names.
  *
  * @example
  * ```ts run
@@ -99,11 +101,37 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
 /**
  * Returns who holds or waits for any semaphore or lock with modes. `Lock.names` has all other locks.
  *
- * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not respond or refuses.
  * - Conflicts: none with the locks, which it only reads.
  * - Cost: 1 read per request.
  */
 export const requests: Effect.Effect<ReadonlyArray<NamedStatus>, StoreError, Store> = requestsIn(Store)
 
-const { barrier, election, latch, modes, mutex, readWriteLock, semaphore } = make()
-export { barrier, election, latch, modes, mutex, readWriteLock, semaphore }
+const inDefaultStore = make()
+
+/** Creates a lock for one holder at a time, in the default `Store`. */
+export const mutex = inDefaultStore.mutex
+
+/** Creates a lock for many readers or one writer, in the default `Store`. */
+export const readWriteLock = inDefaultStore.readWriteLock
+
+/** Creates a semaphore in the default `Store`. Throws `RangeError` unless `permits` is a whole number of at least 1. */
+export const semaphore = inDefaultStore.semaphore
+
+/** Creates a lock from modes and their compatibility functions, in the default `Store`. */
+export const modes = inDefaultStore.modes
+
+/**
+ * Creates a latch in the default `Store`. Throws `RangeError` unless `count` is a whole number of at least 0. Unlike
+ * Effect's `Latch`, it counts down. To open and close it, use a `count` of 1 with `countDown` and `reset`.
+ */
+export const latch = inDefaultStore.latch
+
+/**
+ * Creates a cyclic barrier in the default `Store`. Throws `RangeError` unless `parties` is a whole number from 1 to
+ * 1,000.
+ */
+export const barrier = inDefaultStore.barrier
+
+/** Creates a leader election in the default `Store`. All processes that use this name compete for leadership. */
+export const election = inDefaultStore.election

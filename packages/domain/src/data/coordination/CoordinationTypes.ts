@@ -1,10 +1,10 @@
 /**
- * The types of the coordination tools: mutex, read-write lock, weighted semaphore, locks with custom modes, countdown
- * latch, cyclic barrier and leader election. `Coordination` makes them for the processes of a store.
+ * The types of the coordination primitives: mutex, read-write lock, weighted semaphore, locks with custom modes,
+ * countdown latch, cyclic barrier and leader election. `Coordination` makes them for the processes of a store.
  *
- * Each tool has a name. Two handles with the same name refer to the same tool. Waiters are served in order of arrival,
- * and an interrupted waiter leaves nothing behind. Whatever a process holds or waits for is released when
- * its session ends.
+ * Each primitive has a name. Two handles with the same name refer to the same primitive. Waiters are served in order of
+ * arrival, and an interrupted waiter leaves nothing behind. Whatever a process holds or waits for is released when its
+ * session ends.
  */
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
@@ -18,8 +18,11 @@ export type { Compatible, Holds } from "../../core/locks/ModeRules.ts"
 
 /** A lock for many readers or one writer. */
 export interface ReadWriteLock<out R = never> {
+  /** Identifies the primitive across all processes of the store. */
   readonly name: string
+  /** The shared lock. It excludes writers, but not other readers. */
   readonly read: AnyLock<R>
+  /** The exclusive lock. It excludes readers and other writers. */
   readonly write: AnyLock<R>
 }
 
@@ -32,6 +35,7 @@ export interface ReadWriteLock<out R = never> {
  * - Errors: those of `AnyLock`.
  */
 export interface Semaphore<out R = never> {
+  /** Identifies the primitive across all processes of the store. */
   readonly name: string
   /**
    * All permits, held or not. If another process declares another number, as during a rolling deploy, each request is
@@ -39,8 +43,10 @@ export interface Semaphore<out R = never> {
    */
   readonly permits: number
   /**
-   * Makes a lock that holds `weight` permits, 1 by default. Fails with `InvalidInput` if the weight is not a whole
+   * Creates a lock that holds `weight` permits, 1 by default. Fails with `InvalidInput` if the weight is not a whole
    * number from 1 to `permits`.
+   *
+   * Unlike `take` in Effect, it does not acquire the permits itself. For `withPermits(2)`, write `take(2).withLock`.
    */
   readonly take: (weight?: number, options?: RequestOptions) => AnyLock<R>
   /**
@@ -52,6 +58,7 @@ export interface Semaphore<out R = never> {
   readonly available: Effect.Effect<number, StoreError, R>
 }
 
+/** Options of a request for a lock with modes. */
 export interface ModeOptions extends RequestOptions {
   /** Weight of the request, for compatibility functions that count. A positive safe integer, 1 by default. */
   readonly weight?: number | undefined
@@ -59,9 +66,13 @@ export interface ModeOptions extends RequestOptions {
 
 /** A request that holds or waits for a lock with modes. */
 export interface ModeStatus<out M extends string = string> {
+  /** The requested mode. */
   readonly mode: M
+  /** The weight of the request. For a semaphore, this is its number of permits. */
   readonly weight: number
+  /** The request's `owner` option, or its default. */
   readonly owner: string
+  /** Whether the request has been granted or is still queued. */
   readonly state: "holds" | "waits"
   /** Position in the queue. Smaller is earlier. */
   readonly stamp: number
@@ -69,7 +80,9 @@ export interface ModeStatus<out M extends string = string> {
 
 /** A request for one of many locks. */
 export interface NamedStatus extends ModeStatus {
+  /** The kind of primitive that was requested. */
   readonly kind: "semaphore" | "lock with modes"
+  /** The name of the semaphore or lock. */
   readonly name: string
 }
 
@@ -81,10 +94,11 @@ export interface NamedStatus extends ModeStatus {
  * - Errors: those of `AnyLock`.
  */
 export interface ModeLock<in out M extends string, out R = never> {
+  /** Identifies the primitive across all processes of the store. */
   readonly name: string
   /**
-   * Makes a lock in one of the modes. Fails with `AlreadyHeld` if the caller holds this lock in a way that could never
-   * let the request through. If a compatibility function throws, only the request it was called for fails, with
+   * Creates a lock in one of the modes. Fails with `AlreadyHeld` if the caller holds this lock in a way that could
+   * never let the request through. If a compatibility function throws, only the request it was called for fails, with
    * `InvalidInput`.
    */
   readonly lock: (mode: M, options?: ModeOptions) => AnyLock<R>
@@ -100,14 +114,18 @@ export interface ModeLock<in out M extends string, out R = never> {
 /**
  * Opens after it was counted down to zero, and stays open.
  *
- * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ * Unlike Effect's `Latch`, it counts down. To open and close it, use a `count` of 1 with `countDown` and `reset`.
+ *
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not respond or
  *   refuses, and `InvalidInput` for a bad argument.
  */
 export interface Latch<out R = never> {
+  /** Identifies the primitive across all processes of the store. */
   readonly name: string
   /**
    * Counts down, by 1 by default. Counting below zero has no effect. It takes part in the current transaction.
    *
+   * - Errors: `InvalidInput` unless `by` is a positive whole number.
    * - Conflicts: none.
    * - Cost: 1 addition, and no read.
    */
@@ -128,7 +146,7 @@ export interface Latch<out R = never> {
   readonly await: Effect.Effect<void, StoreError, R>
   /**
    * Closes the latch again, with its full count. Waiters keep waiting. A waiter can miss an opening that a reset
-   * follows at once.
+   * follows immediately.
    *
    * - Conflicts: none.
    * - Cost: 1 write.
@@ -138,26 +156,28 @@ export interface Latch<out R = never> {
 
 /** One release of a barrier. */
 export interface Passage {
-  /** Number of the release, from 0. In a store, it may begin at 0 again after 40 days without a release. */
+  /** Number of the release, from 0. In a store, it may restart at 0 after 40 days without a release. */
   readonly generation: number
   /** Order of arrival, from 0. The last party has `parties - 1`. */
   readonly index: number
 }
 
 /**
- * Makes parties wait until all of them have arrived. Can be used again and again.
+ * Makes parties wait until all of them have arrived. It is reusable.
  *
- * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not respond or
  *   refuses, and `InvalidInput` for a bad argument. `await` fails with `LockLost` if the process loses its session, and
  *   with `InvalidInput` if others wait with another number of parties.
  */
 export interface Barrier<out R = never> {
+  /** Identifies the primitive across all processes of the store. */
   readonly name: string
   /** Must be the same in all processes. */
   readonly parties: number
   /**
    * Arrives and waits for the others. A party that is interrupted or dies before the last one arrives doesn't count.
    *
+   * - Errors: `LockLost` if the process loses its session. `InvalidInput` if others use a different number of parties.
    * - Conflicts: other arrivals.
    * - Cost: 1 commit to arrive, and 1 to continue. It reads the earlier arrivals.
    */
@@ -171,15 +191,15 @@ export interface Barrier<out R = never> {
   readonly waiting: Effect.Effect<number, StoreError, R>
 }
 
-/** The term of office of a leader. */
+/** A leader's term. */
 export interface Term {
   /**
-   * Number of the term. It never falls. Usually it is 1 more than that of the term before. It jumps by more after a
+   * Number of the term. It never decreases. Usually it is 1 more than that of the term before. It jumps by more after a
    * loss of commits, a move to another store, a time in which no process had a session, or 40 days without a new term.
    * So if it has grown by exactly 1, you have missed no term.
-   * commits, a move to another store, a time without any session, or 40 days without a new term.
    */
   readonly number: number
+  /** The `owner` of the leader's request. */
   readonly leader: string
   /** Fencing token, greater than that of every earlier term. Check it with a `FenceVerifier`. */
   readonly token: number
@@ -191,12 +211,14 @@ export interface Term {
  * - Errors: those of `AnyLock`.
  */
 export interface Election<out R = never> {
+  /** Identifies the primitive across all processes of the store. */
   readonly name: string
   /**
    * Waits to become the leader, runs the work, then resigns. Candidates lead in the order in which they asked.
-   * Transactions of the work check that it still leads, as under any lock. If it loses the lead, it is interrupted with
-   * `LockLost`. `owner` is the leader's name.
+   * Transactions of the work check that it still leads, as under any lock. If it loses leadership, it is interrupted
+   * with `LockLost`. `owner` is the leader's name.
    *
+   * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: waits for the leader and all earlier candidates.
    * - Cost: as `withLock`, and 1 commit per term.
    *
@@ -235,29 +257,33 @@ export interface Election<out R = never> {
   readonly terms: Stream.Stream<Option.Option<Term>, StoreError, R>
 }
 
-/** Makes coordination tools by name. */
+/** Creates coordination primitives by name. */
 export interface Coordination<out R = never> {
   /**
-   * Makes a lock for one holder at a time. A mutex and a read-write lock with the same name are the same lock. A
+   * Creates a lock for one holder at a time. A mutex and a read-write lock with the same name are the same lock. A
    * request that would close a cycle of waits fails with `Deadlock`.
    */
   readonly mutex: (name: string, options?: RequestOptions) => AnyLock<R>
-  /** Makes a lock for many readers or one writer. Requests are granted in the order of their arrival. */
+  /** Creates a lock for many readers or one writer. Requests are granted in the order of their arrival. */
   readonly readWriteLock: (name: string, options?: RequestOptions) => ReadWriteLock<R>
-  /** Makes a semaphore. Throws `RangeError` unless `permits` is a whole number of at least 1. */
+  /** Creates a semaphore. Throws `RangeError` unless `permits` is a whole number of at least 1. */
   readonly semaphore: (name: string, options: { readonly permits: number }) => Semaphore<R>
   /**
-   * Makes a lock from modes and their compatibility functions, such as
+   * Creates a lock from modes and their compatibility functions, such as
    * `{ read: (holds) => holds.count("write") === 0, ... }`.
    */
   readonly modes: <M extends string>(
     name: string,
     modes: { readonly [K in M]: Compatible<NoInfer<M>> }
   ) => ModeLock<M, R>
-  /** Makes a latch. Throws `RangeError` unless `count` is a whole number of at least 0. */
+  /**
+   * Creates a latch. Throws `RangeError` unless `count` is a whole number of at least 0.
+   *
+   * Unlike Effect's `Latch`, it counts down. To open and close it, use a `count` of 1 with `countDown` and `reset`.
+   */
   readonly latch: (name: string, options: { readonly count: number }) => Latch<R>
-  /** Makes a barrier. Throws `RangeError` unless `parties` is a whole number from 1 to 1,000. */
+  /** Creates a barrier. Throws `RangeError` unless `parties` is a whole number from 1 to 1,000. */
   readonly barrier: (name: string, options: { readonly parties: number }) => Barrier<R>
-  /** Makes an election. All processes that use this name compete for one lead. */
+  /** Creates an election. All processes that use this name compete for leadership. */
   readonly election: (name: string) => Election<R>
 }

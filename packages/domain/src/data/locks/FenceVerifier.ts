@@ -32,7 +32,7 @@ export interface FenceVerifier {
    * `LimitExceeded` if there are too many resources.
    *
    * - Conflicts: refuses a writer after a later writer or reader, and a reader after a later writer.
-   * - Cost: 1 look-up in a map.
+   * - Cost: 1 lookup in a map.
    */
   readonly admit: (resource: string, use: Use, token: number) => Effect.Effect<void, StaleToken | StoreError>
   /**
@@ -44,17 +44,18 @@ export interface FenceVerifier {
   readonly seen: Effect.Effect<ReadonlyMap<string, Maxima>>
 }
 
+/** Options of `FenceVerifier.make`. */
 export interface Options {
   /** State of an earlier verifier, from its `seen`. */
   readonly seen?: Iterable<readonly [resource: string, maxima: Maxima]> | undefined
   /**
-   * Resources to remember. The next new one is refused, since forgetting one would let stale tokens pass. Default
-   * 1,000,000.
+   * The maximum number of resources to remember. The next new one is refused, since forgetting one would let stale
+   * tokens pass. Default: 1,000,000.
    */
   readonly maxResources?: number | undefined
 }
 
-/** Makes a verifier for any number of named resources. A check costs one map look-up. */
+/** Creates a verifier for any number of named resources. A check costs one map lookup. */
 export const make = ({ maxResources = 1_000_000, seen }: Options = {}): FenceVerifier => {
   wholeOption("maxResources", maxResources)
   const maxima = new Map<string, Maxima>(seen)

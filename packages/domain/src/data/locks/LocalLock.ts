@@ -25,17 +25,20 @@ import { Trampoline } from "./internal/Trampoline.ts"
 import * as Lock from "./LockTree.ts"
 import { synchronousEncoder } from "../schema/synchronous.ts"
 
+/** Options of `LocalLock.make`. */
 export interface Options<P> {
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
   readonly path?: Lock.PathSchema<P> | undefined
-  /** Requests that may wait at once. The next one fails with `Overloaded`. Default 100,000. */
+  /**
+   * The maximum number of requests that may wait concurrently. The next one fails with `Overloaded`. Default: 100,000.
+   */
   readonly maxWaiters?: number | undefined
 }
 
 /** Size limit of the cache from path strings to node keys. */
 const maxCachedPaths = 4096
 
-/** Makes a tree of locks in this process. Every call makes a new tree, even with the same name. */
+/** Creates a tree of locks in this process. Each call creates a new tree, even with the same name. */
 export const make = <P = Lock.Path>(name: string, options: Options<P> = {}): Lock.Tree<P> =>
   new LocalTree(name, options)
 

@@ -24,13 +24,13 @@ export { make, names, type Options } from "./StoreLock.ts"
 /** The default tree, which `read` and `write` use. */
 const tree: LockModel.Tree<LockModel.Path, Store> = StoreLock.make("default")
 
-/** Makes a shared lock on paths of the default tree. */
+/** Creates a shared lock on paths of the default tree. */
 export const read = (
   ...paths: readonly [LockModel.Path, ...Array<LockModel.Path>]
 ): LockModel.Lock<LockModel.Path, Store> => tree.read(...paths)
 
 /**
- * Makes an exclusive lock on paths of the default tree.
+ * Creates an exclusive lock on paths of the default tree.
  *
  * @example
  * ```ts run
@@ -55,7 +55,7 @@ export const write = (
   ...paths: readonly [LockModel.Path, ...Array<LockModel.Path>]
 ): LockModel.Lock<LockModel.Path, Store> => tree.write(...paths)
 
-/** Makes a lock on several paths of the default tree, shared or exclusive, which are all locked at once. */
+/** Creates a lock on several paths of the default tree, shared or exclusive, which are all locked atomically. */
 export const request = (
   claims: LockModel.Claims<LockModel.Path>,
   options?: LockModel.RequestOptions

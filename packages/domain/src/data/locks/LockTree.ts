@@ -23,7 +23,7 @@ import { typeId } from "../../core/typeId.ts"
 export class LockLost extends Schema.TaggedError<LockLost>()("LockLost", { message: Schema.String }) {}
 
 /**
- * The request would have waited for ever. `cycle` lists the owners, each waiting for the next. The request got no lock.
+ * The request would have waited forever. `cycle` lists the owners, each waiting for the next. The request got no lock.
  */
 export class Deadlock extends Schema.TaggedError<Deadlock>()("Deadlock", {
   message: Schema.String,
@@ -42,16 +42,16 @@ export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout"
   timeoutMillis: Schema.Number,
   /**
    * Whether the request was waiting for other holders when its time ran out. Reports count that as an expected error.
-   * If `false`, the store did not answer in time, which reports count as a fault.
+   * If `false`, the store did not respond in time, which reports count as a fault.
    */
   wasWaiting: Schema.Boolean
 }) {}
 
-/** Any failure of a lock. Catch one reason by `Effect.catchReason("LockError", "Deadlock", ...)`. */
+/** Any failure of a lock. Catch one reason with `Effect.catchReason("LockError", "Deadlock", ...)`. */
 export class LockError extends Schema.TaggedError<LockError>()("LockError", {
   reason: Schema.Union([LockLost, Deadlock, AlreadyHeld, LockTimeout])
 }) {
-  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
   static readonly is = typeId(this, "LockError")
   override get message(): string {
     return `${this.reason._tag}: ${this.reason.message}`
@@ -95,6 +95,7 @@ export interface Held<in P = Path, out R = never> extends Hold<R> {
    * Extends the lock. Waits for conflicting locks that are already held, but goes ahead of requests that are still
    * waiting. If two holders upgrade the same path, the second fails with `Deadlock`.
    *
+   * - Errors: `LockError` (`LockLost`, `Deadlock`). `InvalidInput` for an invalid path.
    * - Conflicts: holders of locks that exclude the new claims.
    * - Cost: 2 commits.
    */
@@ -102,22 +103,26 @@ export interface Held<in P = Path, out R = never> extends Hold<R> {
   /**
    * Reduces the lock to these paths. They must be covered by what is held.
    *
-   * - Conflicts: none. Requests that waited for the released paths go on.
+   * - Errors: `LockError` (`LockLost`). `InvalidInput` if the claims exceed what is held.
+   * - Conflicts: none. Requests that waited for the released paths continue.
    * - Cost: 1 commit.
    */
   readonly downgrade: (claims: Claims<P>) => Effect.Effect<void, LockError | StoreError, R>
 }
 
-/** Paths to lock, shared (`read`) or exclusive (`write`). All are locked at once. They may overlap. */
+/** Paths to lock, shared (`read`) or exclusive (`write`). All are locked atomically. They may overlap. */
 export interface Claims<out P = Path> {
+  /** Paths to lock in shared mode. */
   readonly read?: ReadonlyArray<P>
+  /** Paths to lock in exclusive mode. */
   readonly write?: ReadonlyArray<P>
 }
 
+/** Options of a lock request. */
 export interface RequestOptions {
   /**
-   * How long to wait, from the call on. Without it, the request waits until the lock is free. A store that does not
-   * answer adds up to `commitGracePeriod`.
+   * How long to wait, measured from the call. Without it, the request waits until the lock is free. A store that does
+   * not respond adds up to `commitGracePeriod`.
    */
   readonly timeout?: Duration.Input | undefined
   /** Name to show in `status` and in errors. Default: the fiber's number. */
@@ -130,7 +135,7 @@ export interface RequestOptions {
  * Costs are those in a store. A lock of `LocalLock` needs no round trip.
  *
  * - Errors: `LockError`, with the reasons `LockLost`, `Deadlock`, `AlreadyHeld`, and `LockTimeout` if the request has a
- *   `timeout`. `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   `timeout`. `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not respond or
  *   refuses, and `InvalidInput` for a bad argument. `Overloaded` if more than `maxWaiters` requests wait.
  */
 export interface AnyLock<out R = never> {
@@ -140,10 +145,11 @@ export interface AnyLock<out R = never> {
    * a lock of its own caller fails with `AlreadyHeld`. Fibers that were forked under a lock count as the same caller.
    * Returns the result of the work.
    *
-   * Transactions of the lock's own `Store` can't commit once the lock is lost. For a client's lock, that holds for calls
-   * over its connection. A write through another `Store` or client can still commit, even on the same data. Protect it
-   * with the `token` of `scoped`.
+   * Transactions of the lock's own `Store` can't commit once the lock is lost. For a client's lock, that holds for
+   * calls over its connection. A write through another `Store` or client can still commit, even on the same data.
+   * Protect it with the `token` of `scoped`.
    *
+   * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
    * - Cost: for a free lock, 1 commit to take it and 1 to release it. Each transaction of the work has 1 more read.
    *   Waiting costs no polling. Over a network, the caller does not wait for the response to the release.
@@ -171,12 +177,13 @@ export interface AnyLock<out R = never> {
     self: Effect.Effect<A, E, R2> & NoPromise<A>
   ) => Effect.Effect<A, E | LockError | StoreError, R | R2>
   /**
-   * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
+   * Runs the work if the lock is free now, else returns `None`, even if the caller itself holds it.
    *
    * If the holder has sent no heartbeat for a lease, it has probably died. The call then waits until that is certain:
    * for at most one more lease, or the request's `timeout`.
    *
-   * - Conflicts: returns `None` instead of waiting for a living holder.
+   * - Errors: `LockError` (`LockLost`) if the lock is lost during the work.
+   * - Conflicts: returns `None` instead of waiting for a live holder.
    * - Cost: as `withLock` for a free lock.
    */
   readonly withLockIfFree: <A, E, R2>(
@@ -186,6 +193,7 @@ export interface AnyLock<out R = never> {
    * Holds the lock until the scope closes. For `AlreadyHeld` and `Deadlock`, it counts as held by the fiber that took
    * it, while that fiber runs in this scope.
    *
+   * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: as `withLock`.
    * - Cost: as `withLock`. Only work under `guard` has the extra read.
    */
@@ -201,6 +209,7 @@ export interface Lock<in P = Path, out R = never> extends AnyLock<R> {
   /**
    * Holds the lock until the scope closes.
    *
+   * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: as `withLock`.
    * - Cost: a free lock on a path of depth d costs d ranges and d + 1 writes, and as many deletions to release it.
    */
@@ -209,13 +218,16 @@ export interface Lock<in P = Path, out R = never> extends AnyLock<R> {
 
 /** A request that holds or waits for a lock at one node of the tree. */
 export interface LockStatus {
+  /** The path of the node, such as `["reports", "2026"]`. The root is `[]`. */
   readonly path: ReadonlyArray<Part>
   /**
    * `S` is a read lock on this path, and `X` a write lock. `IS` and `IX` mark an ancestor of such a path. `SIX` is both
    * `S` and `IX`.
    */
   readonly mode: "IS" | "IX" | "S" | "SIX" | "X"
+  /** The request's `owner` option, or its default. */
   readonly owner: string
+  /** Whether the request has been granted or is still queued. */
   readonly state: "holds" | "waits"
   /** Position in the queue. Smaller is earlier. */
   readonly stamp: number
@@ -224,20 +236,21 @@ export interface LockStatus {
 /**
  * A tree of locks, in a store or in one process.
  *
- * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not respond or
  *   refuses, and `InvalidInput` for a bad argument.
  */
 export interface Tree<in P = Path, out R = never> {
+  /** In a store, trees with the same name share their locks. Local trees never do. */
   readonly name: string
   /**
-   * Makes a shared lock on these paths and everything below them. It excludes write locks above, on and below them.
+   * Creates a shared lock on these paths and everything below them. It excludes write locks above, on and below them.
    */
   readonly read: (...paths: readonly [P, ...Array<P>]) => Lock<P, R>
   /**
-   * Makes an exclusive lock on these paths and everything below them. It excludes all locks above, on and below them.
+   * Creates an exclusive lock on these paths and everything below them. It excludes all locks above, on and below them.
    */
   readonly write: (...paths: readonly [P, ...Array<P>]) => Lock<P, R>
-  /** Makes a lock on several paths, shared or exclusive, which are all locked at once. */
+  /** Creates a lock on several paths, shared or exclusive, which are all locked atomically. */
   readonly request: (claims: Claims<P>, options?: RequestOptions) => Lock<P, R>
   /**
    * Returns all holders and waiters, in path order.
@@ -277,7 +290,7 @@ export const chain = (path: string | ReadonlyArray<Part>): NodePath => {
   return nodes
 }
 
-/** Formats the status of a tree, with a line for each lock that was asked for: `/reports/2026 write: billing holds`. */
+/** Formats the status of a tree, with a line for each lock that was requested: `/reports/2026 write: billing holds`. */
 export const render = (status: ReadonlyArray<LockStatus>): string =>
   status
     .filter(({ mode }) => claimOf(mode) !== undefined)

@@ -56,20 +56,21 @@ import {
 import * as Lock from "./LockTree.ts"
 import { synchronousEncoder } from "../schema/synchronous.ts"
 
+/** Options of `Lock.make`. */
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
   readonly path?: Lock.PathSchema<P> | undefined
   /**
-   * Requests that may wait at once, over all processes of the store. The next one fails with `Overloaded`. Default
-   * 100,000.
+   * The maximum number of requests that may wait concurrently, across all processes of the store. The next one fails
+   * with `Overloaded`. Default: 100,000.
    */
   readonly maxWaiters?: number | undefined
 }
 
 /**
- * Makes a tree of locks in a store. All trees of one name in one store are the same tree.
+ * Creates a tree of locks in a store. All trees with the same name in one store are the same tree.
  *
  * @example
  * ```ts run
@@ -92,9 +93,9 @@ export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P
   withLockDescription(new StoreTree(name, options), { ...options, kind: "tree", name, store: options.store ?? Store })
 
 /**
- * Returns the names of all trees in which somebody holds or waits for a lock.
+ * Returns the names of all trees in which a caller holds or waits for a lock.
  *
- * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not respond or refuses.
  * - Conflicts: none with the locks, which it only reads.
  * - Cost: 1 read per tree.
  */

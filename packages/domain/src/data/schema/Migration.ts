@@ -5,7 +5,9 @@ import type { Codec } from "./Codec.ts"
 
 /** Converts values of an old Schema to the current one. */
 export interface Migration<in out From, out To> {
+  /** The Schema that the stored values were written under. */
   readonly from: Schema.Constraint
+  /** Converts a decoded value of `from` to the current Schema. It must be deterministic. */
   readonly up: (value: From) => To
   /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
   readonly isBack?: boolean | undefined
@@ -29,7 +31,7 @@ export interface BackOptions<Later, Current> {
 }
 
 /**
- * Makes a migration, for the option `migrations` of a collection. `from` is the Schema that old values were written
+ * Creates a migration, for the option `migrations` of a collection. `from` is the Schema that old values were written
  * under. `up` converts them to the collection's current Schema in one step: migrations are not chained. It runs at each
  * read of an old value until `Migrations.migrate` has rewritten it, so it must always give the same result.
  * `Migrations.check` tests that.
@@ -37,18 +39,18 @@ export interface BackOptions<Later, Current> {
  * A top-level field that keeps its name and its Schema must keep its value, or the read fails with `Undecodable`. So
  * indexes by such fields need no new build. If the meaning of a field changes, give the field a new name.
  *
- * A migration runs for every stored Schema whose values fit `from`, even if they also fit the current one. If several
- * match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result does not fit, the read
- * fails with `Undecodable`. An application whose Schema is `from` can't read what yours writes, unless it has a
+ * A migration runs for every stored Schema whose values match `from`, even if they also match the current one. If
+ * several match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result is invalid, the
+ * read fails with `Undecodable`. An application whose Schema is `from` can't read what yours writes, unless it has a
  * `migrationBack`.
  *
  * Every operation fails with `SchemaMismatch`, and changes nothing, in these cases:
  * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
  *   ones. To turn euros into cents, also rename the field. Only `(value) => value` from the current Schema
  *   is ignored, because it would change nothing.
- * - The collection has had the current Schema before `from`. The store could not tell this release from a rollback. Make
- *   the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. If `from` is a later Schema, use
- *   `migrationBack`.
+ * - The collection has had the current Schema before `from`. The store could not tell this release from a rollback.
+ *   Make the Schema new with `.annotate({ storedVersion: 2 })`, and keep that annotation. If `from` is a later Schema,
+ *   use `migrationBack`.
  * - The migration matches no stored Schema, while older values would be read without any migration. Its `from` is then
  *   wrong, or the store has missed a release and needs a further migration. The error lists the differences. This is
  *   only a warning if there are no such values, or if the store has the current Schema, apart from `storedVersion`.
@@ -62,10 +64,10 @@ export const migration = <S extends Schema.Constraint, B>(
 })
 
 /**
- * Makes a migration from a later Schema of the application to the current one, for the option `migrations`. Deploy it
+ * Creates a migration from a later Schema of the application to the current one, for the option `migrations`. Deploy it
  * before that Schema, so that both versions can run side by side, and you can roll back.
  *
- * It converts the values that were written under `from`, and those that fit `from` but not the current Schema. So it
+ * It converts the values that were written under `from`, and those that match `from` but not the current Schema. So it
  * never touches what this version could read before. Unlike a `migration`, it need not match any stored Schema, and it
  * changes no index. To undo a finished migration, pass the collection to `Migrations.migrate`.
  *

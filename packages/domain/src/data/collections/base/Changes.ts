@@ -1,6 +1,6 @@
 /**
  * Streams the changes of a collection in commit order. Each has the old value, the new value and a version, from which
- * a stream can resume. If the store has forgotten some commits, the stream emits a `Gap`. Then read the collection
+ * a stream can resume. If the store no longer keeps some commits, the stream emits a `Gap`. Then read the collection
  * again and continue.
  */
 import * as Clock from "effect/Clock"
@@ -25,7 +25,9 @@ import { OnPosition } from "./OnPosition.ts"
 
 /** A position in a change stream, from which it can resume. Every change has one. */
 export interface Position {
+  /** The version of the change's commit. */
   readonly version: Version
+  /** The position of the change within its commit, from 0. */
   readonly index: number
   /**
    * The id of the change's commit. Another store, or a restored copy, may have given the same version to another
@@ -34,6 +36,7 @@ export interface Position {
   readonly origin?: CommitId | undefined
 }
 
+/** Options of a collection's `changes`. */
 export interface Options {
   /**
    * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version`, `index`
@@ -45,6 +48,7 @@ export interface Options {
 }
 
 interface Base<out K> {
+  /** Identifies the item that changed. Each collection's `changes` says what its keys are. */
   readonly key: K
   /** Version of the commit. */
   readonly version: Version
@@ -65,25 +69,33 @@ interface Base<out K> {
   readonly atMillis: number
 }
 
+/** A key that had no value now has one. */
 export interface Added<out K, out V> extends Base<K> {
   readonly _tag: "Added"
+  /** The value after the commit. */
   readonly value: V
 }
 
+/** The value of an existing key was replaced. */
 export interface Updated<out K, out V> extends Base<K> {
   readonly _tag: "Updated"
+  /** The value after the commit. */
   readonly value: V
+  /** The value before the commit. */
   readonly oldValue: V
 }
 
+/** An item was removed. */
 export interface Deleted<out K, out V> extends Base<K> {
   readonly _tag: "Deleted"
+  /** The value before the commit. */
   readonly oldValue: V
 }
 
-/** The item was removed because its time to live has passed. */
+/** The item was removed because its TTL has elapsed. */
 export interface Evicted<out K, out V> extends Base<K> {
   readonly _tag: "Evicted"
+  /** The value that expired. */
   readonly oldValue: V
 }
 
@@ -91,12 +103,15 @@ export interface Evicted<out K, out V> extends Base<K> {
  * The changes between the two versions are unknown. Read the collection again at `to` or later. The reason is one of:
  * - `trimmed`: the store no longer keeps them.
  * - `overrun`: the stream was too slow, so the store no longer keeps them.
- * - `epoch`: the store may have lost commits, or the position is of another store.
+ * - `epoch`: the store may have lost commits, or the position is from another store.
  */
 export interface Gap {
   readonly _tag: "Gap"
+  /** The version after which changes are missing. */
   readonly from: Version
+  /** The version after which the stream continues. */
   readonly to: Version
+  /** Why the changes are missing. {@link Gap} explains each reason. */
   readonly reason: "trimmed" | "epoch" | "overrun"
 }
 
@@ -104,6 +119,7 @@ export interface Gap {
 export interface UnreadableEntry<out K> {
   /** `undefined` if the process cannot read the key either. The error contains it as text. */
   readonly key: K | undefined
+  /** Why the entry can't be read. */
   readonly error: StoreError
 }
 
@@ -114,11 +130,13 @@ export interface Unreadable<out K> extends Omit<Base<K>, "key">, UnreadableEntry
   readonly isPresent: boolean
 }
 
+/** What `changes` emits. Distinguish the cases by `_tag`. */
 export type Change<K, V> = Added<K, V> | Updated<K, V> | Deleted<K, V> | Evicted<K, V> | Unreadable<K> | Gap
 
 /** The whole content at one version. The changes after it follow. */
 export interface Snapshot<out K, out V> {
   readonly _tag: "Snapshot"
+  /** The version of the store at which the entries were read. */
   readonly version: Version
   /** In key order. */
   readonly entries: ReadonlyArray<readonly [K, V]>
@@ -131,7 +149,7 @@ export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
 
 type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis"> : never
 
-/** How an entry at `version` differs from what the stream has last reported for it. It may sum up several commits. */
+/** How an entry at `version` differs from what the stream has last reported for it. It may combine several commits. */
 export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
 
 /** The keys whose changes are streamed, and how to decode them. */

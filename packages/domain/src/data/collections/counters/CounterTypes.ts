@@ -8,13 +8,14 @@ import type { SetOptions } from "../base/Collection.ts"
 /**
  * A whole number for each key. Each method is a transaction, or joins the one that it runs in.
  *
- * The first addition with a time to live sets the expiry time of its counter, and later ones keep it. From that time on
- * the counter is 0, and the next addition begins anew.
+ * The first addition with a TTL sets the expiry time of its counter, and later ones keep it. From that time on the
+ * counter is 0, and the next addition starts a new one.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A number or a result
- *   that is no safe integer is `InvalidInput`.
+ *   that is not a safe integer is `InvalidInput`.
  */
 export interface ByKey<in out K, out R = Store> {
+  /** Identifies the collection in its store. Handles with the same name share their data. */
   readonly name: string
   /**
    * Returns the number of a key, or 0 if it has none.
@@ -24,23 +25,25 @@ export interface ByKey<in out K, out R = Store> {
    */
   readonly get: (key: K) => Effect.Effect<number, StoreError, R>
   /**
-   * Adds `delta`. If you interrupt it, it may or may not have counted.
+   * Adds `delta`. If you interrupt it, it may or may not have been applied.
    *
+   * - Errors: `InvalidInput` if the number or the result is not a safe integer.
    * - Conflicts: only a commit that sets or removes the expiry time of this counter.
-   * - Cost: 1 addition, and 1 read of the expiry time. Outside a transaction that read mostly needs no round trip.
+   * - Cost: 1 addition, and 1 read of the expiry time. Outside a transaction that read usually needs no round trip.
    */
   readonly add: (key: K, delta: number, options?: SetOptions) => Effect.Effect<void, StoreError, R>
   /**
    * Adds `delta`, and returns the number right after this addition.
    *
-   * - Errors: `Undecodable` with the code `ResultOfWrite`, if it has counted, but an outage has lost the sum.
+   * - Errors: `Undecodable` with the code `ResultOfWrite`, if the addition was applied, but an outage lost the sum.
    * - Conflicts: as `add`, because the store's response has the sum. Inside a transaction, and so on the server of a
    *   client, it reads the counter, and conflicts with its writers.
    * - Cost: as `add`.
    */
   readonly addAndGet: (key: K, delta: number, options?: SetOptions) => Effect.Effect<number, StoreError, R>
   /**
-   * Removes the counter of a key, with its expiry time. A counter that additions have brought to 0 still takes up space.
+   * Removes the counter of a key, with its expiry time. A counter that additions have brought to 0 still takes up
+   * space.
    *
    * - Conflicts: as `add`.
    * - Cost: 1 read, 1 or 3 writes.
@@ -49,6 +52,7 @@ export interface ByKey<in out K, out R = Store> {
   /**
    * Returns the keys of a range with their numbers, in key order.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range, and 1 read for each counter, in two round trips.
    */

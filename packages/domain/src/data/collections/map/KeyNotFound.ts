@@ -8,7 +8,7 @@ import * as Schema from "effect/Schema"
 export class KeyNotFound extends Schema.TaggedError<KeyNotFound>()("KeyNotFound", {
   /** The name of the map. */
   collection: Schema.String,
-  /** The key, as text for people. */
+  /** The key, formatted for display. */
   key: Schema.String
 }) {
   override get message(): string {

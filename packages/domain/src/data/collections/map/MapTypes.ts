@@ -19,22 +19,25 @@ import type { KeyNotFound } from "./KeyNotFound.ts"
 /** A value and the version of the commit that wrote it. Pass the version to `compareAndSet`. */
 export interface Versioned<out V> {
   readonly value: V
+  /** The version of the commit that last wrote the value. */
   readonly version: Version
-  /** When the entry expires, in milliseconds since 1970 by the store's clock. Absent if it has no time to live. */
+  /** When the entry expires, in milliseconds since 1970 by the store's clock. Absent if it has no TTL. */
   readonly expiresAtMillis?: number
 }
 
 /** Selects one page of a range. Pass the same bounds and `reverse` for all pages. */
 export interface PageOptions<K> extends Omit<Range<K>, "offset"> {
-  /** Most entries of the page, at least 1. With `untilCursor`, the page may have up to 4 times as many. */
+  /**
+   * The maximum number of entries on the page, at least 1. With `untilCursor`, the page may have up to 4 times as many.
+   */
   readonly limit: number
   /** `next` or `previous` of another page. Without it, you get the first page. */
   readonly cursor?: string | undefined
   /**
-   * Fixes the end of the page, for a live query that reads the same page again and again. Pass the `next` cursor that
-   * the page had at first, or its `previous` if you are paging backwards. The page then has all entries up to that
-   * cursor, and returns the same cursor again. So no entry gets lost between it and the following page. If the page had
-   * no such cursor, pass `"end"`, which stands for the end of the range.
+   * Fixes the end of the page, for a live query that reads the same page repeatedly. Pass the `next` cursor that the
+   * page had at first, or its `previous` if you are paging backwards. The page then has all entries up to that cursor,
+   * and returns the same cursor again. So no entry gets lost between it and the following page. If the page had no such
+   * cursor, pass `"end"`, which stands for the end of the range.
    *
    * A page that grows to more than 4 times its `limit` is cut, and returns an earlier cursor.
    */
@@ -42,12 +45,12 @@ export interface PageOptions<K> extends Omit<Range<K>, "offset"> {
 }
 
 /**
- * A page of a range. A cursor is a string that fits into a URL. It is valid in every process, does not expire, and
- * contains the key at the edge of its page, not encrypted. It can only narrow the range that you pass with it, so you
- * can take it from an end user.
+ * A page of a range. A cursor is a URL-safe string. It is valid in every process, does not expire, and contains the key
+ * at the edge of its page, unencrypted. It can only narrow the range that you pass with it, so you can take it from an
+ * end user.
  */
 export interface Page<out A> {
-  /** In the order of the range, also if you came by `previous`. */
+  /** In the order of the range, even if you page backwards. */
   readonly entries: ReadonlyArray<A>
   /** The cursor of the next page, or `undefined` if this is the last one. */
   readonly next: string | undefined
@@ -55,8 +58,8 @@ export interface Page<out A> {
   readonly previous: string | undefined
   /**
    * Set if a page with `untilCursor` has grown to more than twice its `limit`. It is a cursor in the middle of the
-   * page. Replace the page by two pages, one that ends here and one that begins here. Otherwise the page is cut when it
-   * reaches 4 times its `limit`.
+   * page. Replace the page with two pages, one that ends here and one that begins here. Otherwise the page is cut when
+   * it reaches 4 times its `limit`.
    */
   readonly splitAt?: string | undefined
 }
@@ -68,7 +71,7 @@ export interface Page<out A> {
  * In an index, entries with equal index keys are in the order of their own keys, and an entry with several index keys
  * occurs several times. `after` skips all entries with that index key, so use `page` or `stream` to read in parts.
  *
- * - Errors: those of {@link DMap}, or of {@link MapIndex}. `InvalidInput` for a bound that does not fit the keys.
+ * - Errors: those of {@link DMap}, or of {@link MapIndex}. `InvalidInput` for a bound that does not match the keys.
  * - Conflicts: in a map, writers in the range, up to the last key read. In an index, writers that add or remove an
  *   index key there, and writers of the entries returned.
  */
@@ -76,6 +79,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the entries in order. Later changes do not affect the result.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Cost: 1 range of `offset` + `limit` cells, with all its entries in memory. In an index, also 1 read per entry
    *   returned.
    *
@@ -98,6 +102,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the values of the entries that `entries` would return.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Cost: as `entries`.
    *
    * @example
@@ -117,7 +122,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    */
   readonly values: (range?: Range<I>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
   /**
-   * Returns the keys of the entries that `entries` would return. These are keys of the map, also in an index. Does not
+   * Returns the keys of the entries that `entries` would return. These are keys of the map, even in an index. Does not
    * decode the values.
    *
    * - Conflicts: in a map, as `entries`. In an index, writers that add or remove an index key in the range, up to the
@@ -129,6 +134,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the first entry that `entries` would return, or `None`. With `reverse`, that is the highest one.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Cost: 1 range of `offset` + 1 cells. In an index, also 1 read.
    *
    * @example
@@ -152,10 +158,10 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    */
   readonly first: (range?: Range<I>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
   /**
-   * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
+   * Returns how many entries `entries` would return. Pass a `limit` to cap the count, as for "99+".
    *
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map while it counts, as for every
-   *   `readOnly` transaction. Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
+   *   `readOnly` transaction. Inside a transaction without `readOnly`, it continues if the counted cells are unchanged.
    * - Conflicts: as `keys`.
    * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few
    *   pages. Only inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an
@@ -187,7 +193,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * Returns one page of `entries`. A page may end among equal index keys. Others may write while you go from page to
    * page. If an entry has a key during all that time, you get it exactly once for that key.
    *
-   * - Errors: `InvalidInput` for a cursor of another map or index, or from before a change that built the index anew.
+   * - Errors: `InvalidInput` for a cursor of another map or index, or from before a change that rebuilt the index.
    * - Conflicts: as `entries`, for the page and the next entry.
    * - Cost: reads `limit` + 1 entries, or the entries up to `untilCursor`.
    *
@@ -213,12 +219,12 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   /**
    * Streams what `entries` would return when the stream starts, whatever others write meanwhile. For ranges that are
-   * too large for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is
-   * still in it.
+   * too large for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has started
+   * is still in it.
    *
-   * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The transaction keeps
-   * the entries in its read set. As any read of the transaction, a later page may show what others have written or what has
-   * expired since the start, provided that all earlier reads are unchanged.
+   * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The
+   * transaction keeps the entries in its read set. As any read of the transaction, a later page may show what others
+   * have written or what has expired since the start, provided that all earlier reads are unchanged.
    *
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only the entries
    *   that the stream has not reached yet count.
@@ -231,22 +237,24 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
 /**
  * A map in a store. Each method is a transaction, or joins the one that it runs in.
  *
- * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
- * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an
- * interrupted removal, so other callers may briefly find the entry missing, and their removal then has no effect.
+ * An interrupted write may or may not have happened. For a timeout, use `Tx.transactWith({ timeout })`, which reports
+ * the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an interrupted
+ * removal, so other callers may briefly find the entry missing, and their removal then has no effect.
  *
- * With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes. Each total
- * adds 1 read, 1 write, and up to 2 additions for each key. A key that loses an entry costs 1 more write.
+ * With indexes, a write also reads the entry, and writes one cell for each index key that is added or removed. Each
+ * total adds 1 read, 1 write, and up to 2 additions for each key. A key that loses an entry costs 1 more write.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
  *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise. A write fails with
  *   `NotUnique` if another entry has its key in a unique index.
  */
 export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K, V, R> {
+  /** Identifies the collection in its store. Handles with the same name share their data. */
   readonly name: string
   /**
    * Returns the value, or `None` if it is absent or expired.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Conflicts: writers of the key.
    * - Cost: 1 read.
    *
@@ -270,6 +278,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Like `get` for each of the keys, in their order, at one version and in one round trip.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Conflicts: writers of the keys.
    * - Cost: 1 read per key.
    */
@@ -303,8 +312,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly has: (key: K) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Returns the value and the version of its commit, which `compareAndSet` expects. An entry with a time to live also
-   * has `expiresAtMillis`.
+   * Returns the value and the version of its commit, which `compareAndSet` expects. An entry with a TTL also has
+   * `expiresAtMillis`.
    *
    * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
    * - Conflicts: writers of the key.
@@ -314,10 +323,10 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Sets a value.
    *
-   * - Errors: `InvalidInput` if the value does not fit its Schema.
-   * - Conflicts: none, the later commit wins. With an index or a time to live, writers of the key.
-   * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read. Outside a
-   *   transaction, that needs no round trip while most keys are new.
+   * - Errors: `InvalidInput` if the value does not match its Schema. `NotUnique` if it violates a unique index.
+   * - Conflicts: none, the later commit wins. With an index or a TTL, writers of the key.
+   * - Cost: 1 write, and no round trip before the commit. With an index or a TTL, also 1 read. Outside a transaction,
+   *   that needs no round trip while most keys are new.
    *
    * @example
    * ```ts run
@@ -349,8 +358,9 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Sets all entries or none, like `set`. If a key occurs twice, its last entry counts. A unique index is checked for
    * the result, so entries can swap their unique keys.
    *
+   * - Errors: `InvalidInput` if a key or value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: as `set`, for each key.
-   * - Cost: 1 write per key. With an index or a time to live, also 1 read per key.
+   * - Cost: 1 write per key. With an index or a TTL, also 1 read per key.
    *
    * @example
    * ```ts run
@@ -371,6 +381,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Returns the value of a key. If there is none, sets the given one and returns it.
    *
+   * - Errors: `Undecodable` if this process can't read the stored value, and those of `set`.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
    */
@@ -379,6 +390,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Sets the value only if its version is `expected` (`"empty"`: absent or expired). Returns whether it did. An
    * earlier write of the same transaction changes the version, too. Keeps the expiry time as `modify` does.
    *
+   * - Errors: `InvalidInput` if a key or value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
    */
@@ -393,6 +405,10 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * with `Undecodable` and removes nothing. `removeMany` removes such a value. If you want `removeMany` to remove only
    * what you can read, call `get` first in the same transaction.
    *
+   * Unlike `remove` in Effect, it returns an `Option` instead of a boolean. An `Option` is always truthy, so test it
+   * with `Option.isSome`.
+   *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write, 1 addition to the size.
    *
@@ -424,8 +440,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly removeMany: (keys: Iterable<K>) => Effect.Effect<number, StoreError, R>
   /**
-   * Replaces a value by `f` of it, and fails if there is none. Keeps its expiry time unless `options` has a time to
-   * live.
+   * Replaces a value with the result of `f`, and fails if there is none. Keeps its expiry time unless `options` has a
+   * TTL.
    *
    * - Errors: `KeyNotFound` if the key is absent or has expired. Unless you catch it, the whole transaction writes
    *   nothing.
@@ -455,9 +471,10 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
     options?: SetOptions
   ) => Effect.Effect<void, KeyNotFound | StoreError, R>
   /**
-   * Replaces an existing value by `f` of it and returns the previous one. Keeps its expiry time unless `options` has a
-   * time to live. Returns `None` and writes nothing if the key is absent. If it must be there, use `update`.
+   * Replaces an existing value with the result of `f` and returns the previous one. Keeps its expiry time unless
+   * `options` has a TTL. Returns `None` and writes nothing if the key is absent. If it must be there, use `update`.
    *
+   * - Errors: `Undecodable` if this process can't read the stored value, and those of `set`.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    *
@@ -483,6 +500,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the expiry time
    * as `modify` does.
    *
+   * - Errors: `Undecodable` if this process can't read the stored value, and those of `set`.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    */
@@ -494,6 +512,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range, with all its entries in memory.
    */
@@ -503,6 +522,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Removes the entry that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range of 1 entry, 1 write, 1 addition to the size.
    */
@@ -563,9 +583,10 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly removeRange: (bounds: Bounds<K>) => Effect.Effect<number, StoreError, R>
   /**
-   * Deletes up to `limit` (256) expired items and returns how many. You need not call it: the store deletes them soon
-   * after their expiry time.
+   * Deletes up to `limit` (default: 256) expired items and returns how many. You don't need to call it: the store
+   * deletes them soon after their expiry time.
    *
+   * - Errors: `InvalidInput` for a negative or fractional `limit`.
    * - Conflicts: writers of the expired entries.
    * - Cost: 2 writes per entry.
    */
@@ -579,8 +600,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<K, V>, StoreError, R>
   /**
    * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the
-   * changes, it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and
-   * apply one change. An entry is `Evicted` at its expiry time, also if no process removes it. If a value that this
+   * changes, it starts again with another snapshot. So you can keep a copy with two cases: replace everything, and
+   * apply one change. An entry is `Evicted` at its expiry time, even if no process removes it. If a value that this
    * process can't read is replaced by one that it can, the entry is `Added`. While the store is being restored, the
    * stream waits.
    *
@@ -615,7 +636,7 @@ export interface IndexOptions<D, K, V> {
   /**
    * The fields to index. One field gives keys of its type, and several give tuples. A dot leads into a struct, as in
    * `"address.city"`. One of the fields may be an array, which gives a key for each element. If you change the fields,
-   * the index is built anew.
+   * the index is rebuilt.
    *
    * A field has no value if it is absent, `undefined`, `null`, `None` or an empty array. An entry without a value in
    * the first field is left out. In a later field it has the key part `null`, which sorts first. With
@@ -626,8 +647,8 @@ export interface IndexOptions<D, K, V> {
    */
   readonly fields?: D extends Fields<V> ? D : NoInfer<Fields<V>>
   /**
-   * Schema of the keys that `of` returns. If you change it, the index is built anew. As in the keys of a map, `null` is
-   * an ordinary value here: it is below every bound, and `unique` applies to it.
+   * Schema of the keys that `of` returns. If you change it, the index is rebuilt. As in the keys of a map, `null` is an
+   * ordinary value here: it is below every bound, and `unique` applies to it.
    */
   readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Check<Schema.Constraint>>
   /**
@@ -639,14 +660,14 @@ export interface IndexOptions<D, K, V> {
    */
   readonly of?: (value: V, key: K) => ReadonlyArray<NoInfer<IndexKey<D, V>>>
   /**
-   * A whole number, 1 by default. Raise it when `of` returns other keys for a stored entry than before, also if the
-   * cause is a corrected migration, or a new optional field that `of` now uses. Then the index is built anew.
+   * A whole number, 1 by default. Raise it when `of` returns different keys for a stored entry than before, even if the
+   * cause is a corrected migration, or a new optional field that `of` now uses. Then the index is rebuilt.
    *
-   * If you forget to raise it, reads fail with `SchemaMismatch`, but perhaps not at once. A process notices that the
-   * source text of `of` or of a migration is new. It then compares the index with 500 entries at once, and with the
-   * rest in the background. Until it finds the difference, reads may be wrong, and a unique index may admit duplicates.
-   * The text does not show a change in the functions that `of` calls, nor in the transformations of the values' Schema.
-   * `Migrations.check` finds these, too.
+   * If you forget to raise it, reads fail with `SchemaMismatch`, but perhaps not immediately. A process notices that
+   * the source text of `of` or of a migration is new. It then compares the index with 500 entries immediately, and with
+   * the rest in the background. Until it finds the difference, reads may be wrong, and a unique index may admit
+   * duplicates. The text does not show a change in the functions that `of` calls, nor in the transformations of the
+   * values' Schema. `Migrations.check` finds these, too.
    */
   readonly version?: number | undefined
   /**
@@ -680,6 +701,7 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> extends R
   /**
    * Returns the entries with this index key.
    *
+   * - Errors: `Undecodable` if this process can't read a value.
    * - Conflicts: writers that add or remove this index key, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
    *
@@ -719,6 +741,7 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> extends R
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. Those
    * whose index keys are unknown for this reason come last, whatever the bounds and the limit.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
    */
@@ -753,8 +776,8 @@ export interface UniqueIndex<in out I, in out K, in out V, out R = Store> extend
 export type IndexOf<U, I, K, V, R> = U extends true | "perPartition" ? UniqueIndex<I, K, V, R> : MapIndex<I, K, V, R>
 
 /**
- * Declares a total: how many entries have each key, and the sum of their amounts. Its keys are declared as those of an
- * index. For one total of the whole map, use `key: Schema.Null` and `of: () => [null]`.
+ * Declares a total, which is an aggregate: how many entries have each key, and the sum of their amounts. Its keys are
+ * declared as those of an index. For one total of the whole map, use `key: Schema.Null` and `of: () => [null]`.
  */
 export interface TotalOptions<D, K, V> extends Pick<IndexOptions<D, K, V>, "fields" | "key" | "of"> {
   /**
@@ -781,7 +804,9 @@ export interface Keyed<K, V>
 
 /** The number of the entries with one key, and the sum of their amounts. */
 export interface Total {
+  /** The number of entries with the key. */
   readonly count: number
+  /** The sum of their amounts, or 0 if the total declares no `sum`. */
   readonly sum: number
 }
 
@@ -791,7 +816,7 @@ export interface Total {
  *
  * A read is exact, or it fails. As with an index, it builds a new total first, and counts the entries that processes
  * without this total have changed. It fails with `Undecodable` while the map has an entry that this process can't
- * count, such as one with a time to live. It fails with `InvalidInput` if the stored entries overflow a sum.
+ * count, such as one with a TTL. It fails with `InvalidInput` if the stored entries overflow a sum.
  *
  * - Errors: those of `MapIndex`, and the ones above.
  */
@@ -799,6 +824,7 @@ export interface MapTotal<in out I, out R = Store> {
   /**
    * Returns the count and the sum of a key. Both are 0 if no entry has the key.
    *
+   * - Errors: `Undecodable` if this process can't count an entry. `InvalidInput` if the stored entries overflow a sum.
    * - Conflicts: writers that change this count or this sum.
    * - Cost: 3 reads and 1 empty range in one round trip, however many entries there are.
    *
@@ -825,6 +851,7 @@ export interface MapTotal<in out I, out R = Store> {
   /**
    * Like `get` for each of the keys, in their order, at one version and in one round trip.
    *
+   * - Errors: `Undecodable` if this process can't count an entry. `InvalidInput` if the stored entries overflow a sum.
    * - Conflicts: writers that change these counts or sums.
    * - Cost: 2 reads per key.
    */
@@ -832,6 +859,7 @@ export interface MapTotal<in out I, out R = Store> {
   /**
    * Returns the keys that have entries, in their order, each with its count and its sum.
    *
+   * - Errors: `Undecodable` if this process can't count an entry. `InvalidInput` if the stored entries overflow a sum.
    * - Conflicts: writers that change a count in the range, or a sum that it returns.
    * - Cost: 1 range, and 1 read per key. The range also has keys whose entries have gone in the last minutes.
    */
@@ -843,13 +871,17 @@ export interface MapTotal<in out I, out R = Store> {
  * ones.
  */
 export interface StoredIndex {
-  /** Tells apart indexes with one name. */
+  /** Distinguishes indexes with the same name. */
   readonly id: number
+  /** Its name in the map's `indexes` or `totals`. */
   readonly name: string
+  /** The `version` that it was declared with. */
   readonly version: number
+  /** Whether it was declared `unique`. */
   readonly isUnique: boolean
+  /** Whether it is a total rather than an index. */
   readonly isTotal: boolean
-  /** `dropping`: a drop has begun, and has not finished. */
+  /** `dropping`: a drop has started, and has not finished. */
   readonly state: "building" | "ready" | "dropping"
   /** While it is `building`: how many entries of the map are done. */
   readonly indexed?: number

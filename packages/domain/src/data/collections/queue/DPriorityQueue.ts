@@ -1,5 +1,5 @@
 /**
- * `DPriorityQueue`: a queue in a store that takes items by priority, and items of one priority oldest first.
+ * `DPriorityQueue`: a queue in a store that takes items by priority, and items of equal priority oldest first.
  *
  * ```ts
  * const alarms = DPriorityQueue.make("alarms", { value: Schema.String })
@@ -19,17 +19,18 @@ import type { DPriorityQueue, MakeOptions as QueueOptions } from "./QueueTypes.t
 
 export type { DPriorityQueue, PriorityOptions } from "./QueueTypes.ts"
 
+/** Options of `DPriorityQueue.make`. */
 export interface MakeOptions<S extends Schema.Constraint, Id> extends Omit<QueueOptions<S, Id>, "strategy"> {
   /**
-   * Which priority is taken first. Default: `lowest`. It can't change once the queue was written to: all operations then
-   * fail with `SchemaMismatch`. For another order, move the items to a queue with another name.
+   * Which priority is taken first. Default: `lowest`. It can't change once the queue was written to: all operations
+   * then fail with `SchemaMismatch`. For another order, move the items to a queue with another name.
    */
   readonly first?: "lowest" | "highest" | undefined
   /** What an offer does when the queue is full: `suspend` waits, `dropping` refuses the item. Default: `suspend`. */
   readonly strategy?: "suspend" | "dropping" | undefined
 }
 
-/** Makes a priority queue called `name`. Nothing is read or written until its first operation. */
+/** Creates a priority queue called `name`. Nothing is read or written until its first operation. */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>

@@ -16,7 +16,7 @@
  * handlers must be idempotent. For exactly once, use a plain `take` and do the work in the same transaction.
  *
  * An item that this process cannot read, for example because a newer version wrote it, is never skipped. A plain take
- * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` leave it to others, and go on.
+ * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` leave it to others, and continue.
  */
 import type * as Schema from "effect/Schema"
 import type { Hint } from "../../../backend/input/hints.ts"
@@ -27,8 +27,8 @@ import type { DQueue, MakeOptions } from "./QueueTypes.ts"
 export type { Delivery, DQueue, MakeOptions, OfferOptions, Undelivered } from "./QueueTypes.ts"
 
 /**
- * Makes a queue called `name`. Nothing is read or written until its first operation. The store does not keep the options
- * `capacity` and `strategy`. Each process applies its own to its offers.
+ * Creates a queue called `name`. Nothing is read or written until its first operation. The store does not keep the
+ * options `capacity` and `strategy`. Each process applies its own to its offers.
  *
  * @example
  * ```ts run
