@@ -60,7 +60,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} could not use new tokens or certificates, and keeps the old ones. Read its log."
-      # These have all that the web page and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
+      # These have all that the dashboard and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
       - alert: WeftProblem
         expr: max by (job, kind, subject, collection) (weft_problems{level="error"}) > 0
         for: 5m

@@ -271,9 +271,9 @@ it.for([
   ["no layer for a named store", { bills }, '"bills" of'],
   ["a layer with that store", { bills, layer: Billing.layer(MemoryBackend.layer()) }, undefined],
   ["a layer that needs a service", { visits, layer: Layer.effectDiscard(Missing) }, "Service not found: Missing"],
-  ["a layer with another backend", { visits, layer: newStore() }, "a Store on another backend"],
+  ["a layer with another backend", { visits, layer: newStore() }, "a Store on a different backend"],
   ["a layer with options of the store", { visits, layer: Store.layer({ reportInterval: 0 }) }, undefined],
-  ["a function as its layer", { visits, layer: newStore }, "is no Layer"]
+  ["a function as its layer", { visits, layer: newStore }, "is not a Layer"]
 ] as const)("weft serve checks a module with %s", ([name, exports, refusal]) => {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-module-"))
   const file = path.join(directory, "module.mjs")

@@ -70,7 +70,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
 
     await page.goto(first)
     expect(await submit(page, "wrong")).toBe(401)
-    await page.getByText("This is not the token.").waitFor()
+    await page.getByText("Invalid token.").waitFor()
     expect(await submit(page, "secret")).toBe(303)
     await awaitData()
 

@@ -98,7 +98,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     await see("Stopped: 5 matches so far, 2,000 of 4,400 entries read")
     thirdStep = "fails"
     await press("Continue")
-    await see("The server does not answer")
+    await see("The server is not responding")
     thirdStep = "works"
     await press("Continue")
     await see("11 matches in 4,400 entries")
@@ -146,7 +146,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     await tab.getByRole("button", { name: "Save", disabled: true }).waitFor()
     await tab.keyboard.press("Escape")
     await see("10 matches in 4,400 entries")
-    await see('has left out the index "email"')
+    await see('skipped the index "email"')
     expect(errors).toEqual([])
   })
 

@@ -133,7 +133,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       }
       await tab.getByLabel("email").click()
       await type("email", "no address")
-      await see("does not fit its Schema")
+      await see("does not match its Schema")
       await type("email", "Customer2@example.com")
       await see("has the same email")
       await tab.keyboard.press("Shift+Tab")
@@ -174,7 +174,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
     await see(/MailRejected[^]*seed\.ts:\d+/)
     expect(await tab.locator("button").allInnerTexts()).toEqual(["Log out"])
     await tab.goto(`${url}/#data?name=customers&search=new&entry=117`)
-    await see("You may only read it")
+    await see("You have read-only permission")
     await tab.getByText("1 match in").waitFor()
     await tab.getByRole("cell", { name: markup, includeHidden: true }).waitFor()
     expect(await tab.locator("button").allInnerTexts()).toEqual(["Log out", "Find"])

@@ -134,7 +134,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
 
     await task("finds the hot key, and the transactions that lose on it", async () => {
       await follow("Hot keys")
-      await see("Who loses on “stock: tea”")
+      await see("Conflicts on “stock: tea”")
       // After a few losses the processes take turns, so only one of the two may ever lose.
       const loser = row(/^(sell|restock) \d+ \d+ %/).first()
       await Promise.all([loser.waitFor(), see("DCounter")])
@@ -162,9 +162,9 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
     )
 
     await task("sees when last night's failures began", async () => {
-      await see("Failures of refunds began at or before")
+      await see("Failures of refunds started at or before")
       await follow(/^day$/)
-      await see(`Failures of refunds began at ${new Date(night).toISOString().slice(0, 16).replace("T", " ")}`)
+      await see(`Failures of refunds started at ${new Date(night).toISOString().slice(0, 16).replace("T", " ")}`)
       await look(tab, "night")
     })
 

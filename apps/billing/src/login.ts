@@ -58,7 +58,7 @@ const followLink = Effect.gen(function* () {
   const { payload } = yield* verify(token, "link")
   const options = { ...cookie, secure: (yield* publicUrl).startsWith("https:") }
   return HttpServerResponse.setCookieUnsafe(home, "login", yield* sign(payload.sub, "cookie", "8 hours"), options)
-}).pipe(Effect.orElseSucceed(() => HttpServerResponse.text("This link is wrong or too old.", { status: 401 })))
+}).pipe(Effect.orElseSucceed(() => HttpServerResponse.text("This link is invalid or has expired.", { status: 401 })))
 
 export const loginRoutes = Layer.mergeAll(
   HttpRouter.add("POST", "/login", sendLink),

@@ -6,7 +6,7 @@ import { invoices } from "./data.ts"
 import { storeLayer } from "./store.ts"
 
 Migrations.migrate(invoices).pipe(
-  Effect.flatMap(({ rewritten }) => Effect.log(`Invoices rewritten: ${rewritten}. No old one is left.`)),
+  Effect.flatMap(({ rewritten }) => Effect.log(`Invoices rewritten: ${rewritten}. No old ones remain.`)),
   Effect.provide(storeLayer),
   NodeRuntime.runMain
 )

@@ -79,7 +79,7 @@ const program = Effect.gen(function* () {
   const changing = Effect.all([writer, copier], { concurrency: "unbounded" })
   yield* Effect.raceFirst(changing, Effect.forever(reader))
   const torn = seen.filter((problem) => problem !== undefined)
-  yield* Console.log(`${seen.length} looks at folders, ${torn.length} torn`)
+  yield* Console.log(`${seen.length} folder reads, ${torn.length} torn`)
   for (const problem of torn) yield* Console.log(problem)
   yield* Console.log((yield* read([])).map(([path, content]) => `/${path.join("/")} ${content}`).join("\n"))
 })

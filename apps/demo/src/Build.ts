@@ -75,8 +75,8 @@ const claim = Tx.fn("Build.claim")(function* (root: string, starts: ReadonlyArra
   if (found === null) return yield* Concordance.corpus.set({ root, starts, rules: RULES })
   const isSame = found.root === root && found.starts.join("\0") === starts.join("\0")
   if (isSame && found.rules === RULES) return
-  const what = isSame ? "was made by other rules of this program" : `is of ${found.root}, not of ${root}`
-  return yield* new OtherIndex({ message: `the index in this store ${what}: nothing was changed. Name another store` })
+  const what = isSame ? "was built by another version of this program" : `is of ${found.root}, not of ${root}`
+  return yield* new OtherIndex({ message: `the index in this store ${what}: nothing was changed. Use another store` })
 })
 
 /** Compares the directory with the index. Returns the files to check, and how many were added, changed and removed. */
@@ -141,7 +141,7 @@ export class Build {
         const { changes, files } = yield* survey(root, starts)
         if (isFirst) this.changes = changes
         if (isFirst && files.length < events.length) {
-          const message = `only ${files.length} files have changed since the last run: too few for ${events.length} kills and renames while they are indexed. Name a new store`
+          const message = `only ${files.length} files have changed since the last run: too few for ${events.length} kills and renames while they are indexed. Use a new store`
           return yield* new TooLittleWork({ message })
         }
         this.filesTotal = this.filesDone + files.length

@@ -86,7 +86,7 @@ const nameSkipped = Effect.fnUntraced(function* (
 ) {
   for (const { path, reason } of all.slice(0, MAX_SKIPPED_SHOWN)) yield* Console.error(`skipped ${path}: ${reason}`)
   const rest = all.length - MAX_SKIPPED_SHOWN
-  if (rest > 0) yield* Console.error(`skipped ${integer(rest)} more (--json names all)`)
+  if (rest > 0) yield* Console.error(`skipped ${integer(rest)} more (--json lists all)`)
 })
 
 /** Describes the changes since the last run. */
@@ -148,10 +148,10 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   yield* nameSkipped(summary.skipped)
   for (const answer of answers) yield* Console.log(render(answer))
   yield* Console.log(
-    `${integer(summary.files)} files, ${integer(summary.words)} words, ${integer(summary.postings)} places of words; ` +
+    `${integer(summary.files)} files, ${integer(summary.words)} words, ${integer(summary.postings)} postings; ` +
       `longest: ${summary.longest.path || "none"} (${integer(summary.longest.words)} words)\ndigest ${hash}`
   )
-  if (expected !== undefined) yield* Console.log("       equals that of a count from the files, without Weft")
+  if (expected !== undefined) yield* Console.log("       matches the one computed from the files, without Weft")
   if (search.length === 0 && environment.isInteractive) yield* prompt(limit)
 }, Effect.scoped)
 
@@ -271,6 +271,6 @@ export const command = (defaults: Defaults, environment: Environment) =>
     handle(defaults, environment)(asked)
   ).pipe(
     Command.withDescription(
-      "Builds a concordance of text on a Weft store and answers where words are. Without options, it is a short tour."
+      "Builds a concordance of text on a Weft store and looks up words in it. Without options, it runs a short tour."
     )
   )

@@ -77,7 +77,7 @@ export class Renamer {
     const movable = [...counts].filter(isMovable).map(([at]) => at)
     const from = movable[this.draw(movable.length)]
     if (from === undefined) {
-      const message = `there is no directory of 1 to ${MAX_MOVED_FILES} files to move: give texts with folders in them`
+      const message = `there is no directory of 1 to ${MAX_MOVED_FILES} files to move: use a directory with subdirectories`
       return yield* new NothingToMove({ message })
     }
     const parents = [parentOf(from), ...counts.keys()].filter((at) => !isWithin(at, from))

@@ -80,6 +80,6 @@ export const storeFor = Effect.fn("Setup.storeFor")(function* (
   const file = cacheFile(machine, texts.root, texts.starts)
   yield* fs
     .makeDirectory(path.dirname(file), { recursive: true })
-    .pipe(Effect.catch((error) => fail(`no place for the index: ${error.message}. Name one: --store file:PATH`)))
+    .pipe(Effect.catch((error) => fail(`no location for the index: ${error.message}. Specify one: --store file:PATH`)))
   return `file:${file}`
 })

@@ -21,9 +21,9 @@ export const opening = (processes: number): string =>
   [
     "Weft gives many processes one set of typed data, and transactions on it.",
     "",
-    heading("1. Transactions that retry by a Schedule", "Worker.ts"),
+    heading("1. Transactions that retry on a Schedule", "Worker.ts"),
     `${processes} processes build a search index of Effect's guides and sources, in one file.`,
-    "One of them gets `kill -9` in the middle. When two conflict, the loser retries by",
+    "One of them gets `kill -9` in the middle. When two conflict, the loser retries on",
     `  Schedule.jittered(Schedule.spaced("2 millis"))`,
     ""
   ].join("\n")
@@ -38,7 +38,7 @@ export const outcome = (
     `The workers retried after ${plural(conflicts, "conflict")}.`,
     takenOver === 0
       ? "The killed process had no work at that moment."
-      : `The lease of the killed process ended after ${LEASE_MILLIS / 1000} s. The others took over ${takenOver === 1 ? "1 batch" : `${takenOver} batches`}.`,
+      : `The lease of the killed process expired after ${LEASE_MILLIS / 1000} s. The others took over ${takenOver === 1 ? "1 batch" : `${takenOver} batches`}.`,
     "Compared with a count from the files, without Weft:",
     `  ✓ nothing lost     all ${integer(index.postings)} entries of the index are equal, in ${plural(index.files, "file")}`,
     `  ✓ nothing doubled  the workers' shared counter has all ${integer(index.words)} words, once`,

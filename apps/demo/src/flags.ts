@@ -52,10 +52,10 @@ export const flags = (store: Config.Config<string>) => ({
     Argument.optional
   ),
   full: yes("full", "Indexes all sources and guides of effect, about 30 MB"),
-  workers: count("workers", `Fibers that index, in each process, 1 to ${MAX_WORKERS}`, 1, MAX_WORKERS, 4).pipe(
+  workers: count("workers", `Indexing fibers per process, 1 to ${MAX_WORKERS}`, 1, MAX_WORKERS, 4).pipe(
     Flag.withAlias("w")
   ),
-  processes: count("processes", `Processes that index, 1 to ${MAX_PROCESSES}`, 1, MAX_PROCESSES, 1).pipe(
+  processes: count("processes", `Indexing processes, 1 to ${MAX_PROCESSES}`, 1, MAX_PROCESSES, 1).pipe(
     Flag.withAlias("p")
   ),
   kill: yes(
@@ -63,7 +63,7 @@ export const flags = (store: Config.Config<string>) => ({
     "Kills processes at random; checks the index against the files. Uses a new store unless one is given"
   ),
   kills: count("kills", "How many, with --kill", 1, MAX_EVENTS, 20),
-  rename: yes("rename", "Moves directories of a copy of the texts meanwhile; checks the index against the files"),
+  rename: yes("rename", "Moves directories in a copy of the files while indexing; checks the index against the files"),
   renames: count("renames", "How many, with --rename", 1, MAX_EVENTS, 20),
   seed: Flag.Int("seed").pipe(
     Flag.withDescription("Seed for --kill and --rename. It is printed at the start"),
@@ -85,6 +85,6 @@ export const flags = (store: Config.Config<string>) => ({
     ),
     Flag.withFallbackConfig(store)
   ),
-  dashboard: yes("dashboard", "Shows the store on a web page while the program runs"),
+  dashboard: yes("dashboard", "Serves the dashboard while the program runs"),
   json: yes("json", "Prints one JSON object to stdout")
 })

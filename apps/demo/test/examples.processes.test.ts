@@ -160,7 +160,7 @@ describe("examples", () => {
       `paths: no reader sees a partly written, deleted, renamed or copied folder (${store})`,
       async () => {
         const { code, lines } = await run("paths", store === "file" ? `file:${join(folder, "paths.weft")}` : store)
-        const looks = /^(\d+) looks at folders, 0 torn$/.exec(lines[0]!)
+        const looks = /^(\d+) folder reads, 0 torn$/.exec(lines[0]!)
         assert.isAbove(Number(looks?.[1]), 10, lines.join("\n"))
         assert.deepStrictEqual(lines.slice(1), ["/left/a 9", "/left/b 9", "/left/c 9", "/left/d 9"])
         assert.strictEqual(code, 0)

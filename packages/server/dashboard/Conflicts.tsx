@@ -11,7 +11,7 @@ const withCode = (text: string) => text.split("`").map((part, i) => (i % 2 === 0
 
 const OneKey = ({ hot: { cures, key, losers }, params }: { readonly hot: HotKey; readonly params: Params }) => (
   <div class="columns">
-    <Card title={`Who loses on “${key}”`}>
+    <Card title={`Conflicts on “${key}”`}>
       <Table
         rows={losers}
         columns={[
@@ -28,12 +28,12 @@ const OneKey = ({ hot: { cures, key, losers }, params }: { readonly hot: HotKey;
         empty=""
       />
     </Card>
-    <Card title="What helps">
+    <Card title="How to fix it">
       <ul class="cures">
         {cures.map((cure) => (
           <li key={cure}>{withCode(cure)}</li>
         ))}
-        <li class="muted">{withCode("`Tx.explain` shows all that a transaction reads.")}</li>
+        <li class="muted">{withCode("`Tx.explain` shows everything a transaction reads.")}</li>
       </ul>
     </Card>
   </div>
@@ -48,15 +48,15 @@ export const Conflicts = ({ params }: { readonly params: Params }) => {
         {chosen !== undefined ? (
           <OneKey hot={chosen} params={params} />
         ) : (
-          params.key !== undefined && <Empty>“{params.key}” is not among the hottest keys of this time.</Empty>
+          params.key !== undefined && <Empty>“{params.key}” is not among the hottest keys in this period.</Empty>
         )}
-        <Card title="Keys with most conflicts">
+        <Card title="Keys with the most conflicts">
           <Table
             rows={keys}
             columns={[
               { title: "key", class: "wide", cell: ({ key }) => <Short text={key} /> },
               {
-                title: "who loses",
+                title: "losing transactions",
                 class: "wide extra",
                 cell: ({ losers }) => losers.map(({ name }) => name).join(", ")
               },
@@ -72,7 +72,7 @@ export const Conflicts = ({ params }: { readonly params: Params }) => {
             ]}
             keyOf={({ key }) => key}
             linkOf={({ key }) => link("conflicts", { ...params, key })}
-            empty="No process has reported a conflict in this time."
+            empty="No process has reported a conflict in this period."
           />
         </Card>
       </>

@@ -48,14 +48,14 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
     ]}
     keyOf={({ name }) => name}
     linkOf={({ name }) => link("data", { name })}
-    empty="There is no collection that you may read. Each is here from its first write on."
+    empty="There are no collections that you can read. A collection appears after its first write."
   />
 )
 
 export const Data = ({ params, status: { collections } }: { readonly status: Status; readonly params: Params }) => {
   const chosen = collections.find(({ name }) => name === params.name)
   if (chosen !== undefined) return <OneCollection key={chosen.name} listed={chosen} params={params} />
-  if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you may read.</Empty>
+  if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you can read.</Empty>
   return (
     <>
       <Heading title="Data" />
@@ -115,7 +115,7 @@ const actionsOf = (collection: string, { actions, name: section }: Section): Rea
         key={action}
         confirm={action === "remove" ? "Remove it permanently?" : undefined}
         run={(admin) => admin["Admin.change"]({ collection, section, id, action })}
-        done={(wasThere) => (!wasThere ? "It was gone already." : action === "retry" ? "Requeued." : "Removed.")}
+        done={(wasThere) => (!wasThere ? "It was already gone." : action === "retry" ? "Requeued." : "Removed.")}
       >
         {action === "retry" ? "Retry" : "Remove"}
       </Action>
@@ -169,7 +169,7 @@ const Subscriptions = ({ collection }: { readonly collection: string }) => (
             }
           ]}
           keyOf={({ name }) => name}
-          empty="This topic has no subscription."
+          empty="This topic has no subscriptions."
         />
       )}
     </Loaded>

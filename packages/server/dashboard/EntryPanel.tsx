@@ -36,7 +36,7 @@ const parse = (what: string, typed: string): Schema.Json => {
   try {
     return JSON.parse(typed)
   } catch {
-    throw new SyntaxError(`${what} is no JSON: strings and names need double quotes. Nothing was saved.`)
+    throw new SyntaxError(`${what} is not valid JSON: strings and names need double quotes. Nothing was saved.`)
   }
 }
 
@@ -129,7 +129,7 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
       <Alert tone="warn">
         {version === entry.version
           ? undefined
-          : "Somebody has changed this entry meanwhile. Discard your changes to see theirs."}
+          : "Someone else has changed this entry. Discard your changes to see theirs."}
       </Alert>
       <p class="buttons">
         <button type="submit" class="primary" disabled={typed === undefined}>

@@ -44,13 +44,13 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
       admin["Admin.changeExecution"]({ queue, id, action, failureId, steps: step === undefined ? undefined : [step] })
   const props = (action: ExecutionAction, done: string, step?: string) => ({
     run: change(action, step),
-    done: (isChanged: boolean) => (isChanged ? done : "The execution has ended meanwhile. Nothing was changed.")
+    done: (isChanged: boolean) => (isChanged ? done : "The execution has already ended. Nothing was changed.")
   })
   if (state === "ended") {
     const confirm = "Delete it? Its key then starts a new execution, whose steps have the same idempotency keys."
     return (
       <p class="buttons">
-        <Action key="remove" class="danger" confirm={confirm} run={change("remove")} done={() => "It is removed."}>
+        <Action key="remove" class="danger" confirm={confirm} run={change("remove")} done={() => "Removed."}>
           Remove
         </Action>
       </p>
@@ -62,14 +62,14 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
       {choices?.map((step) => (
         <Action
           key={`step ${step}`}
-          confirm={step === "none" ? "Is its code mended?" : "Later steps stay done. Run it again?"}
-          {...props("resume", "It goes on as soon as it can.", step)}
+          confirm={step === "none" ? "Is its code fixed?" : "Later steps stay done. Run it again?"}
+          {...props("resume", "It continues as soon as possible.", step)}
         >
-          {step === "none" ? "Resume, and repeat no step" : `Repeat “${step}”`}
+          {step === "none" ? "Resume without repeating a step" : `Repeat “${step}”`}
         </Action>
       ))}
       {(state === "failed" || state === "stalled") && choices === undefined && (
-        <Action class="primary" {...props("resume", "It goes on as soon as it can.")}>
+        <Action class="primary" {...props("resume", "It continues as soon as possible.")}>
           {state === "failed" ? "Resume" : "Run now"}
         </Action>
       )}
@@ -77,7 +77,7 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
         <Action
           key="abort"
           class="danger"
-          confirm="End it, and never undo its other steps?"
+          confirm="End it without undoing its other steps?"
           {...props("abort", "It has ended.")}
         >
           End without compensations
@@ -151,7 +151,7 @@ const Timeline = ({ execution, workflow }: { readonly execution: ExecutionDetail
   const scale = { from, until: Math.max(from + 1, endedMillis ?? (isStopped ? last : Math.max(now, last))) }
   return (
     <>
-      <h3>Time line{isCut && `: the last ${count(timeline.length)} of ${count(eventCount)} events`}</h3>
+      <h3>Timeline{isCut && `: the last ${count(timeline.length)} of ${count(eventCount)} events`}</h3>
       <ol class="timeline">
         {timeline.map((event, i) => (
           <Row key={i} event={event} scale={scale} workflow={workflow} />
@@ -189,7 +189,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
               <StateBadge execution={execution} /> {isInterrupting && <Badge tone="warn">interrupt requested</Badge>}
             </>
           ),
-          "Waits for": waitsOf(execution) || undefined,
+          "Waiting for": waitsOf(execution) || undefined,
           [state === "ended" ? "Never undone" : "A failure undoes"]: execution.owed.join(", ") || undefined,
           Worker: execution.worker,
           Id: <code>{execution.id}</code>,

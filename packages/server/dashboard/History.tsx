@@ -47,7 +47,7 @@ const Began = ({ stats }: Pick<Props, "stats">) => {
   const isKnown = callsByStep.slice(0, (since - stats.startMillis) / stats.stepMillis).some((calls) => calls > 0)
   return (
     <p class="began">
-      Failures of {name} began {isKnown ? "at" : "at or before"} {time(new Date(since)).slice(0, 16)} (
+      Failures of {name} started {isKnown ? "at" : "at or before"} {time(new Date(since)).slice(0, 16)} (
       <When millis={since} />)
     </p>
   )
@@ -75,7 +75,7 @@ export const RunsPlot = (props: Props) => {
     { label: "succeeded", color: "--line-1", values: calls.map((count, step) => count - errors[step]!) },
     { label: "failed", color: "--line-3", values: errors }
   ]
-  return <CallsPlot {...props} what="Runs of jobs" lines={lines} />
+  return <CallsPlot {...props} what="Job runs" lines={lines} />
 }
 
 /** Two digits, because the histograms are no more exact. */

@@ -32,7 +32,7 @@ const Buttons = ({ job: { id, isSchedule, state }, queue }: { readonly job: JobD
       admin["Admin.changeJob"]({ queue, id, action })
   const props = (action: JobAction, done: string) => ({
     run: change(action),
-    done: (isChanged: boolean) => (isChanged ? done : "The job has moved on meanwhile. Nothing was changed.")
+    done: (isChanged: boolean) => (isChanged ? done : "The job is no longer in that state. Nothing was changed.")
   })
   return (
     <p class="buttons">
@@ -40,7 +40,7 @@ const Buttons = ({ job: { id, isSchedule, state }, queue }: { readonly job: JobD
         <Action
           class="primary"
           confirm={state === "completed" ? "Run it a second time?" : undefined}
-          {...props("retry", "The job starts as soon as it can.")}
+          {...props("retry", "The job starts as soon as possible.")}
         >
           {isDone ? "Retry" : "Run now"}
         </Action>
@@ -160,7 +160,7 @@ export const JobPanel = ({
     <Values answer={useValues({ queue: queue.name, id }, (admin, question) => admin["Admin.job"](question))}>
       {(job) =>
         job === null ? (
-          <Empty>There is no such job. It may have completed, or was removed.</Empty>
+          <Empty>There is no such job. It may have completed or been removed.</Empty>
         ) : (
           <Details job={job} queue={queue} />
         )

@@ -94,7 +94,7 @@ const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Colum
 
 const emptyOf = (list: JobList) =>
   list === "completed"
-    ? "No completed job is kept. The option keepCompleted of a queue keeps them."
+    ? "There are no completed jobs. To retain them, set the queue's keepCompleted option."
     : `No job is ${list}.`
 
 const actionsOf = (list: JobList): ReadonlyArray<JobAction> => {
@@ -173,7 +173,9 @@ export const FoundJobs = ({
               keyOf={({ id }) => id}
               linkOf={({ id }) => link("jobs", { ...here, job: id })}
               empty={
-                isSearch ? `No ${list} job matches. Capitals count. The other tabs keep the search.` : emptyOf(list)
+                isSearch
+                  ? `No ${list} job matches. Search is case-sensitive. The other tabs keep the search.`
+                  : emptyOf(list)
               }
             />
             <JobPages here={here} next={found.next} />

@@ -77,7 +77,7 @@ export const Queues = ({
           columns={columns}
           keyOf={({ name }) => name}
           linkOf={({ name }) => link("jobs", { queue: name })}
-          empty="There is no job queue. Each is here from its first job on."
+          empty="There are no job queues. A queue appears when its first job is added."
         />
       )}
     </Named>
@@ -100,7 +100,7 @@ const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly param
 export const Jobs = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
   if (params.queue === undefined) return <AllQueues queues={status.queues} params={params} />
   const queue = status.queues.find(({ name }) => name === params.queue)
-  if (queue === undefined) return <Empty>There is no job queue “{params.queue}” that you may read.</Empty>
+  if (queue === undefined) return <Empty>There is no job queue “{params.queue}” that you can read.</Empty>
   return <OneQueue key={queue.name} queue={queue} params={params} />
 }
 
@@ -109,7 +109,7 @@ const PauseButton = ({ queue: { heldUntilMillis = 0, isPaused, name: queue } }: 
   return (
     <Action
       run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
-      done={() => (action === "pause" ? "Paused. Active jobs go on." : "Resumed.")}
+      done={() => (action === "pause" ? "Paused. Active jobs continue." : "Resumed.")}
     >
       {action === "pause" ? "Pause" : "Resume"}
     </Action>
@@ -199,7 +199,7 @@ const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Par
             ]}
             keyOf={({ id }) => id}
             linkOf={({ id }) => link("jobs", { ...here, job: id })}
-            empty="This queue has no schedule."
+            empty="This queue has no schedules."
           />
           <JobPages here={here} next={next} />
         </>

@@ -48,7 +48,7 @@ const Stats = ({ history }: { readonly history: History }) => {
         <Tile name="Conflicts" value={`${shortNumber(conflicts.at(-1) ?? 0)} /s`} />
         <Tile name="Connections" value={shortNumber(now.load.connections)} />
         <Tile name="Memory" value={bytes(now.memoryBytes)} />
-        <Tile name="Running for" value={duration(now.upMillis)} />
+        <Tile name="Uptime" value={duration(now.upMillis)} />
       </dl>
       <div class="columns">
         <Plot
@@ -62,7 +62,7 @@ const Stats = ({ history }: { readonly history: History }) => {
           ]}
         />
         <Plot
-          title="Time of a commit"
+          title="Commit latency"
           unit="ms"
           times={times}
           lines={[
@@ -108,7 +108,7 @@ const Members = ({ cluster: { commitIndex, members, problems = [], term } }: { r
             </>
           )
         },
-        { title: "role", cell: ({ isConnected, role }) => (isConnected ? role : "not reachable") },
+        { title: "role", cell: ({ isConnected, role }) => (isConnected ? role : "unreachable") },
         { title: "address", class: "wide", cell: ({ address }) => address },
         {
           title: "entries behind",

@@ -49,7 +49,7 @@ const SearchForm = ({ here, indexes, onRepeat }: Controls & { readonly onRepeat:
         aria-label="Find"
         autocomplete="off"
         autocapitalize="off"
-        placeholder={here.by === undefined ? "Text in a key or value, or field=value" : "Begins with"}
+        placeholder={here.by === undefined ? "Text in a key or value, or field=value" : "Starts with"}
       />
       <select name="by" aria-label="Where to look" value={here.by ?? ""} onChange={submit}>
         <option value="">anywhere</option>
@@ -89,7 +89,7 @@ const OrderChoice = ({ here, indexes }: Controls) => {
 
 const whyEmpty = ({ needsSecrets }: Rows, { search }: Params, by: By): string => {
   if (needsSecrets === true) return "The keys of this index may come from Redacted fields. Show the secrets to use it."
-  if (search !== undefined) return `Nothing begins with “${search}”. Capitals count.`
+  if (search !== undefined) return `Nothing starts with “${search}”. Search is case-sensitive.`
   return by === "key" ? "Nothing here." : "No entry has a key in this index."
 }
 

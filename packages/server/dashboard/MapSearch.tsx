@@ -92,7 +92,7 @@ const inWords = ({ compared, rows, state }: Progress, size: number | undefined):
 
 const whyEmpty = ({ state, unreadable }: Progress, text: string): string => {
   if (state !== "done") return "No match so far."
-  return `No ${unreadable.count > 0 ? "readable " : ""}entry matches “${text}”. Capitals count.`
+  return `No ${unreadable.count > 0 ? "readable " : ""}entry matches “${text}”. Search is case-sensitive.`
 }
 
 const Unreadable = ({ rows, total }: { readonly rows: ReadonlyArray<Row>; readonly total: number }) => (

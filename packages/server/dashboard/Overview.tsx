@@ -38,8 +38,8 @@ const Problems = ({ status }: { readonly status: Status }) => {
       </h2>
       {problems.length === 0 && (
         <p class="muted">
-          Nothing fails, nothing is overdue, and the store answers.
-          {status.user !== undefined && " This covers only what you may read."}
+          Nothing is failing or overdue, and the store is responding.
+          {status.user !== undefined && " This covers only what you can read."}
         </p>
       )}
       {problems.map((problem, i) => (

@@ -16,7 +16,7 @@ const nameOf = ({ path, tree }: LockRequest): string =>
   toolNames.has(tree) ? path.join("/") : `${tree === "default" ? "" : `${tree}: `}/${path.join("/")}`
 
 const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total: number }) => (
-  <Alert tone="warn">{shown < total ? `These are ${count(shown)} of ${count(total)}.` : undefined}</Alert>
+  <Alert tone="warn">{shown < total ? `Showing ${count(shown)} of ${count(total)}.` : undefined}</Alert>
 )
 
 /** Only administrators get the column. */
@@ -28,7 +28,7 @@ const EndSession = ({ name, session, stamp }: { name: string; session: string; s
     class="danger"
     confirm={`End the session of ${name}? It loses all its locks, and its jobs start again.`}
     run={(admin) => admin["Admin.endSession"]({ session, stamp })}
-    done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : "It was gone already. Nothing was changed.")}
+    done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : "It was already gone. Nothing was changed.")}
   >
     End session
   </Action>
@@ -87,7 +87,7 @@ export const Locks = ({ status }: { readonly status: Status }) => (
               keyOf={(request, i) =>
                 request.session === undefined ? i : `${request.session} ${request.stamp} ${nameOf(request)}`
               }
-              empty="Nobody holds a lock that you may see."
+              empty="Nobody holds a lock that you can see."
             />
           </>
         )}
@@ -130,7 +130,7 @@ export const Clients = ({ status }: { readonly status: Status }) => (
                 ...actionColumn<Client>(status, ({ name, session }) => <EndSession name={name} session={session} />)
               ]}
               keyOf={({ session }) => session}
-              empty="No process that you may see has a session."
+              empty="No process that you can see has a session."
             />
           </>
         )}
@@ -148,7 +148,7 @@ export const Spaces = () => (
     <Loaded answer={usePoll("spaces", (admin) => admin["Admin.spaces"]())}>
       {(spaces) =>
         spaces.length === 0 ? (
-          <Empty>There is no tuple space that you may read.</Empty>
+          <Empty>There is no tuple space that you can read.</Empty>
         ) : (
           spaces.map(({ name, tuples, waiting }) => (
             <Card key={name} title={`${name}: ${count(tuples)}${tuples >= 1000 ? " or more" : ""} stored`}>
@@ -158,7 +158,7 @@ export const Spaces = () => (
                   { title: "takers wait for", cell: ({ template }) => <code>{JSON.stringify(template)}</code> }
                 ]}
                 keyOf={(_, i) => i}
-                empty="No taker waits."
+                empty="No takers are waiting."
               />
             </Card>
           ))

@@ -28,14 +28,14 @@ const All = ({ params, rows }: { readonly params: Params; readonly rows: Readonl
     ]}
     keyOf={({ name }) => name}
     linkOf={({ name }) => link("transactions", { ...params, name })}
-    empty="No process has reported a named transaction in this time. Tx.fn gives a transaction a name."
+    empty="No process has reported a named transaction in this period. Tx.fn gives a transaction a name."
   />
 )
 
 /** A phone has no room for most columns of the table, so this is where it shows them. */
 const One = ({ row }: { readonly row: NameStats | undefined }) =>
   row === undefined ? (
-    <Empty>No process has reported this transaction in this time.</Empty>
+    <Empty>No process has reported this transaction in this period.</Empty>
   ) : (
     <Facts
       facts={{
@@ -116,7 +116,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           ]}
         />
         <Plot
-          title="Time of a call"
+          title="Call latency"
           unit="ms"
           times={timesOf(stats)}
           lines={[

@@ -57,7 +57,7 @@ export const AllWorkflows = ({ workflows }: Pick<Status, "workflows">) => {
       ]}
       keyOf={({ queue }) => queue.name}
       linkOf={({ queue }) => link("workflows", { queue: queue.name })}
-      empty="There is no workflow. Each is here from its first execution on."
+      empty="There are no workflows. A workflow appears after its first execution starts."
     />
   )
 }
@@ -82,9 +82,9 @@ const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow:
       <Action
         key="controls"
         run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
-        done={() => (action === "pause" ? "Paused. Runs that have begun go on." : "The pause has ended.")}
+        done={() => (action === "pause" ? "Paused. Active runs continue." : "Unpaused.")}
       >
-        {action === "pause" ? "Pause" : "End the pause"}
+        {action === "pause" ? "Pause" : "Unpause"}
       </Action>
     </>
   )
@@ -104,7 +104,7 @@ const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
   const more: Record<ExecutionState, ReadonlyArray<Column<Execution>>> = {
     ready: [when("started", "startedMillis")],
     running: [when("started", "startedMillis")],
-    suspended: [{ title: "waits for", class: "wide", cell: waitsOf }, when("started", "startedMillis", "extra")],
+    suspended: [{ title: "waiting for", class: "wide", cell: waitsOf }, when("started", "startedMillis", "extra")],
     stalled: [cause, when("next run", "nextMillis", "extra")],
     failed: [cause, when("started", "startedMillis", "extra")],
     ended: [{ title: "outcome", cell: (row) => <StateBadge execution={row} /> }, when("ended", "endedMillis", "extra")]
@@ -203,6 +203,6 @@ export const Workflows = ({ params, status: { workflows } }: { readonly status: 
     )
   }
   const workflow = workflows.find(({ queue }) => queue.name === params.queue)
-  if (workflow === undefined) return <Empty>There is no workflow “{params.queue}” that you may read.</Empty>
+  if (workflow === undefined) return <Empty>There is no workflow “{params.queue}” that you can read.</Empty>
   return <OneWorkflow key={params.queue} workflow={workflow} params={params} />
 }

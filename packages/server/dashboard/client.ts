@@ -46,7 +46,7 @@ const problemOf = (cause: Cause.Cause<unknown>): string => {
   const error = Cause.squash(cause)
   if (error instanceof StoreError) return error.reason.message
   const isLost = error instanceof RpcClientError || Cause.isTimeoutError(error)
-  return isLost ? "The server does not answer" : error instanceof Error ? error.message : String(error)
+  return isLost ? "The server is not responding" : error instanceof Error ? error.message : String(error)
 }
 
 const answerOf = <A>(exit: Exit.Exit<A, unknown>): Answer<A> =>

@@ -114,7 +114,7 @@ const App = () => {
             <span>
               <span class={problem === undefined ? "dot good" : "dot bad"} /> {status.store} ·{" "}
               {status.user ?? "administrator"}
-              {status.mayWrite ? "" : " · reads only"}
+              {status.mayWrite ? "" : " · read-only"}
             </span>
             {status.hasLogin === true && <button type="submit">Log out</button>}
           </form>

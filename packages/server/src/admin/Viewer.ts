@@ -42,7 +42,7 @@ export type EntryOf<K extends Catalog.Entry["kind"]> = Extract<Catalog.Entry, { 
 export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
   const need: Need = { kind: "collection", name, isWrite: access === "write" }
   if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingPermission(viewer.user.name, need))
-  if (need.isWrite && viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
+  if (need.isWrite && viewer.isReadOnly) return yield* denied("This dashboard is read-only. Nothing was changed")
   const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))
   if (entry === undefined) return yield* invalidInput(`The store has no collection ${JSON.stringify(name)}`)
   if (entry.kind !== "unreadable") return yield* asShown(entry)

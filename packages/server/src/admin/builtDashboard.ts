@@ -7,5 +7,5 @@ import { existsSync } from "node:fs"
 export const builtDashboard = async (): Promise<{ readonly html: string; readonly script: string }> => {
   const builder = URL.parse("../../dashboard/bundle.ts", import.meta.url)
   if (builder !== null && existsSync(builder)) return (await import(builder.href)).bundle()
-  throw new Error("This bundle was made from Weft's sources, so it lacks the web page. Bundle the built packages")
+  throw new Error("This bundle was built from Weft's sources, so it lacks the dashboard. Bundle the built packages")
 }

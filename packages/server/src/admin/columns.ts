@@ -85,5 +85,5 @@ const parseJson = Schema.decodeEffect(Schema.fromJsonString(Schema.Unknown))
 export const fromId = <A>(schema: Schema.Codec<A, unknown>, id: string): Effect.Effect<A, StoreError> =>
   Effect.mapError(
     Effect.flatMap(parseJson(id), (json) => Schema.decodeUnknownEffect(JsonCodec.of(schema))(json)),
-    () => invalidInput(`${JSON.stringify(id)} names no row. Nothing was read or changed`)
+    () => invalidInput(`${JSON.stringify(id)} does not identify a row. Nothing was read or changed`)
   )

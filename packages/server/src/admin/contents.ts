@@ -147,7 +147,7 @@ const queueSections = (
       ...(dueMillis === undefined ? {} : { due: dateOf(dueMillis) })
     },
     fields: Option.match(value, {
-      onNone: () => ({ unreadable: "A newer version of the application has written it" }),
+      onNone: () => ({ unreadable: "A newer version of the application wrote it" }),
       onSome: fields
     })
   })

@@ -200,7 +200,7 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
       const entry = yield* Effect.flatMap(map(collection), (found) => entryOf(found, id)).pipe(revealIf(reveal))
       return entry === null || mayWrite(yield* viewer, collection)
         ? entry
-        : { ...entry, readOnly: "You may only read it" }
+        : { ...entry, readOnly: "You have read-only permission" }
     }),
     "Admin.edit": ({ collection, id, value, version }) =>
       Effect.flatMap(map(collection, "write"), (found) => editEntry(found, id, version, value)),

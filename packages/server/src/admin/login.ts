@@ -58,10 +58,10 @@ const loginPage = (status: number, problem = "") =>
   )
 
 const crossSiteMessage =
-  "This request may come from another web site, so it was refused. Open the page by the server's IP address or localhost, or add its name to the option `names` (--http-name)"
+  "This request may come from another website, so it was refused. Open the dashboard at the server's IP address or localhost, or add its name to the option `names` (--http-name)"
 
 const noTokenMessage =
-  "This page has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token`"
+  "This dashboard has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token`"
 
 /**
  * Whether the request has a known address that is not a loopback address. A request that comes through a web handler
@@ -163,7 +163,7 @@ const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookie
     const token = Redacted.make(given)
     if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
       yield* refused({ what: "login", reason: "Denied", who, message: "a wrong token" })
-      return loginPage(401, "This is not the token.")
+      return loginPage(401, "Invalid token.")
     }
     // The limit has counted this attempt as a wrong token before it was checked. The token was right, so take that
     // back.
@@ -232,7 +232,7 @@ export const makeLogin = (
         {
           onFailure: () => Effect.succeed(loginPage(status)),
           onSuccess: (identity) =>
-            admits(identity) ? answer(request, identity) : refuse(request, notOffered("this page").reason.message)
+            admits(identity) ? answer(request, identity) : refuse(request, notOffered("this dashboard").reason.message)
         }
       )
     })

@@ -84,7 +84,7 @@ const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: B
     page,
     (error) => by !== "key" && isOfIndex(error),
     (): Effect.Effect<FoundPage> => {
-      const warning = `The search has left out the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
+      const warning = `The search skipped the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
       return Effect.succeed({ ...nothing, warning })
     }
   )

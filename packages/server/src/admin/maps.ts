@@ -56,7 +56,8 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   return { entry: yield* asShown(entry), encode: encoderOf(value), by: map.by ?? {}, indexes }
 })
 
-const advice = "To edit it here, give the page this map: `collections` of `Dashboard.routes`, or `weft serve --module`"
+const advice =
+  "To edit it here, pass this map to the dashboard: `collections` of `Dashboard.routes`, or `weft serve --module`"
 
 /** Returns why the page may not edit this entry without the application's handle, or `undefined` if it may. */
 const whyReadOnly = Effect.fnUntraced(function* ({ handle, readOnly }: StoredMap, key: unknown) {
@@ -92,15 +93,13 @@ export const editEntry = (stored: StoredMap, id: string, version: number, json: 
     if (readOnly !== undefined) return yield* invalidInput(`Nothing was saved. ${readOnly}`)
     if (found?.version !== version) {
       const what = found === undefined ? "removed" : "changed"
-      return yield* invalidInput(`The entry was ${what} since you opened it. Nothing was saved. Look at it again`)
+      return yield* invalidInput(`The entry was ${what} since you opened it. Nothing was saved. Reload it`)
     }
     if (Secrets.hasMask(json))
-      return yield* invalidInput(
-        "The value has a mask in the place of a secret. Nothing was saved. Show the secrets first"
-      )
+      return yield* invalidInput("The value has a mask in place of a secret. Nothing was saved. Show the secrets first")
     const decoded = Schema.decodeEffect(JsonCodec.of(entry.value!))(json, { onExcessProperty: "error" })
     const value = yield* Effect.mapError(decoded, ({ message }) =>
-      invalidInput(`The value does not fit its Schema: ${message}. Nothing was saved`)
+      invalidInput(`The value does not match its Schema: ${message}. Nothing was saved`)
     )
     yield* entry.handle.modify(key, () => value)
-  }).pipe(Tx.transactWith({ label: "edit on the web page" }))
+  }).pipe(Tx.transactWith({ label: "edit in the dashboard" }))

@@ -49,4 +49,4 @@ const noCluster = "The store of this server is not a Raft cluster, so it has no 
 const clusterFailed = ({ reason }: RaftError) =>
   reason._tag === "OutcomeUnknown"
     ? commitUnknown(reason.message, { client: "", sequence: 0 })
-    : unavailable(`The cluster did not do it: ${reason.message}`, { cause: reason })
+    : unavailable(`The cluster operation failed: ${reason.message}`, { cause: reason })

@@ -52,7 +52,7 @@ const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
  */
 export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: string, stamp: number | undefined) {
   if (viewer.user !== undefined) return yield* denied("Only administrators may end a session. Nothing was changed")
-  if (viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
+  if (viewer.isReadOnly) return yield* denied("This dashboard is read-only. Nothing was changed")
   const isHeld = (each: LockRequest) => each.session === session && each.stamp === stamp && each.state === "holds"
   if (stamp !== undefined && !(yield* lockRequests(viewer)).some(isHeld)) return false
   return yield* end(Store, session)

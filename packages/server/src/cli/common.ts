@@ -29,7 +29,7 @@ import { json, optional } from "./flags.ts"
 import { escaped } from "./output.ts"
 
 export const token = Flag.Redacted("token").pipe(
-  Flag.withDescription("The text that clients must send. Default: WEFT_TOKEN, which other users cannot see"),
+  Flag.withDescription("The token that clients must send. Default: WEFT_TOKEN, which other users cannot see"),
   Flag.withFallbackConfig(Config.Redacted("WEFT_TOKEN")),
   Flag.optional
 )
@@ -41,8 +41,8 @@ const file = (name: string, description: string) => optional(Flag.FileText(name)
 export const credentials = {
   token,
   tlsCert: file("tls-cert", "This client's certificate, as PEM, if the server asks for one"),
-  tlsKey: file("tls-key", "The key of the certificate, as PEM"),
-  tlsCa: file("tls-ca", "The authority that has signed the server's certificate, as PEM, if Node does not know it")
+  tlsKey: file("tls-key", "The certificate's private key, as PEM"),
+  tlsCa: file("tls-ca", "The CA that signed the server's certificate, as PEM, if Node does not trust it")
 }
 
 type Credentials = Command.Command.Config.Infer<typeof credentials>
@@ -90,7 +90,7 @@ export const defaultStore = Config.withDefault(Config.map(Config.String("WEFT_ST
 export const target = {
   store: Flag.String("store").pipe(
     Flag.withDescription(
-      `A server (weft://HOST:PORT, or wefts:// for TLS), or a store as in \`weft serve\`, such as file:PATH. Default: WEFT_STORE, or the server of this machine`
+      `A server (weft://HOST:PORT, or wefts:// for TLS), or a store as in \`weft serve\`, such as file:PATH. Default: WEFT_STORE, or the local server`
     ),
     Flag.withFallbackConfig(Config.map(Config.String("WEFT_STORE"), inEnvironment)),
     Flag.withDefault(ownServer)
@@ -107,7 +107,7 @@ export interface Target extends Credentials {
 }
 
 /** What to tell somebody who finds a store empty. An application may have made it under a mistyped name. */
-export const checkAddress = "If you expect data, check the address of the store, and its namespace."
+export const checkAddress = "If you expect data, check the store's URL and namespace."
 
 /** The settings of a file store, and `undefined` for other stores. */
 export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journal" | "mode"> | undefined => {
@@ -139,11 +139,11 @@ export const refuseUnusedTls = (stores: ReadonlyArray<string>, { tlsCa, tlsCert,
   stores.some(isServer) || [tlsCa, tlsCert, tlsKey].every(Option.isNone)
     ? Effect.void
     : refuse(
-        "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
+        "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their URL."
       )
 
 /** Only a single store may be made like this. A tenant's or a partition's needs its marker. */
-const howToCreate = "`weft set --create` makes a new store."
+const howToCreate = "`weft set --create` creates a new store."
 
 const withHowToCreate = (error: StoreError): StoreError =>
   hasCode(error, "NoStore") ? invalidInput(`${error.reason.message} ${howToCreate}`, { code: "NoStore" }) : error
@@ -188,7 +188,7 @@ export const onlyInNamedLocation = refuseIfMoved(Store)
  */
 const messageOf = ({ reason }: StoreError): string =>
   reason._tag === "CommitUnknown"
-    ? "The store did not confirm the change in time. It took effect completely, or not at all, or still will. Look at the data before you retry the command."
+    ? "The store did not confirm the change in time. It took effect completely, or not at all, or still will. Check the data before you retry the command."
     : reason.message
 
 /** Shows the error of a store as one line, without a stack. */

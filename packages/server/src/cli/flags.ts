@@ -17,7 +17,7 @@ export const toggle = (name: string, description: string) => withDefault(Flag.Bo
 
 export const json = toggle("json", "Prints JSON to stdout, one object per line")
 
-export const reveal = toggle("reveal", "Shows and searches the fields that the Schema has as Redacted")
+export const reveal = toggle("reveal", "Shows and searches the fields that the Schema marks as Redacted")
 
 /** A duration such as `5m` or `5 minutes`. */
 export const duration = (name: string, description: string) =>
@@ -35,7 +35,7 @@ export const duration = (name: string, description: string) =>
 
 const defaultLimit = 100
 
-export const limit = withDefault(Flag.Int("limit"), defaultLimit, "Handles at most this many")
+export const limit = withDefault(Flag.Int("limit"), defaultLimit, "Maximum number of items to process")
 
 /** Tells people who gave no limit that there may be more. */
 export const noteLimit = (limit: number, count: number): Effect.Effect<void> =>

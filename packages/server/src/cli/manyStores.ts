@@ -51,7 +51,7 @@ const withDirectoryOf =
           : undefined
         if (services?.mapUnsafe.has(store.key) === true) return yield* Effect.provideContext(use, services)
         return yield* refuse(
-          `The module ${file} does not provide the store of the directory, ${store.key}. No tenant was opened. Export its Layer as \`layer\`, with all that the tenants' backends need.`
+          `The module ${file} does not provide the store of the directory, ${store.key}. No tenant was opened. Export its Layer as \`layer\`, with everything the tenants' backends need.`
         )
       })
     )
@@ -68,7 +68,7 @@ export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = n
 ) {
   // Ignoring --store could send a restore to other stores than the user has in mind.
   if (store !== (yield* Effect.orDie(defaultStore)))
-    return yield* refuse("--module names the stores, so it can't go with --store. Nothing was opened.")
+    return yield* refuse("--module names the stores, so it can't be combined with --store. Nothing was opened.")
   const exports = yield* load(file)
   const partitions = membersOf<Partitions>(exports, "~wholeSet")
   const tenants = ofTenants === undefined ? [] : membersOf<Tenants>(exports, "~tenantStores")

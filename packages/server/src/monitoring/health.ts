@@ -71,10 +71,10 @@ export const healthOf = Effect.fnUntraced(function* (
     const refuses = now / 1000 - refusedSeconds < refusalSeconds
     const ofProbe = isThere ? yield* writeProblems : []
     const problems = [
-      ...(isThere ? [] : [`The store does not answer: ${version}`]),
+      ...(isThere ? [] : [`The store is not responding: ${version}`]),
       ...ofProbe,
       ...(isThere && refuses && ofProbe.length === 0
-        ? ["The store refuses commits, for example because its disk is full. The log of the server says why"]
+        ? ["The store refuses commits, for example because its disk is full. The server log says why"]
         : []),
       ...(node?.problems ?? [])
     ]
@@ -95,9 +95,9 @@ const gauges = {
   members: Metric.gauge("weft_raft_members", { description: "Members of the cluster" }),
   connected: Metric.gauge("weft_raft_connected", { description: "Other members that this node can reach" }),
   isLeader: Metric.gauge("weft_raft_is_leader", { description: "1 if this node leads the cluster" }),
-  term: Metric.gauge("weft_raft_term", { description: "Rises with each election" }),
-  applied: Metric.gauge("weft_raft_applied_index", { description: "Entries of the log that this node has applied" }),
-  logBytes: Metric.gauge("weft_raft_log_bytes", { description: "Bytes of the log" }),
+  term: Metric.gauge("weft_raft_term", { description: "Increases with each election" }),
+  applied: Metric.gauge("weft_raft_applied_index", { description: "Log entries that this node has applied" }),
+  logBytes: Metric.gauge("weft_raft_log_bytes", { description: "Size of the log in bytes" }),
   waiting: Metric.gauge("weft_raft_requests_waiting", { description: "Commands without an outcome" })
 }
 

@@ -27,28 +27,28 @@ const outcomes: Record<Reply["_tag"], Metric.Counter<number>> = {
 }
 const conflicts = {
   byCollection: Metric.counter("weft_server_conflicts_total", {
-    description: "Lost transactions, by collection",
+    description: "Transaction conflicts, by collection",
     incremental: true
   }),
   byKey: Metric.counter("weft_server_key_conflicts_total", {
-    description: "Lost transactions, by key",
+    description: "Transaction conflicts, by key",
     incremental: true
   })
 }
 const batchSize = Metric.histogram("weft_server_batch_requests", {
-  description: "Transactions of a batch",
+  description: "Transactions per batch",
   boundaries: Metric.exponentialBoundaries({ start: 1, factor: 2, count: 14 })
 })
 const commitMillis = Metric.histogram("weft_server_commit_millis", {
-  description: "Time that the store took for a batch, in milliseconds",
+  description: "Batch commit latency, in milliseconds",
   boundaries: millisBoundaries
 })
 const readMillis = Metric.histogram("weft_server_read_millis", {
-  description: "Time that the store took for a read, in milliseconds",
+  description: "Read latency, in milliseconds",
   boundaries: millisBoundaries
 })
 const errors = Metric.counter("weft_server_errors_total", {
-  description: "Calls that the store could not answer, by reason",
+  description: "Calls to the store that failed, by reason",
   incremental: true
 })
 /** `health.ts` reads this to notice a store that refuses commits while its reads still work, as with a full disk. */

@@ -190,8 +190,8 @@ describe("an entry", () => {
         const { version } = (yield* admin["Admin.entry"](seven))!
         const edit = (change: object) =>
           admin["Admin.edit"]({ ...seven, version, value: { ...fields, since: 0, ...change } })
-        assert.include(yield* whyNot(edit({ age: 1.5 })), "does not fit its Schema")
-        assert.include(yield* whyNot(edit({ agee: 1 })), "does not fit its Schema")
+        assert.include(yield* whyNot(edit({ age: 1.5 })), "does not match its Schema")
+        assert.include(yield* whyNot(edit({ agee: 1 })), "does not match its Schema")
         if (isOwn) assert.include(yield* whyNot(edit({ email: "p8@example.org" })), "has the same email")
         yield* edit({ email: "new@example.org" })
         assert.include(yield* whyNot(edit({ age: 31 })), "changed since you opened it")

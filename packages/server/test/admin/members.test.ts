@@ -35,7 +35,7 @@ it("administrators see the members, remove one and choose the leader", () =>
       yield* Effect.repeat(transfer, { until: (all) => all.find(({ id }) => id === next)?.["role"] === "leader" })
 
       yield* Context.get(other!, RaftBackend.Replica).node.stop
-      yield* Effect.repeat(members, { until: (all) => all.some(({ role }) => role === "not reachable") })
+      yield* Effect.repeat(members, { until: (all) => all.some(({ role }) => role === "unreachable") })
       const statusAs = (token: string) => Effect.promise(() => as(token)("status"))
       expect((yield* statusAs("administrator")).printed).toMatch(/cluster +\w{12}\n(.*\n)*problem .* reach node "c"/)
       expect(yield* statusAs("a")).toMatchObject({ exitCode: 0, printed: expect.not.stringMatching(/cluster|problem/) })

@@ -201,7 +201,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "a subscriber is gone": [
     [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
-    /subscriber "a": is 9h behind · It takes no messages/
+    /subscriber "a": is 9h behind · It is not taking messages/
   ],
   "a cron job is lost": [
     [nights(7, close(works)), Effect.sleep("37 hours")],
@@ -284,7 +284,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
         "62 minutes"
       )
     ],
-    /^backups: job "a" was put off 13 times/
+    /^backups: job "a" was postponed 13 times/
   ],
   "a group stays paused": [
     [left(Effect.andThen(backups.group("ada").pause, backups.add("all", { group: "ada" })))],
@@ -292,7 +292,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "the first holder of a lock hangs, and others skip": [
     [running(cron(Effect.never), "1 hour"), left(cron(works))],
-    /^lock "cron": is held for .*, and others skip their work/
+    /^lock "cron": has been held for .*, and others skip their work/
   ],
   "an error names its field on a second line": [
     [left(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
@@ -313,12 +313,12 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
         Effect.flatMap(news.subscribe("a"), (reader) => reader.process(() => body))
       )
     ],
-    /is 1m behind · It does not keep up. Runs take [45]s.* at most \d\dms$/
+    /is 1m behind · It can't keep up. Runs take [45]s.* at most \d\dms$/
   ],
   "a queue stays paused": [[left(Effect.andThen(mails.pause, digests(1)))], /^mails: paused, .* has waited for 9h/],
   "many jobs have failed once": [
     [left(Effect.andThen(digests(10), Effect.replicateEffect(Effect.exit(mails.process(() => breaks)), 10)), 0)],
-    /: 10 jobs have failed, and wait for a retry/
+    /: 10 jobs have failed and are waiting for a retry/
   ],
   "a signal never comes": [
     [left(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],
@@ -348,7 +348,9 @@ it("a resting worker is no problem, and its queue is one after it has gone", () 
       expect([yield* inProcess(InspectProcesses.sessions), yield* lines]).toEqual([[], []])
       worker.interruptUnsafe()
       yield* Effect.sleep("24 hours")
-      expect(yield* lines).toEqual([expect.stringMatching(/"nightly": was due 9h ago · Check that a worker runs/)])
+      expect(yield* lines).toEqual([
+        expect.stringMatching(/"nightly": was due 9h ago · Check that a worker is running/)
+      ])
     })
   ))
 
@@ -449,7 +451,9 @@ it("a build shows its progress and whether a process runs it, until it ends or i
       for (const cure of cures) {
         yield* inProcess(indexed.size)
         expect(yield* lines).toEqual([
-          expect.stringMatching(/^stock: the build of index "amount" has 500 of 1,100 entries · No process builds it/)
+          expect.stringMatching(
+            /^stock: the build of index "amount" has 500 of 1,100 entries · No process is building it/
+          )
         ])
         yield* inProcess(cure)
         expect(yield* lines).toEqual([])

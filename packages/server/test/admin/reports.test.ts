@@ -357,8 +357,8 @@ it.live(
       assert.sameMembers(
         (yield* problems).map((line) => line.split(" · ")[1]),
         [
-          'transaction "pay.call": the last call has failed',
-          'transaction "board": the last call has failed',
+          'transaction "pay.call": the last call failed',
+          'transaction "board": the last call failed',
           'transaction "mean": the last 2 calls have failed'
         ]
       )

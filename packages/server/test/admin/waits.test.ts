@@ -129,5 +129,5 @@ it.each<[string, Any, Scene?]>([
 
 it("waits that give up still show a holder that is stuck", async () => {
   const { problems } = await play(takeLock, { other: holdBoth, delay: "5 minutes" })
-  expect(problems).toEqual([expect.stringMatching(/^lock "export": is held for \dm, and others skip their work/)])
+  expect(problems).toEqual([expect.stringMatching(/^lock "export": has been held for \dm, and others skip their work/)])
 })

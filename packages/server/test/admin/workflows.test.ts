@@ -85,7 +85,7 @@ it("the command line lists executions by state, and shows their steps and why th
         { list: "stalled", level: "warning", message: "1 stalled execution", cause: outage }
       ])
       expect((yield* text("workflow show Order declined")).printed).toMatch(
-        /state +failed\n.*step +reserve +success\n.*charge +failure +The card.*charge \(attempt 2\) +failure.*The last run has failed/s
+        /state +failed\n.*step +reserve +success\n.*charge +failure +The card.*charge \(attempt 2\) +failure.*The last run failed/s
       )
       const events = (order: string) =>
         Effect.map(json(`workflow show Order ${order}`), ([, { timeline }]) =>

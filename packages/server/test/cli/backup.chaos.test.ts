@@ -50,7 +50,7 @@ withBackup("a backup is private, is never overwritten, and can be checked withou
 
 withBackup("an empty store, as behind a mistyped namespace, does not pass in silence", (file) =>
   Effect.gen(function* () {
-    const warns = { exitCode: 0, errors: expect.stringContaining("check the address") }
+    const warns = { exitCode: 0, errors: expect.stringContaining("check the store's URL") }
     expect(yield* weft("memory", "backup", `${file}.empty`)).toMatchObject(warns)
     expect(yield* weft("memory", "problems")).toMatchObject(warns)
     expect(yield* weft(`file:${file}`, "list")).toMatchObject({ errors: "" })

@@ -55,7 +55,7 @@ it("a server ends when its store has stopped, so that its clients go to another 
   expect(errors).toContain("its file was removed or replaced")
   expect(exitCode).toBe(1)
   // Users have a page, also without an administrator's token.
-  expect(printed).toContain("a web page on http://127.0.0.1:")
+  expect(printed).toContain("the dashboard on http://127.0.0.1:")
 })
 
 it("a server that is told to end has not failed, so that systemd does not report it", async () => {
@@ -199,7 +199,7 @@ it("a command without a response says what to do on the command line", async () 
   const reason = new StoreError.CommitUnknown({ message: "Ask Store.outcome", client: "s", sequence: 1 })
   const error = await Effect.runPromise(Effect.flip(showStoreError(Effect.fail(storeError(reason)))))
   expect(String(error.cause)).toContain("Store.outcome")
-  expect(error[CliError.userMessage]).toContain("Look at the data")
+  expect(error[CliError.userMessage]).toContain("Check the data")
 })
 
 it("commands reach a server that asks for certificates", () =>

@@ -46,7 +46,9 @@ it("backs up and restores all partitions, and refuses files of different backups
       yield* weft("backup", at("tuesday"))
       expect((yield* weft("backup", at("tuesday"))).errors).toContain("already exists")
       expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
-      expect((yield* weft("restore", at("monday"), "--store", "inproc")).errors).toContain("can't go with --store")
+      expect((yield* weft("restore", at("monday"), "--store", "inproc")).errors).toContain(
+        "can't be combined with --store"
+      )
       expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
       expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "monday"])
       const restoreOne = (...flags: ReadonlyArray<string>) =>

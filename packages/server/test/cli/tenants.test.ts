@@ -144,7 +144,7 @@ it("names the tenants in trouble, and misses no worker of a closed one that has 
       const { exitCode, printed } = yield* weft("problems")
       expect(exitCode).toBe(3)
       expect(printed.trim().split("\n")).toEqual([
-        expect.stringMatching(/^error +tenant "forgotten": mails: .*Check that a worker runs/),
+        expect.stringMatching(/^error +tenant "forgotten": mails: .*Check that a worker is running/),
         expect.stringMatching(/^error +tenant "lost": /),
         expect.stringMatching(
           /^warning +tenant "woken": mails: .* late · The tenant is closed, and its wake-up is due$/

@@ -145,7 +145,7 @@ it("a source behind a server is closed, and `weft move --cancel` opens it", () =
       const weft = (...args: Array<string>) => Effect.promise(() => runWeft({})("move", url("weft"), ...args))
       yield* write
       yield* partitions(2).copyFrom(Backends.layer(url("weft")), { collections })
-      expect(yield* weft()).toMatchObject({ exitCode: 1, errors: expect.stringContaining("Name the new place") })
+      expect(yield* weft()).toMatchObject({ exitCode: 1, errors: expect.stringContaining("Name the new location") })
       expect(yield* Effect.flip(write)).toMatchObject({ reason: { code: "Moved" } })
       expect(JSON.parse((yield* weft("--cancel", "--json")).printed)).toMatchObject({ cancelled: true })
       expect(yield* write).toBe(2)

@@ -8,7 +8,7 @@ import { about, overdue } from "./questions.ts"
 
 const advice = {
   running: "Requests that need it wait until it is built",
-  idle: "No process builds it. Start the release that declares it, or call DMap.dropUnusedIndexes if that release is gone"
+  idle: "No process is building it. Start the release that declares it, or call DMap.dropUnusedIndexes if that release is gone"
 }
 
 export const buildProblems = (collection: string) =>

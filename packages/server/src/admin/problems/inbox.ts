@@ -36,12 +36,12 @@ const ofInbox = Effect.fnUntraced(function* (look: Look, collection: string, isK
       !isKnown &&
       waits("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker"),
     isLate(waitedMillis, usualWaitIn(look, collection)) &&
-      waits(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker relays them. Check that one runs")
+      waits(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker is relaying them. Check that one is running")
   )
 })
 
 const tooMany = overdue(`SQL has added jobs for at least ${InspectInbox.maxQueues} queues`, {
-  detail: `Jobs for further unknown queues may be missing from this list. ${see}`
+  detail: `Jobs for other unknown queues may be missing from this list. ${see}`
 })
 
 /** `queues` has the job queues of the store, and `inboxes` the first names for which SQL has added jobs. */

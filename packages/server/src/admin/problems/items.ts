@@ -105,7 +105,7 @@ const ofHandlers = Effect.fnUntraced(function* (
     inFlight.length > 0 && hangs(track, "handler", nowMillis),
     isLong(heldMillis, usualRun(track)) &&
       overdue(`a handler has held its ${noun} for ${minutes(heldMillis)}`, {
-        detail: "It hangs, or its process has died"
+        detail: "It is stuck, or its process has died"
       })
   ]
 })
@@ -126,8 +126,8 @@ const lateItems = Effect.fnUntraced(function* (
   return overdue(`${noun}s are ${minutes(millis)} late`, {
     cause: causeOf(item.failure).cause,
     detail: isIdle(takes, look.nowMillis)
-      ? "Nobody takes them. Check that a consumer runs"
-      : withPace("The consumers don't keep up", look.past.breakdown("handler", collection), look.nowMillis)
+      ? "Nothing is taking them. Check that a consumer is running"
+      : withPace("The consumers can't keep up", look.past.breakdown("handler", collection), look.nowMillis)
   })
 })
 
@@ -171,8 +171,8 @@ export const subscriptionProblems = (
   const takes = past.of("take", collection, name)
   const isBehind = isLate(lagMillis, usualWait(takes, nowMillis))
   const detail = isIdle(takes, nowMillis)
-    ? "It takes no messages. Check that it runs"
-    : withPace("It does not keep up", track ? [track] : [], nowMillis)
+    ? "It is not taking messages. Check that it is running"
+    : withPace("It can't keep up", track ? [track] : [], nowMillis)
   const why = track?.total.course?.streak ? lastFault(track, nowMillis) : { detail }
   return about(
     { subject: "subscription", collection, name },

@@ -87,7 +87,7 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   if (times >= keepsFailing.failures || failing.length >= keepsFailing.jobs) {
     const jobs = counted(failing, sample.failing, queue.failing, "job")
     const often = `${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
-    const message = `${jobs} ${times === 1 ? "have failed, and wait for a retry" : often}`
+    const message = `${jobs} ${times === 1 ? "have failed and are waiting for a retry" : often}`
     const level = times >= manyFailures ? "error" : "warning"
     answers.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
   }
@@ -118,14 +118,14 @@ export const longRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs,
   const millis = facts.nowMillis - job.metadata.started!
   const usual = usualRun(facts.past.of("queue", facts.queue.name, job.metadata.name))
   if (!isLong(millis, usual)) return undefined
-  const detail = `In ${yield* processOf(facts, job)}. ${usually(usual)}. If it hangs, end it, and give it a timeout`
+  const detail = `In ${yield* processOf(facts, job)}. ${usually(usual)}. If it is stuck, stop it and give it a timeout`
   return overdue(`${noun} ${JSON.stringify(job.id)} has run for ${minutes(millis)}`, { list: "active", detail })
 })
 
 const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 } }: InspectJobs.Job) => {
   const millis = nowMillis - added
   if (!isLate(millis) || postponements < manyPostponements * (millis < hourMillis ? 10 : 1)) return undefined
-  return overdue(`job ${JSON.stringify(id)} was put off ${some(postponements, "time")} in ${minutes(millis)}`, {
+  return overdue(`job ${JSON.stringify(id)} was postponed ${some(postponements, "time")} in ${minutes(millis)}`, {
     list: "planned"
   })
 }
@@ -136,8 +136,8 @@ const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 
  */
 const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
   waiting === 0 && blocked > 0
-    ? "No job runs. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker runs"
-    : "No job runs. Check that a worker runs, and the limits of the queue"
+    ? "No job is running. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker is running"
+    : "No job is running. Check that a worker is running, and check the queue's limits"
 
 const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused || heldUntilMillis !== undefined
 
@@ -158,7 +158,10 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
       ...(isLate(oldestAgeMillis) && { detail: `The oldest has waited for ${minutes(oldestAgeMillis)}` })
     },
     groups.length > 0 &&
-      paused(`jobs wait in ${some(sample.pausedGroups.length, "paused group")}: ${groups.join(", ")}`, "blocked"),
+      paused(
+        `jobs are waiting in ${some(sample.pausedGroups.length, "paused group")}: ${groups.join(", ")}`,
+        "blocked"
+      ),
     isLost &&
       overdue(`a worker has died, with ${some(counts.active, noun)} active`, {
         level: "error",
@@ -175,7 +178,8 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
     unreadable(facts, name, noun),
     recurs(past.of("crash", name), manyCrashes, (count) => ({
       message: `workers have died ${count} times in ${minutes(recentMillis)}`,
-      detail: "They have crashed, or sent no heartbeat. Check their memory, and whether a handler blocks the event loop"
+      detail:
+        "They crashed or stopped sending heartbeats. Check their memory, and whether a handler blocks the event loop"
     }))
   ]
 })
@@ -194,14 +198,14 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
   if (isLate(nowMillis - metadata.ready, waitMillis))
     return overdue(`was due ${minutes(nowMillis - metadata.ready)} ago`, {
       level: "error",
-      detail: "Check that a worker runs"
+      detail: "Check that a worker is running"
     })
   const runMillis = usualRun(past.of("queue", queue.name, metadata.name)) ?? 0
   if (skipped === 0 || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
   const job = runOf(facts, id)
   const detail = job
-    ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it hangs, cancel it, and give the schedule a timeout`
-    : "Its last job was not done, or no worker ran within `startWithin`"
+    ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it is stuck, cancel it and give the schedule a timeout`
+    : "Its last job had not finished, or no worker ran within `startWithin`"
   return overdue(`has skipped ${some(skipped, "time")}`, {
     level: job ? "error" : "warning",
     list: job && "active",
@@ -218,7 +222,7 @@ const ofOutbox = ({ nowMillis, sample }: JobFacts): Answer | undefined => {
   const waited = minutes(nowMillis - job.sentMillis)
   return overdue(`job ${JSON.stringify(job.id)} has waited for ${waited} to be sent to partition ${job.target}`, {
     level: "error",
-    detail: `It is not lost.${others} Check that a worker runs, and that the partition answers. A worker that can't read the job logs why`
+    detail: `It is not lost.${others} Check that a worker is running, and that the partition responds. A worker that can't read the job logs why`
   })
 }
 

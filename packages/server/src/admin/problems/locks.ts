@@ -61,7 +61,7 @@ export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Reque
   )
   const ofHolders = oldestOf(stuck.filter((each) => !late.some((waiter) => overlap(each, waiter)))).flatMap(
     (holder) => {
-      const message = `is held for ${minutes(ageOf(holder))}${causesSkips(holder) ? ", and others skip their work" : ""}`
+      const message = `has been held for ${minutes(ageOf(holder))}${causesSkips(holder) ? ", and others skip their work" : ""}`
       return about(
         subjectOf(holder),
         overdue(message, { detail: `${holder.owner} holds it. ${usually(usualOf(holder))}` })

@@ -7,7 +7,7 @@ import { about, type Answer } from "./questions.ts"
 /** So many collections, or so many dropped names, are a warning. They take about 4 MB, in each backup too. */
 export const manyNames = 10_000
 
-const useOneMap = "Instead of a collection for each entity, use one map with the entity in its key"
+const useOneMap = "Instead of a collection per entity, use one map with the entity in its key"
 
 const warning = (message: string, detail: string): Answer => ({ kind: "failing", level: "warning", message, detail })
 
@@ -21,7 +21,7 @@ export const nameProblems = (living: number) =>
       dropped >= manyNames &&
         warning(
           `The store remembers ${some(dropped, "dropped name")}`,
-          `Each keeps up to 0.5 kB for good. ${useOneMap}. A backup keeps these names. To be rid of them, stop all processes, and copy the data to a new store with \`weft export\` and \`weft import\``
+          `Each keeps up to 0.5 kB permanently. ${useOneMap}. A backup keeps these names. To get rid of them, stop all processes, and copy the data to a new store with \`weft export\` and \`weft import\``
         )
     )
   )

@@ -93,7 +93,7 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
   const isOver = nowMillis - lastMillis >= recentMillis
   const why = { kind: "failing", ...lastFault(track, nowMillis) } as const
   if (streak >= (isOver ? tolerance.lastStreak : tolerance.streak)) {
-    const message = streak === 1 ? `the last ${noun} has failed` : `the last ${some(streak, noun)} have failed`
+    const message = streak === 1 ? `the last ${noun} failed` : `the last ${some(streak, noun)} failed`
     return { ...why, level: isOver || streak >= tolerance.faults ? "error" : "warning", message }
   }
   const { calls, course } = (isOver ? undefined : sumOf(track.recent)) ?? track.days.at(-1)!
@@ -101,7 +101,7 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
   // If the last run of a handler has worked, and none has followed, the retries have done their work.
   const isHealed = lastMillis - fault.atMillis >= tolerance.healMillis || (isOver && tolerance.share > 0)
   if (isHealed || faults < Math.max(tolerance.faults, tolerance.share * calls)) return undefined
-  return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${some(calls, noun)} have failed` }
+  return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${some(calls, noun)} failed` }
 }
 
 /**
@@ -138,7 +138,7 @@ export const isLong = (millis: number, usualMillis: number | undefined, firstMil
   millis >= (usualMillis === undefined ? firstMillis : Math.max(minOverdueMillis, 10 * usualMillis))
 
 export const usually = (millis: number | undefined): string =>
-  millis === undefined ? "Its usual time is not known yet" : `Others took at most ${roughly(millis)}`
+  millis === undefined ? "Its usual duration is not known yet" : `Others took at most ${roughly(millis)}`
 
 /**
  * A process keeps reporting a long call while it runs. If the last such report is older than this, the call has

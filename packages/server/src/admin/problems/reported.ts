@@ -72,7 +72,7 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
         { subject: "store" },
         recurs(track, least.refusals, (calls) => ({
           message: `Servers have refused ${some(calls, "call")} in ${minutes(recentMillis)} (${name})`,
-          detail: `${detail === "" ? "" : `The last was of ${detail}. `}The log of the server says why`
+          detail: `${detail === "" ? "" : `The last was for ${detail}. `}The server log says why`
         }))
       )
     case "clock":

@@ -18,10 +18,10 @@ export const whileClosed = (problem: Problem, inMillis: number): Problem => {
 /** Names a `create` or `remove` that has not ended. It may still run, so this is only a warning. */
 export const unfinished = (state: "refused" | "creating" | "removing" | "removed"): ReadonlyArray<Problem> => {
   if (state === "refused" || state === "removed") return []
-  const message = state === "creating" ? "is not created yet" : "is closed, but some of its data may remain"
+  const message = state === "creating" ? "has not been created yet" : "is closed, but some of its data may remain"
   const detail =
     state === "creating"
-      ? "Call `create` or `adopt` again, unless it still runs"
-      : "A process with the `layer` of its class finishes the removal. If none runs, call `remove` again"
+      ? "Call `create` or `adopt` again, unless it is still running"
+      : "A process with the `layer` of its class finishes the removal. If none is running, call `remove` again"
   return [{ kind: "overdue", subject: "store", level: "warning", message, detail }]
 }

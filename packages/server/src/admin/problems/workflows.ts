@@ -33,7 +33,7 @@ const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")
   return overdue(`an execution has waited ${minutes(nowMillis - job.metadata.added)} for ${what}`, {
     list: "suspended",
-    detail: `Execution ${job.id}. ${usual === undefined ? "It has no time limit" : usually(usual)}`
+    detail: `Execution ${job.id}. ${usual === undefined ? "It has no timeout" : usually(usual)}`
   })
 })
 
@@ -66,7 +66,7 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
       list: "ended",
       cause: defects.last,
       message: `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`,
-      detail: `Execution ${defects.id}${defects.step === undefined ? "" : `, in the step ${JSON.stringify(defects.step)}`}. The log of its worker has the stack`
+      detail: `Execution ${defects.id}${defects.step === undefined ? "" : `, in the step ${JSON.stringify(defects.step)}`}. Its worker's log has the stack trace`
     }
   ]
   return answers.map((answer): Answer | undefined => answer && { kind: "failing", ...answer })

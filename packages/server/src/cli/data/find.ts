@@ -63,10 +63,10 @@ export const find = Command.make(
     text: Argument.String("text").pipe(
       Argument.withSchema(Schema.NonEmptyString),
       Argument.withDescription(
-        "A part of a key or a value, the beginning of an index key, or exactly a field: address.city=Oslo"
+        "A substring of a key or value, a prefix of an index key, or an exact field value: address.city=Oslo"
       )
     ),
-    index: optional(Flag.String("index"), "Looks only in this index, which is fast. Default: also reads every entry"),
+    index: optional(Flag.String("index"), "Searches only this index, which is fast. Default: also reads every entry"),
     limit,
     reveal
   },
@@ -93,6 +93,6 @@ export const find = Command.make(
       )
     if (rows.length > 0) return
     const hint = map.hidesSecrets && Option.isNone(index) ? " Only --reveal searches the Redacted fields." : ""
-    return yield* new NothingThere({ message: `${name} has no entry for ${text}. Capitals count.${hint}` })
+    return yield* new NothingThere({ message: `${name} has no entry for ${text}. Search is case-sensitive.${hint}` })
   }, inStore)
 ).pipe(Command.withDescription("Finds the entries of a map by their keys, index keys and values"))

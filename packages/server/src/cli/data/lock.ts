@@ -42,7 +42,7 @@ const run = Command.make(
       Argument.withDescription("The program and its arguments. Write -- before it"),
       Argument.atLeast(1)
     ),
-    shared: toggle("shared", "Others may hold the lock at the same time, if they also say --shared"),
+    shared: toggle("shared", "Others may hold the lock at the same time, if they also pass --shared"),
     timeout: duration("timeout", "How long to wait for the lock, such as `5 minutes`. Default: until it is free")
   },
   Effect.fnUntraced(function* ({ path, program, shared, timeout, ...options }) {
@@ -68,7 +68,7 @@ const run = Command.make(
     )
     if (exitCode !== 0) return yield* new ProgramFailed({ exitCode })
   }, showStoreError)
-).pipe(Command.withDescription("Runs a program while it holds a lock. If the lock is lost, the program is stopped"))
+).pipe(Command.withDescription("Runs a program while holding a lock. If the lock is lost, the program is stopped"))
 
 const pathOf = ({ path }: LockRequest): string => `/${path.join("/")}`
 
@@ -83,7 +83,7 @@ const list = Command.make(
   Effect.fnUntraced(function* ({ json, ...options }) {
     yield* printRows(json, (yield* onStore(options, lockRequests(administrator))).map(rowOf))
   }, showStoreError)
-).pipe(Command.withDescription("Shows who holds locks, and who waits for them"))
+).pipe(Command.withDescription("Shows who holds locks, and who is waiting for them"))
 
 const free = Command.make(
   "free",
@@ -104,7 +104,7 @@ const free = Command.make(
         return yield* refuse(`${path} is held in the trees ${trees.join(", ")}. Nothing was done. Add --tree.`)
       if (holders.length > 0 && !yes)
         return yield* refuse(
-          `This ends the session of ${holders.map(({ owner }) => owner).join(" and ")}. A session loses all its locks, and its jobs start again. Nothing was done. To go on, add --yes.`
+          `This ends the session of ${holders.map(({ owner }) => owner).join(" and ")}. A session loses all its locks, and its jobs start again. Nothing was done. To continue, add --yes.`
         )
       return yield* Effect.filter(holders, ({ session, stamp }) => endSession(administrator, session!, stamp))
     })

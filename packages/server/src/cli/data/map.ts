@@ -43,9 +43,9 @@ export const set = Command.make(
     value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
     timeToLive: duration(
       "ttl",
-      "Deletes the entry after this time, such as `5 minutes`. Default: it keeps its expiry time, if it has one"
+      "The entry's TTL, such as `5 minutes`. Default: it keeps its expiry time, if it has one"
     ),
-    create: toggle("create", "Makes the map if there is none. Its keys are strings, its values JSON")
+    create: toggle("create", "Creates the map if it does not exist. Its keys are strings, its values JSON")
   },
   Effect.fnUntraced(function* ({ create, key, name, timeToLive, value }) {
     const isNew = create && Option.isNone(yield* Catalog.get(name))
@@ -78,7 +78,7 @@ export const watch = Command.make(
     const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
     yield* Stream.runForEach(handle.changes(), (change) => {
       if (change._tag === "Gap")
-        return Console.error("The store has forgotten some changes. `weft range` shows the present entries.")
+        return Console.error("The store no longer has some changes. `weft range` shows the current entries.")
       const { _tag: what, version } = change
       const at = change.key === undefined ? undefined : toJson(key, change.key)
       const value = "value" in change ? valueJson(change.value) : undefined
@@ -87,7 +87,7 @@ export const watch = Command.make(
         : Console.log([what.toLowerCase().padEnd(8), ...[at, value].map(textOf)].join(" ").trimEnd())
     })
   }, inStore)
-).pipe(Command.withDescription("Prints each change as it happens. Ctrl-C ends it"))
+).pipe(Command.withDescription("Prints each change as it happens. Ctrl-C stops it"))
 
 export const indexes = Command.make(
   "indexes",

@@ -19,7 +19,7 @@ const offer = Command.make(
     name,
     value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
     priority: withDefault(Flag.Int("priority"), 0, "Only for a priority queue"),
-    delay: duration("delay", "Hides the item for this time, such as `5 minutes`")
+    delay: duration("delay", "Hides the item for this long, such as `5 minutes`")
   },
   Effect.fnUntraced(function* ({ delay, name, priority, value }) {
     const { handle, value: schema } = yield* Effect.flatMap(openQueue(name), writable)
@@ -65,7 +65,7 @@ const list = Command.make(
       : (yield* handle.values({ limit })).map((value): Row => ({ value: toJson(value) }))
     yield* printPage(json, rows, limit)
   }, inStore)
-).pipe(Command.withDescription("Prints the items that wait, without taking them"))
+).pipe(Command.withDescription("Prints the waiting items without taking them"))
 
 const retry = Command.make(
   "retry",

@@ -72,7 +72,7 @@ const bounds = {
   from: keyFlag("from", "Prints this key and higher ones"),
   after: keyFlag("after", "Prints keys above this one, such as the next page"),
   until: keyFlag("until", "Prints keys below this one, such as the next page in --reverse"),
-  prefix: keyFlag("prefix", "Prints keys that begin with this text. For tuples: their first parts, as a JSON array"),
+  prefix: keyFlag("prefix", "Prints keys that start with this string. For tuples: their first parts, as a JSON array"),
   limit,
   reverse: toggle("reverse", "Starts at the highest key")
 }
@@ -126,4 +126,4 @@ export const range = Command.make(
     if (rows.length === 0) return yield* Console.error(`${name} has nothing in this range.`)
     yield* printPage(json, rows, bounds.limit)
   }, inStore)
-).pipe(Command.withDescription("Prints a map, a set or counters in the order of their keys, or a list"))
+).pipe(Command.withDescription("Prints a map, a set or counters in key order, or a list"))

@@ -24,14 +24,14 @@ const watch = Command.make(
   {
     ...target,
     name,
-    last: withDefault(Flag.Int("last"), 0, "Begins with this many messages that are there already"),
+    last: withDefault(Flag.Int("last"), 0, "Starts with this many existing messages"),
     reveal
   },
   Effect.fnUntraced(function* ({ json, last, name }) {
     const { handle, toJson } = yield* open(name, "DTopic")
     yield* Stream.runForEach(handle.messages({ from: { last } }), ({ value }) => printLine(json, toJson(value)))
   }, inStore)
-).pipe(Command.withDescription("Prints each message as it is published. Ctrl-C ends it"))
+).pipe(Command.withDescription("Prints each message as it is published. Ctrl-C stops it"))
 
 const lag = Command.make(
   "lag",

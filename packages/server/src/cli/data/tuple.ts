@@ -20,7 +20,7 @@ const open = Effect.fnUntraced(function* (name: string) {
   const found = spaces.find((space) => space.name === name)
   if (found?.value === undefined) {
     const names = spaces.length === 0 ? "The store has none" : `Use one of ${spaces.map(({ name }) => name).join(", ")}`
-    return yield* refuse(`${JSON.stringify(name)} is no tuple space that can be used here. ${names}.`)
+    return yield* refuse(`${JSON.stringify(name)} is not a tuple space that can be used here. ${names}.`)
   }
   // The Schema of a space is one of tuples.
   const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>

@@ -37,17 +37,17 @@ const part = (flag: string, description: string) =>
 
 const conditions = {
   states: Flag.Literals("state", states).pipe(
-    Flag.withDescription("Only jobs in this state. Repeat it for several"),
+    Flag.withDescription("Only jobs in this state. Can be repeated"),
     Flag.atLeast(0)
   ),
   name: part("name", "Only jobs with this name"),
-  value: part("value", "Only jobs whose value contains this text, or has exactly this field: order.id=17"),
+  value: part("value", "Only jobs whose value contains this string, or has this exact field value: order.id=17"),
   group: text("group", "Only jobs of this group"),
-  error: part("error", "Only jobs whose last error contains this text"),
+  error: part("error", "Only jobs whose last error contains this string"),
   failed: toggle("failed", "Only jobs that have failed at least once"),
   added: period("added", "were added"),
   ready: period("ready", "can start"),
-  finished: period("finished", "have ended")
+  finished: period("finished", "ended")
 }
 
 type Conditions = Command.Command.Config.Infer<typeof conditions>
@@ -108,7 +108,7 @@ export const list = Command.make(
     } while (after !== undefined && rows.length < limit)
     yield* printPage(json, rows, limit)
   }, inStore)
-).pipe(Command.withDescription("Prints the jobs that match. Without a condition, prints how many are in each state"))
+).pipe(Command.withDescription("Prints the jobs that match. Without a filter, prints how many are in each state"))
 
 const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
   Command.make(
@@ -119,7 +119,7 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
       conditions,
       reveal,
       ...(verb === "remove" ? {} : { flow: text("flow", "This job and all jobs below it, in any queue") }),
-      from: text("resume", "Goes on at the cursor that an interrupted command has printed")
+      from: text("resume", "Continues from the cursor that an interrupted command printed")
     },
     Effect.fnUntraced(
       function* ({ conditions, flow, from, json, name, ...options }) {
@@ -133,13 +133,13 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
         const offerCursor = () =>
           last === undefined || json
             ? Effect.void
-            : Console.error(`\nStopped after ${last.changed} jobs. To go on, add --resume ${last.cursor}`)
+            : Console.error(`\nStopped after ${last.changed} jobs. To continue, add --resume ${last.cursor}`)
         const change = Effect.gen(function* () {
           if (verb !== "retry") yield* onlyInNamedLocation
           const queue = yield* open(name, "DJobs")
           const filter = { ...filterOf(queue, conditions), ...(flow !== undefined && { flow }) }
           if (Object.keys(filter).length === 0)
-            return yield* refuse("Say which jobs, for example with --state or --group. Nothing was done.")
+            return yield* refuse("Specify which jobs, for example with --state or --group. Nothing was done.")
           // The cast is harmless, because the method checks its filter.
           return yield* queue.handle[`${verb}All`](filter as { state: DJobs.State }, { from, onProgress })
         })

@@ -11,7 +11,7 @@ import { inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../c
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, type Row } from "../output.ts"
 
-const queue = Argument.String("queue").pipe(Argument.withDescription("The name of the queue, as SQL has given it"))
+const queue = Argument.String("queue").pipe(Argument.withDescription("The name of the queue, as given in SQL"))
 
 const refused = toggle("refused", "Only the jobs that the queue has refused")
 
@@ -31,7 +31,7 @@ const list = Command.make(
     }
     yield* printPage(json, rows, limit)
   }, inStore)
-).pipe(Command.withDescription("Prints the jobs that wait for a worker to relay them, and those that were refused"))
+).pipe(Command.withDescription("Prints the jobs waiting for a worker to relay them, and those that were refused"))
 
 const remove = Command.make(
   "remove",
@@ -40,11 +40,11 @@ const remove = Command.make(
     queue,
     id: optional(Flag.String("id"), "Only the jobs with this id"),
     refused,
-    all: toggle("all", "All jobs for this queue, also those that would run")
+    all: toggle("all", "All jobs for this queue, even those that would run")
   },
   Effect.fnUntraced(function* ({ all, id, json, queue, refused }) {
     if (all === (refused || Option.isSome(id)))
-      return yield* refuse("Nothing was removed. Say which jobs: with --id or --refused, or else with --all.")
+      return yield* refuse("Nothing was removed. Specify which jobs: with --id or --refused, or else with --all.")
     yield* onlyInNamedLocation
     const state = refused ? "refused" : undefined
     const removed = yield* InspectInbox.remove(queue, { id: Option.getOrUndefined(id), state })
@@ -54,6 +54,6 @@ const remove = Command.make(
 ).pipe(Command.withDescription("Removes jobs from the inbox permanently"))
 
 export const inbox = Command.make("inbox").pipe(
-  Command.withDescription("Lists and removes the jobs that SQL has added, and that are in no queue yet"),
+  Command.withDescription("Lists and removes the jobs added from SQL that are not in a queue yet"),
   Command.withSubcommands([list, remove])
 )

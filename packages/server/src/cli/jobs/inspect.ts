@@ -74,11 +74,11 @@ export const show = Command.make(
       if (each !== undefined) yield* Console.log(`${field} `.padEnd(10) + textOf(each))
     for (const { attempt, cause, finishedMillis, isCrash, session, startedMillis, worker = session } of failures) {
       const ended = `${isCrash ? "crashed" : "failed"} after ${Math.max(0, Math.round(finishedMillis - startedMillis))} ms`
-      yield* Console.log(`\nAttempt ${attempt} began at ${dateOf(startedMillis)} in ${textOf(worker)}, and ${ended}:`)
+      yield* Console.log(`\nAttempt ${attempt} started at ${dateOf(startedMillis)} in ${textOf(worker)}, and ${ended}:`)
       yield* Console.log(cause.replace(/^/gm, "  "))
     }
   }, showStoreError)
-).pipe(Command.withDescription("Prints one job, and why each of its attempts has failed"))
+).pipe(Command.withDescription("Prints one job, and why each of its attempts failed"))
 
 const lineOf = (event: DJobs.JobEvent | Changes.Gap): string => {
   if (event._tag === "Gap") return `Some events are missing (${event.reason})`
@@ -94,4 +94,4 @@ export const watch = Command.make(
     const { handle } = yield* open(name, "DJobs")
     yield* Stream.runForEach(handle.events(), (event) => Console.log(json ? JSON.stringify(event) : lineOf(event)))
   }, inStore)
-).pipe(Command.withDescription("Prints what happens to jobs, as it happens. Ctrl-C ends it"))
+).pipe(Command.withDescription("Prints what happens to jobs, as it happens. Ctrl-C stops it"))

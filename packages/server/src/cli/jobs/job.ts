@@ -51,20 +51,20 @@ const add = Command.make(
     ),
     id: optional(
       Flag.String("id"),
-      "The id of the job. If one with this id waits, --on-duplicate decides. If one runs, this one runs after it"
+      "The id of the job. If one with this id is waiting, --on-duplicate decides. If one is active, this one runs after it"
     ),
     onDuplicate: withDefault(
       Flag.Literals("on-duplicate", JobSchemas.OnDuplicate.literals),
       "keep",
-      "Whether a job that waits keeps its value, gets this one, or also this delay"
+      "Whether a waiting job keeps its value, gets this one, or gets this value and delay"
     ),
     jobName: optional(Flag.String("name"), "The kind of job. Default: the _tag of its value"),
     maxAttempts: optional(Flag.Int("max-attempts"), "The job is dead after this many failures"),
-    keepResult: duration("keep-result", "How long `weft job result` answers after the job has completed"),
+    keepResult: duration("keep-result", "How long `weft job result` can return the result after the job completes"),
     priority: withDefault(Flag.Int("priority"), 0, "Jobs with a lower number start first"),
     at,
     delay,
-    startWithin: duration("start-within", "The job is dead if it has not started this long after its time"),
+    startWithin: duration("start-within", "The job is dead if it has not started this long after it is due"),
     timeout: duration("timeout", "Interrupts its handler after this time, such as `30 seconds`"),
     group: optional(Flag.String("group"), "Runs the job after the others with this key"),
     children: Flag.String("child").pipe(
@@ -115,9 +115,9 @@ const change = Command.make(
     }
     const write = Effect.flatMap(open(name, "DJobs"), ({ handle }) => handle.change(id, to))
     if (!(yield* onStore(options, write)))
-      return yield* new NothingThere({ message: `No waiting, delayed or blocked job is called ${id}.` })
+      return yield* new NothingThere({ message: `No waiting, delayed or blocked job has the id ${id}.` })
   }, showStoreError)
-).pipe(Command.withDescription("Gives a job that has not started another time or priority"))
+).pipe(Command.withDescription("Changes the start time or priority of a job that has not started"))
 
 /** A command for jobs with given ids. `missing` says what is wrong with jobs that it can't be used for. */
 const commandForIds = (command: "retry" | "cancel" | "remove", description: string, missing: (ids: string) => string) =>
@@ -188,9 +188,7 @@ const groups = Command.make(
     yield* printPage(json, yield* Effect.forEach(shown, (key) => groupRow(json, key, handle.group(key))), limit)
   }, inStore)
 ).pipe(
-  Command.withDescription(
-    "Prints the controls and the counts of groups. By default of those that are paused, held or limited"
-  )
+  Command.withDescription("Prints the controls and counts of groups. Default: those that are paused, held or limited")
 )
 
 const pause = Command.make(
@@ -199,15 +197,15 @@ const pause = Command.make(
     ...target,
     name,
     group,
-    time: duration("for", "Holds the queue or the group only for this time, such as `5 minutes`")
+    time: duration("for", "Holds the queue or the group only for this long, such as `5 minutes`")
   },
   (options) =>
     control(options, (queue) => Option.match(options.time, { onNone: () => queue.pause, onSome: queue.hold }))
-).pipe(Command.withDescription("Starts no more jobs, in any process. Active jobs go on"))
+).pipe(Command.withDescription("Starts no more jobs, in any process. Active jobs continue"))
 
 const resume = Command.make("resume", { ...target, name, group }, (options) =>
   control(options, (queue) => queue.resume)
-).pipe(Command.withDescription("Ends a pause"))
+).pipe(Command.withDescription("Resumes a paused queue or group"))
 
 const limitFlag = (flag: string, description: string) =>
   Flag.String(flag).pipe(
@@ -222,10 +220,10 @@ const limits = Command.make(
     ...target,
     name,
     group,
-    maxActive: limitFlag("max-active", "Most jobs that are active at the same time"),
-    rate: limitFlag("rate", "Most jobs that start within the time of --per"),
+    maxActive: limitFlag("max-active", "Maximum number of concurrently active jobs"),
+    rate: limitFlag("rate", "Maximum number of jobs that start in each --per period"),
     per: duration("per", "The period of --rate. Default: 1 second"),
-    reset: toggle("reset", "Goes back to the options of the application, for the limits that you don't give")
+    reset: toggle("reset", "Resets the limits that you don't specify to the application's options")
   },
   ({ maxActive, per, rate, reset, ...options }) =>
     control(options, (queue) =>
@@ -247,7 +245,9 @@ const limits = Command.make(
       }).pipe(Tx.transact)
     )
 ).pipe(
-  Command.withDescription("Changes the limits of a queue for all processes. Without flags, shows them and a pause")
+  Command.withDescription(
+    "Changes the limits of a queue for all processes. Without flags, shows them and whether it is paused"
+  )
 )
 
 export const job = Command.make("job").pipe(
@@ -272,12 +272,12 @@ export const job = Command.make("job").pipe(
     commandForIds(
       "retry",
       "Starts delayed, completed, dead or cancelled jobs as soon as possible",
-      (ids) => `No delayed, completed, dead or cancelled job is called ${ids}. Others need no retry.`
+      (ids) => `No delayed, completed, dead or cancelled job has the id ${ids}. Others need no retry.`
     ),
     commandForIds(
       "cancel",
       "Cancels jobs, and interrupts their handlers",
-      (ids) => `There is no job ${ids}, or it is done already.`
+      (ids) => `There is no job ${ids}, or it has already finished.`
     ),
     commandForIds("remove", "Removes jobs, and interrupts their handlers", (ids) => `There is no job ${ids}.`)
   ])

@@ -55,7 +55,7 @@ export const repeat = Command.make(
     overlap: withDefault(
       Flag.Literals("overlap", JobSchemas.Overlap.literals),
       "skip",
-      "Whether a time is skipped while the last job is not done"
+      "Whether to skip a run while the previous job is unfinished"
     )
   },
   Effect.fnUntraced(function* ({ end, id, name, overlap, start, times, value, zone }) {
@@ -63,7 +63,7 @@ export const repeat = Command.make(
     const job: unknown = yield* fromText("value", schema, value)
     yield* handle.repeat(id, yield* timesOf(times, zone), job, { start, end, overlap })
   }, inStore)
-).pipe(Command.withDescription("Sets a schedule, which adds a job at each of its times. `remove` ends it"))
+).pipe(Command.withDescription("Sets a schedule, which adds a job each time it is due. `remove` deletes it"))
 
 export const schedules = Command.make(
   "schedules",

@@ -34,7 +34,7 @@ const open = Effect.fnUntraced(function* (name: string) {
   if (found.length > 1)
     return yield* refuse(`Several workflows have this name. Use one of ${found.map(({ queue }) => queue).join(", ")}.`)
   const others = workflows.length === 0 ? "" : ` Use one of ${workflows.map((each) => each.name).join(", ")}.`
-  return yield* refuse(`This store has no workflow ${JSON.stringify(name)} that you may read.${others}`)
+  return yield* refuse(`This store has no workflow ${JSON.stringify(name)} that you can read.${others}`)
 })
 
 const date = (millis: number | undefined) => (millis === undefined ? undefined : dateOf(millis))
@@ -63,7 +63,7 @@ const list = Command.make(
     ...target,
     name: Argument.optional(name),
     states: Flag.Literals("state", ExecutionState.literals).pipe(
-      Flag.withDescription("Only executions in this state. Repeat it for several. Default: all but ended"),
+      Flag.withDescription("Only executions in this state. Can be repeated. Default: all but ended"),
       Flag.atLeast(0)
     ),
     limit,
@@ -79,7 +79,7 @@ const list = Command.make(
           errors: json ? errors : `${errors.count} of the last ${errors.among}`
         }))
       )
-      if (rows.length === 0) yield* Console.error("This store has no workflow that you may read.")
+      if (rows.length === 0) yield* Console.error("This store has no workflow that you can read.")
       return yield* printRows(json, rows)
     }
     const workflow = yield* open(name.value)
@@ -88,7 +88,7 @@ const list = Command.make(
       if (rows.length < limit) rows.push(...(yield* executionsIn(workflow, state, undefined, limit - rows.length)).rows)
     }
     if (rows.length === 0 && states.length === 0)
-      yield* Console.error("No execution is under way. To see those that have ended, add --state ended.")
+      yield* Console.error("No execution is in progress. To see those that have ended, add --state ended.")
     yield* printPage(json, json ? rows : rows.map(rowOf), limit)
   }, inStore)
 ).pipe(
@@ -125,7 +125,7 @@ const printDetail = Effect.fnUntraced(function* (found: ExecutionDetail) {
   const [last] = failures
   if (last === undefined || found.failure === undefined) return
   const ended = `${last.isCrash ? "crashed" : "failed"} at ${dateOf(last.finishedMillis)} in ${textOf(last.worker)}`
-  yield* Console.log(`\nThe last run has ${ended}:\n${(last.cause || last.message).replace(/^/gm, "  ")}`)
+  yield* Console.log(`\nThe last run ${ended}:\n${(last.cause || last.message).replace(/^/gm, "  ")}`)
 })
 
 const show = Command.make(
@@ -174,7 +174,7 @@ const change = Effect.fnUntraced(function* (
     else if (typeof id !== "string") refusals.push(id.message)
     else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
   }
-  const message = `There is no execution ${left.join(", ")}${action === "remove" ? "" : ", or it has ended already"}.`
+  const message = `There is no execution ${left.join(", ")}${action === "remove" ? "" : ", or it has already ended"}.`
   // The commands in a refusal name no store, and another store may have the same id. An address may have a password.
   if (refusals.some((text) => text.includes("weft workflow")) && store !== (yield* Effect.orDie(defaultStore)))
     refusals.push("Add the same --store as you gave here.")
@@ -188,7 +188,10 @@ const interrupt = Command.make(
     ...target,
     name,
     executions: Argument.atLeast(execution, 1),
-    force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and lists those that are owed")
+    force: toggle(
+      "force",
+      "Ends them immediately, without a worker. Runs no compensation, and lists those that are outstanding"
+    )
   },
   Effect.fnUntraced(function* ({ executions, force, json, name, store }) {
     yield* onlyInNamedLocation
@@ -206,17 +209,17 @@ const resume = Command.make(
       "failed",
       "Resumes all failed executions, and prints how many. They start within the limits of the queue"
     ),
-    error: optional(Flag.String("error"), "With --failed, only those whose error contains this text"),
+    error: optional(Flag.String("error"), "With --failed, only those whose error contains this string"),
     steps: Flag.String("step").pipe(
       Flag.withDescription(
-        "The step to run, if the error of one execution asks for it. Repeat it for several. none repeats no step"
+        "The step to run, if the error of one execution asks for it. Can be repeated. none repeats no step"
       ),
       Flag.atLeast(0)
     )
   },
   Effect.fnUntraced(function* ({ error, executions, failed, json, name, steps, store }) {
     if (failed === executions.length > 0 || (!failed && Option.isSome(error)))
-      return yield* refuse("Give either executions, or --failed with or without --error. Nothing was resumed.")
+      return yield* refuse("Specify either executions, or --failed with or without --error. Nothing was resumed.")
     if (steps.length > 0 && executions.length !== 1)
       return yield* refuse("--step needs one execution. Nothing was resumed.")
     const workflow = yield* open(name)
@@ -228,9 +231,7 @@ const resume = Command.make(
     yield* Console.error(`Not resumed, because each needs --step: ${left.length}. The first one follows.`)
     yield* change(workflow, left.slice(0, 1), "resume", { json, store })
   }, inStore)
-).pipe(
-  Command.withDescription("Runs failed or stalled executions again, from the step that has failed. Prints their ids")
-)
+).pipe(Command.withDescription("Runs failed or stalled executions again, from the step that failed. Prints their ids"))
 
 const remove = Command.make(
   "remove",
@@ -241,7 +242,7 @@ const remove = Command.make(
   }, inStore)
 ).pipe(
   Command.withDescription(
-    "Deletes executions that have ended, so that their keys start new ones. The steps of those have the same idempotency keys. Prints their ids"
+    "Deletes executions that have ended, so that their keys start new ones. Their steps reuse the same idempotency keys. Prints their ids"
   )
 )
 

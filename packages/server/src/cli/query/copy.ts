@@ -48,7 +48,7 @@ const adderOf = (copy: TableCopy, stored: ReadonlyArray<Entries.StoredSchema>, p
       } catch (error) {
         // The reason may quote a secret.
         const why = reveal ? `: ${messageOf(error)}` : " (--reveal says why)"
-        return `The entry ${JSON.stringify(table.redactKey(entry.key()))} of ${table.collection} can't be decoded${why}. A result would lack it, so there is none. Overwrite or delete the entry.`
+        return `The entry ${JSON.stringify(table.redactKey(entry.key()))} of ${table.collection} can't be decoded${why}. No result is returned, because it would be incomplete. Overwrite or delete the entry.`
       }
       copy.add(schemas.get(entry.schema)!.number, row)
     }

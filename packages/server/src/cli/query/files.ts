@@ -37,7 +37,7 @@ const refuseExisting = (path: string) =>
   Effect.suspend(() => {
     // DuckDB would apply the log of an earlier database to the new one.
     const taken = [path, `${path}.wal`].find((file) => existsSync(file))
-    return taken ? refuse(`${taken} exists already, and is unchanged. Remove it, or choose another name.`) : Effect.void
+    return taken ? refuse(`${taken} already exists and is unchanged. Remove it, or choose another name.`) : Effect.void
   })
 
 /** Returns a temporary path beside `path`, and the step that moves the complete file or folder from there to `path`. */

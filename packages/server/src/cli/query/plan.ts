@@ -64,7 +64,7 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   // `getTableNames` finds no table in a query with USING.
   const tree = await syntaxOf(connection, sql)
   if (tree["error_type"] === "parser")
-    return `DuckDB can't read the query: ${tree["error_message"]}. A name such as "shop/orders", or a word of SQL such as "order" or "at", needs double quotes.`
+    return `DuckDB can't read the query: ${tree["error_message"]}. A name such as "shop/orders", or an SQL keyword such as "order" or "at", needs double quotes.`
   if (tree["error"] || tree["statements"].length !== 1)
     return `\`weft query\` runs only one SELECT, as in "SELECT * FROM users". It works on a copy, so it can't change the store.`
   const [nodes, tableNames] = [nodesOf(tree), tableNamesIn(tree)]
@@ -93,7 +93,7 @@ const explain = ({ others, tables }: Catalog, used: ReadonlyArray<Table>, error:
   if (missing !== undefined) {
     const other = [...others].find(([name]) => folded(name) === folded(missing))
     const what = other === undefined ? `There is no table ${missing}.` : `${other[0]} ${other[1]}.`
-    if (tables.length === 0) return `${what} The store has no map or set that you may read.`
+    if (tables.length === 0) return `${what} The store has no map or set that you can read.`
     const names = tables.slice(0, maxNamed).map(({ name }) => written(name))
     return `${what} The tables are ${names.join(", ")}${tables.length > maxNamed ? ", and others that `weft query` lists" : ""}.`
   }

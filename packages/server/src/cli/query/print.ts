@@ -40,7 +40,7 @@ export const print = Effect.fnUntraced(function* (
     // A reader such as `head` has closed the pipe, because it has all that it wants. That is no error.
     Predicate.hasProperty(error, "code") && error.code === "EPIPE"
       ? Effect.void
-      : refuse(`The query has failed: ${error.message}. Rows that were printed are not the whole result.`)
+      : refuse(`The query failed: ${error.message}. Rows that were printed are not the whole result.`)
   )
 })
 
@@ -83,7 +83,7 @@ export const printResult = Effect.fnUntraced(function* (
     const [syntax, plan] = [await syntaxOf(connection, sql), await planOf(connection, sql)]
     return unaskedRoundingIn(syntax, plan) ?? comparedQuotientIn(syntax, plan, tables) ?? connection.stream(sql)
   })
-  const result = yield* Effect.catch(started, (why) => refuse(`The query has failed: ${withAdvice(why)}`))
+  const result = yield* Effect.catch(started, (why) => refuse(`The query failed: ${withAdvice(why)}`))
   if (typeof result === "string") return yield* refuse(result)
   const types = result.columnTypes()
   const headings = result

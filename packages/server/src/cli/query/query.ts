@@ -42,7 +42,7 @@ const remarkOn = (table: Table, column: Column): string =>
     .join("; ")
 
 const printTables = (format: Format, tables: ReadonlyArray<Table>) => {
-  if (tables.length === 0) return Console.error(`The store has no map or set that you may read. ${checkAddress}`)
+  if (tables.length === 0) return Console.error(`The store has no map or set that you can read. ${checkAddress}`)
   const headings = ["table", "column", "type", "note"].map((name) => ({ name, isJson: false }))
   const rows = tables.flatMap((table) =>
     table.columns.map((column) => [
@@ -73,7 +73,7 @@ const allTables = Effect.fnUntraced(function* ({ others, tables, unreadable }: C
 })
 
 const noSnapshot =
-  "The partitions are copied one after the other, so this is no snapshot. What moves between them may be missing, or count twice."
+  "The partitions are copied one after the other, so this is not a snapshot. Data that moves between them may be missing, or counted twice."
 
 export const query = Command.make(
   "query",
@@ -90,14 +90,14 @@ export const query = Command.make(
     ),
     memory: optional(
       Flag.withMetavar(Flag.Int("memory"), "MB"),
-      `The memory for DuckDB, beyond which it uses the disk. Default: ${defaultMegabytes}, and more for large values`
+      `DuckDB's memory limit, beyond which it spills to disk. Default: ${defaultMegabytes}, and more for large values`
     ),
     module,
     reveal
   },
   Effect.fnUntraced(
     function* ({ csv, json, memory, module, sql, to, ...options }) {
-      if (csv && json) return yield* refuse("Give either --csv or --json.")
+      if (csv && json) return yield* refuse("Specify either --csv or --json.")
       const [megabytes, isPartitioned] = [Option.getOrUndefined(memory), Option.isSome(module)]
       if (megabytes !== undefined && megabytes <= 0) return yield* refuse("--memory must be more than 0 MB.")
       const format = json ? asJson : csv ? asCsv : asTable(yield* (yield* Stdio.Stdio).stdoutIsTerminal)
@@ -132,4 +132,4 @@ export const query = Command.make(
     Effect.scoped,
     showStoreError
   )
-).pipe(Command.withDescription("Answers a question in SQL, from a copy of the maps that it names"))
+).pipe(Command.withDescription("Runs an SQL query on a copy of the maps that it names"))

@@ -89,12 +89,12 @@ const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefin
     if (!isExact(to) || needed <= scaleOf(to)) continue
     // A cast goes by all bits of a double, so it would make 9.99 of 19.99 / 2. SUMMARIZE's casts have no location.
     if (from["id"] === "DOUBLE" && rounding === undefined && Number.isSafeInteger(cast["query_location"]))
-      return "DuckDB would cast a double, such as the result of / or avg, to a decimal or an integer, and may round it the wrong way. Use round instead of the cast, as in round(avg(x), 2), or before it, as in round(x / 2)::int. If the query has no such cast, cast all numbers that meet there to ::double precision."
+      return "DuckDB would cast a double, such as the result of / or avg, to a decimal or an integer, and may round it the wrong way. Use round instead of the cast, as in round(avg(x), 2), or before it, as in round(x / 2)::int. If the query has no such cast, cast all numbers involved to ::double precision."
     if (isAskedFor(cast, to, syntax)) continue
     const what = `DuckDB would round a number to ${scaleOf(to)} digits after the point`
     return needed === Infinity
-      ? `${what}, where a double, a string or JSON becomes a decimal or an integer. Name the type that you want, as in ::double precision or ::numeric(${maxDigits}, 9), for all numbers that meet there.`
-      : `${what}, although it may have ${needed}. Cast each of the numbers that meet there, on all sides of a UNION, a CASE or a function such as coalesce, to ::numeric(${maxDigits}, ${needed}).`
+      ? `${what}, where a double, a string or JSON becomes a decimal or an integer. Name the type that you want, as in ::double precision or ::numeric(${maxDigits}, 9), for all numbers involved.`
+      : `${what}, although it may have ${needed}. Cast each of the numbers involved, on all sides of a UNION, a CASE or a function such as coalesce, to ::numeric(${maxDigits}, ${needed}).`
   }
   return undefined
 }
@@ -120,7 +120,7 @@ const roundingIn = (node: Node, syntax: ReadonlyArray<Node>): string | undefined
   if (isRounding(node) && nodesOf(node).some((part) => isDifferenceOfQuotient(part, syntax)))
     return "DuckDB would subtract with a quotient of decimals as a double, and may round the result the wrong way. Divide last: write round((a - b) / b, 2) for round(a / b - 1, 2). If the last digit does not matter, write a::double precision / b."
   if (/^(median|quantile_cont|mad)$/.test(name) && nodesOf(node["return_type"]).some(({ id }) => id === "DECIMAL"))
-    return "DuckDB would cut a median or a percentile of decimals to the digits of its column. Cast the column, as in price::double precision."
+    return "DuckDB would truncate a median or a percentile of decimals to the digits of its column. Cast the column, as in price::double precision."
   if (/^(%|mod)$/.test(name) && node["children"].every((operand: Node) => isMadeDouble(operand, syntax)))
     return `DuckDB would compute % with doubles, because the two decimals have no common type. Cast both to one type, such as ::numeric(${maxDigits}, 9).`
   return undefined

@@ -49,29 +49,29 @@ const list = Command.make(
       json,
       members.map(({ address, id, isConnected, matchIndex, role }) => ({
         id,
-        role: isConnected ? role : "not reachable",
+        role: isConnected ? role : "unreachable",
         address,
         log: matchIndex
       }))
     )
   }, showStoreError)
-).pipe(Command.withDescription("Lists the members, and how many entries of the log each one has"))
+).pipe(Command.withDescription("Lists the members, and how many log entries each one has"))
 
 const add = Command.make(
   "add",
   {
     ...target,
-    id: id("The name of the new member, which no other one ever had"),
-    replaces: optional(Flag.String("replaces"), "The lost member whose place it takes")
+    id: id("The name of the new member. It must never have been used before"),
+    replaces: optional(Flag.String("replaces"), "The lost member that it replaces")
   },
   Effect.fnUntraced(function* ({ id, json, replaces, ...options }) {
     const { members, name: cluster } = yield* onMembers(options, ({ list }) => list)
     const names = members.map((member) => member.id)
-    if (names.includes(id)) return yield* refuse(`${id} is a member already.`)
+    if (names.includes(id)) return yield* refuse(`${id} is already a member.`)
     // Otherwise the new member would take nobody's place, and the lost one would still count for each majority.
     if (Option.isSome(replaces) && !names.includes(replaces.value))
       return yield* refuse(
-        `${replaces.value} is no member, so it can't be replaced. The members are ${names.join(", ")}.`
+        `${replaces.value} is not a member, so it can't be replaced. The members are ${names.join(", ")}.`
       )
     const settings = new URLSearchParams({
       id,
@@ -85,7 +85,7 @@ const add = Command.make(
       json ? JSON.stringify({ store }) : `WEFT_STORE="${store}" weft serve --host ADDRESS-OF-THE-NEW-SERVER`
     )
   }, showStoreError)
-).pipe(Command.withDescription("Prints the command that starts a new member. It joins by itself"))
+).pipe(Command.withDescription("Prints the command that starts a new member. It joins automatically"))
 
 const remove = Command.make("remove", { ...target, id: id("The name of the member") }, ({ id, ...options }) =>
   showStoreError(onMembers(options, ({ remove }) => remove(id)))
@@ -93,18 +93,18 @@ const remove = Command.make("remove", { ...target, id: id("The name of the membe
 
 const transfer = Command.make(
   "transfer",
-  { ...target, id: id("The member that shall lead. Default: the one with the longest log").pipe(Argument.optional) },
+  { ...target, id: id("The new leader. Default: the member with the longest log").pipe(Argument.optional) },
   Effect.fnUntraced(function* ({ id, json, ...options }) {
     const leader = yield* onMembers(options, ({ transfer }) => transfer(Option.getOrUndefined(id)))
     yield* printRows(json, [{ leader }])
   }, showStoreError)
-).pipe(Command.withDescription("Lets another member lead, for example before you stop the leader"))
+).pipe(Command.withDescription("Transfers leadership, for example before you stop the leader"))
 
 const recover = Command.make(
   "recover",
   {
     store: Argument.String("store").pipe(
-      Argument.withDescription("The stopped node that is left, as in `weft serve`. Default: WEFT_STORE"),
+      Argument.withDescription("The surviving node, stopped, as in `weft serve`. Default: WEFT_STORE"),
       Argument.withFallbackConfig(Config.String("WEFT_STORE"))
     ),
     dryRun: toggle("dry-run", "Changes nothing, and shows how far the log reaches"),
@@ -119,9 +119,9 @@ const recover = Command.make(
     const report = yield* RaftBackend.recover(yield* raftOptionsOf(store), how)
     yield* printRows(json, [{ ...report, lost: report.lost.join(",") }])
     if (json || how.dryRun) return
-    yield* Console.error("Recovered. Start this server as before. When it answers, start the others with empty logs.")
+    yield* Console.error("Recovered. Start this server as before. When it responds, start the others with empty logs.")
   }, showStoreError)
-).pipe(Command.withDescription("Makes a new cluster of one node's log, after a majority of the logs is lost"))
+).pipe(Command.withDescription("Creates a new cluster from one node's log, after a majority of the logs is lost"))
 
 const raiseEpoch = Command.make("raise-epoch", target, (options) => {
   const raise = Effect.gen(function* () {
@@ -134,7 +134,7 @@ const raiseEpoch = Command.make("raise-epoch", target, (options) => {
   return showStoreError(onStore(options, raise))
 }).pipe(
   Command.withDescription(
-    "Tells all processes that commits may be lost, after an older copy of the store's files was put back"
+    "Tells all processes that commits may be lost, after an older copy of the store's files was restored"
   )
 )
 
@@ -145,4 +145,4 @@ export const member = Command.make("member").pipe(
 
 export const snapshot = Command.make("snapshot", target, (options) =>
   showStoreError(onMembers(options, ({ snapshot }) => snapshot))
-).pipe(Command.withDescription("Lets a server of a Raft cluster make a snapshot now, which shortens its log"))
+).pipe(Command.withDescription("Takes a snapshot on a Raft server now, which compacts its log"))

@@ -38,34 +38,34 @@ export const options = {
   host: withDefault(
     Flag.String("host"),
     "127.0.0.1",
-    "Address to listen on. 0.0.0.0: all of this machine, which needs a token or --tls-ca"
+    "Address to listen on. 0.0.0.0: all interfaces, which needs a token or --tls-ca"
   ),
   port: withDefault(Flag.Int("port"), defaultPort, "Port to listen on. 0: any free one"),
   module: optional(
     Flag.String("module"),
-    "A module that exports collections, locks, tuple spaces and functions, and their services as `layer`. The port offers only them, also over WebSockets"
+    "A module that exports collections, locks, tuple spaces and functions, and their services as `layer`. The port offers only these, including over WebSockets"
   ),
   rawStore: toggle(
     "raw-store",
-    "With --module: offers the whole store and the web page to all, not only to administrators"
+    "With --module: offers the whole store and the dashboard to everyone, not only to administrators"
   ),
   origins: Flag.String("origin").pipe(
     Flag.withDescription(
-      "A web site that may open WebSockets, such as https://shop.example. Default: all if there are tokens, else this machine"
+      "A website that may open WebSockets, such as https://shop.example. Default: all if there are tokens, else this machine"
     ),
     Flag.atLeast(0),
     Flag.map((origins) => (origins.length === 0 ? undefined : origins))
   ),
   token,
-  adminTokens: followed("admin-tokens", "More tokens of administrators, as `weft token create --file` writes them"),
-  users: followed("users", "The tokens of users, in the same form. Users may do what an administrator has allowed"),
+  adminTokens: followed("admin-tokens", "Additional administrator tokens, as `weft token create --file` writes them"),
+  users: followed("users", "User tokens, in the same format. Users have the permissions that an administrator grants"),
   cert: followed("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
-  key: followed("tls-key", "The key of the certificate, as PEM"),
-  ca: followed("tls-ca", "The authorities that sign the certificates of clients, as PEM. Others are refused"),
+  key: followed("tls-key", "The certificate's private key, as PEM"),
+  ca: followed("tls-ca", "The CAs that sign client certificates, as PEM. Others are refused"),
   admin: optional(Flag.String("admin"), "Common name in the administrator's certificate. All others are users"),
-  audit: toggle("audit", "Records who changes what, in the collection weft.audit"),
-  allowAnyone: toggle("allow-anyone", "Listens beyond this machine without tokens or client certificates"),
-  maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Connections that may be open at once"),
+  audit: toggle("audit", "Keeps an audit log in the collection weft.audit"),
+  allowAnyone: toggle("allow-anyone", "Accepts remote connections without tokens or client certificates"),
+  maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Maximum number of open connections"),
   maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
   maxQueueTime: time("max-queue-time", "Time that a call may wait under overload. Default 500ms"),
   maxQueueBytes: setting("max-queue-bytes", "Bytes of calls that each connection may have in flight. Default 64 MiB"),
@@ -75,15 +75,15 @@ export const options = {
     "max-live-bytes",
     "Bytes of memory for the live results of a connection. Default: up to 64 MiB"
   ),
-  maxSubscriptions: setting("max-subscriptions", "Streams of changes that each connection may have. Default 1,024"),
-  handshakeTimeout: time("handshake-timeout", "Time that a client has to say who it is. Default 10s"),
+  maxSubscriptions: setting("max-subscriptions", "Change streams that each connection may have. Default 1,024"),
+  handshakeTimeout: time("handshake-timeout", "Time that a client has to authenticate. Default 10s"),
   failoverTimeout: time(
     "failover-timeout",
-    "Time in which clients go on at another server if this one fails. Default: failoverTimeout of a Raft store, or 2s"
+    "Time in which clients switch to another server if this one fails. Default: failoverTimeout of a Raft store, or 2s"
   ),
   httpPort: optional(
     Flag.Int("http-port"),
-    `Serves a web page, /healthz, /readyz, /metrics and /traces there, such as ${defaultHttpPort}`
+    `Serves the dashboard, /healthz, /readyz, /metrics and /traces there, such as ${defaultHttpPort}`
   ),
   httpHost: withDefault(
     Flag.String("http-host"),
@@ -91,10 +91,10 @@ export const options = {
     "Address of the HTTP port. Whoever reaches it gets the responses"
   ),
   names: Flag.String("http-name").pipe(
-    Flag.withDescription("A host name under which browsers reach the web page. IP addresses and localhost always work"),
+    Flag.withDescription("A host name at which browsers reach the dashboard. IP addresses and localhost always work"),
     Flag.atLeast(0)
   ),
-  traces: toggle("traces", "Records a span for each call. This takes up to half of the server's speed"),
+  traces: toggle("traces", "Records a span for each call. This can halve the server's throughput"),
   json
 } satisfies Record<Exclude<keyof StoreServer.OptionsWithCollections, keyof LoginOptions | "tls" | "updates">, unknown> &
   Record<string, unknown>

@@ -16,7 +16,7 @@ import { printRows } from "../output.ts"
 
 const file = Flag.String("file").pipe(
   Flag.withMetavar("file"),
-  Flag.withDescription("The file that the server has as --users or --admin-tokens")
+  Flag.withDescription("The file passed to the server as --users or --admin-tokens")
 )
 
 const showFileError = <A, E, R>(self: Effect.Effect<A, E | PlatformError, R>) =>
@@ -54,13 +54,13 @@ const create = Command.make(
   },
   Effect.fnUntraced(function* ({ file, json, name }) {
     if (Option.isSome(name) !== Option.isSome(file))
-      return yield* refuse("A name and --file go together. No token was made.")
+      return yield* refuse("A name and --file must be given together. No token was created.")
     const token = yield* Tokens.generate
     const [id, hash] = [Tokens.idOf(token), hashText(token)]
     if (Option.isSome(name) && Option.isSome(file)) {
       if (!isName(name.value) || name.value === "sha256")
         return yield* refuse(
-          `${JSON.stringify(name.value)} can't be a name. No token was made. Use letters and digits.`
+          `${JSON.stringify(name.value)} can't be a name. No token was created. Use letters and digits.`
         )
       // Appending nothing creates the file if there is none, so that it can be read.
       yield* write(file.value, "", "a")
@@ -79,7 +79,7 @@ const list = Command.make(
     const rows = tokens.map(({ name, token }) => ({ name, id: Tokens.idOf(token), hashed: Tokens.isHash(token) }))
     yield* printRows(json, rows)
   }, showFileError)
-).pipe(Command.withDescription("Lists the tokens of a file, the oldest first"))
+).pipe(Command.withDescription("Lists the tokens in a file, oldest first"))
 
 const revoke = Command.make(
   "revoke",
@@ -99,29 +99,29 @@ const revoke = Command.make(
     const kept = text.split("\n").filter((_, i) => !revoked.some(({ index }) => index === i))
     yield* write(file, kept.join("\n"), "w")
   }, showFileError)
-).pipe(Command.withDescription("Removes the tokens of a user from a file. Its server then ends their connections"))
+).pipe(Command.withDescription("Removes the tokens of a user from a file. Its server then closes their connections"))
 
 const hash = Command.make(
   "hash",
   { token: givenToken, file: Flag.optional(file) },
   Effect.fnUntraced(function* ({ file, token }) {
-    if (Option.isNone(file) && Option.isNone(token)) return yield* refuse("Set WEFT_TOKEN, or name a file by --file.")
+    if (Option.isNone(file) && Option.isNone(token)) return yield* refuse("Set WEFT_TOKEN, or name a file with --file.")
     const content = Option.isSome(file) ? yield* read(file.value) : undefined
     const given = content?.tokens.map((line) => line.token) ?? Option.toArray(token)
     // Check the length now. Once a token is replaced by its hash, the server can no longer refuse it for being too
     // short.
     if (given.some((each) => Redacted.value(each).length < Tokens.minLength))
       return yield* refuse(
-        `A token has fewer than ${Tokens.minLength} characters, so its hash would not hide it. Nothing was changed. Make another one with \`weft token create\`.`
+        `A token has fewer than ${Tokens.minLength} characters, so its hash would not hide it. Nothing was changed. Create another one with \`weft token create\`.`
       )
     if (Option.isNone(file) || content === undefined) return yield* Console.log(hashText(given[0]!))
     const lines = content.text.split("\n")
     for (const { index, name, token } of content.tokens) lines[index] = `${name}:${hashText(token)}`
     yield* write(file.value, lines.join("\n"), "w")
   }, showFileError)
-).pipe(Command.withDescription("Prints the hash of WEFT_TOKEN. With --file, replaces each token there by its hash"))
+).pipe(Command.withDescription("Prints the hash of WEFT_TOKEN. With --file, replaces each token there with its hash"))
 
 export const token = Command.make("token").pipe(
-  Command.withDescription("Makes, lists and revokes the tokens of a server's clients"),
+  Command.withDescription("Creates, lists and revokes the tokens of a server's clients"),
   Command.withSubcommands([create, list, revoke, hash])
 )

@@ -32,14 +32,14 @@ const servicesOf = (
   Effect.gen(function* () {
     const services = yield* Effect.catchCause(Layer.build(layer), (cause) =>
       invalid(
-        `The export \`layer\` of ${file} has failed: ${String(Cause.squash(cause))}`,
-        "The command gives that Layer Store and Backend. Provide all else that it needs in the module"
+        `The export \`layer\` of ${file} failed: ${String(Cause.squash(cause))}`,
+        "The command gives that Layer Store and Backend. Provide everything else it needs in the module"
       )
     )
     const own = Context.getOrUndefined(services, Store)
     if (own !== undefined && own.engine.backend !== (yield* Store).engine.backend) {
       return yield* invalid(
-        `The export \`layer\` of ${file} provides a Store on another backend than the one to serve`,
+        `The export \`layer\` of ${file} provides a Store on a different backend than the one to serve`,
         "Leave its Store out, or use Store.layer(options) without a backend"
       )
     }
@@ -69,13 +69,13 @@ export const loadModule = Effect.fnUntraced(function* (file: string) {
   if (members.length === 0) {
     return yield* invalid(
       `The module ${file} exports no collection, lock, tuple space or function`,
-      "Export them by their names, or as one object by default. It must use the same copy of Weft as this command"
+      "Export them by name, or as one default export. It must use the same copy of Weft as this command"
     )
   }
   const { layer = Layer.empty } = exports
   if (!Layer.isLayer(layer) && memberOf(layer) === undefined)
     return yield* invalid(
-      `The export \`layer\` of ${file} is no Layer`,
+      `The export \`layer\` of ${file} is not a Layer`,
       "Export a Layer with the services of its functions, or rename it"
     )
   // The cast is a claim that `servicesOf` checks by building the Layer.

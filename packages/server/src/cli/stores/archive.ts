@@ -93,7 +93,7 @@ export const linesOf = (
     }
     if (restarts < maxRestarts) return linesOf(names, restarts + 1)
     return yield* refuse(
-      "New collections appear all the time. Nothing was exported. Name the collections, or use `weft backup`."
+      "New collections keep appearing. Nothing was exported. Name the collections, or use `weft backup`."
     )
   }).pipe(Stream.unwrap)
 
@@ -179,7 +179,7 @@ export const exported = Command.make(
     )
     yield* onStore(options, write)
   }, handleErrors)
-).pipe(Command.withDescription("Writes collections as JSON lines of one version"))
+).pipe(Command.withDescription("Writes collections as JSON lines, from one snapshot"))
 
 /**
  * Fails if an export was cut off, for example by a full disk. With `--replace`, the import would delete the data that
@@ -201,7 +201,7 @@ export const imported = Command.make(
   "import",
   {
     ...target,
-    file: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft export` has written")),
+    file: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("A file written by `weft export`")),
     replace: toggle("replace", "Replaces what the collections contain. Otherwise they must be empty"),
     dryRun: toggle("dry-run", "Only checks the file and the store. --replace does that first, too")
   },
@@ -230,7 +230,7 @@ export const imported = Command.make(
     const store = Archive.import(collections, counted, { replace }).pipe(
       Stream.runForEach(({ line }) => Effect.sync(() => void (lines = line))),
       Effect.catchTag("StoreError", (error): Effect.Effect<never, CliError.UserError | StoreError> =>
-        hasChanged() ? refuse(`${incomplete()} when this is solved: ${textOf(error)}`) : Effect.fail(error)
+        hasChanged() ? refuse(`${incomplete()} when this is fixed: ${textOf(error)}`) : Effect.fail(error)
       ),
       Effect.onInterrupt(() => (hasChanged() ? Console.error(`${incomplete()}.`) : Effect.void))
     )
@@ -240,4 +240,4 @@ export const imported = Command.make(
     yield* onStore({ ...options, create: !dryRun }, dryRun ? checked : replace ? Effect.andThen(check, store) : store)
     yield* printRows(json, [{ collections: collections.length, lines }])
   }, handleErrors)
-).pipe(Command.withDescription("Stores what `weft export` has written"))
+).pipe(Command.withDescription("Imports a file written by `weft export`"))

@@ -53,7 +53,7 @@ export const reset = Command.make(
       ? Console.log(JSON.stringify({ collections }))
       : Console.error(`Removed: ${collections.join(", ") || "nothing"}`)
   }, showStoreError)
-).pipe(Command.withDescription("Removes all collections and their data, for development. Running processes go on"))
+).pipe(Command.withDescription("Removes all collections and their data, for development. Running processes continue"))
 
 export const clearReports = Command.make(
   "clear-reports",
@@ -64,4 +64,4 @@ export const clearReports = Command.make(
     const removed = yield* onStore(options, clear(Store))
     if (json) yield* Console.log(JSON.stringify({ removed }))
   }, showStoreError)
-).pipe(Command.withDescription("Removes the figures and the hot keys that processes have reported"))
+).pipe(Command.withDescription("Removes the statistics and hot keys that processes have reported"))

@@ -22,7 +22,7 @@ export const check = Command.make(
     if (corruptions.length > 0) return yield* refuse(`The store is corrupted:\n${corruptions.join("\n")}`)
     yield* printRows(json, [{ cells, corruptions: 0 }])
   }, showStoreError)
-).pipe(Command.withDescription("Looks for corruption in a whole file store, which may be in use"))
+).pipe(Command.withDescription("Checks a whole file store for corruption, even while it is in use"))
 
 export const compact = Command.make(
   "compact",
@@ -35,4 +35,4 @@ export const compact = Command.make(
     const bytes = yield* size
     yield* printRows(json, [{ file: settings.path, bytes, freedBytes: before - bytes }])
   }, showStoreError)
-).pipe(Command.withDescription("Makes a file store as small as its contents, also while it is in use"))
+).pipe(Command.withDescription("Shrinks a file store to fit its contents, even while it is in use"))

@@ -45,7 +45,7 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
  */
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
-    return yield* refuse("A command can't be a node of Raft. Nothing was changed. Name the servers: weft://HOST,HOST.")
+    return yield* refuse("The CLI can't be a Raft node. Nothing was changed. Name the servers: weft://HOST,HOST.")
   return yield* backendOf({ ...target, store: yield* completeUrl(target.store) })
 })
 
@@ -62,30 +62,27 @@ const reportOf = (name: string, { cells, pauseMillis }: Move.Summary): string =>
   [
     `The store has moved to ${name}`,
     cells === 0 && pauseMillis === 0
-      ? "An earlier run has copied it."
+      ? "An earlier run copied it."
       : `Copied and compared ${cells.toLocaleString("en-US")} cells. Writes paused for ${pauseMillis} ms.`,
-    "Give your processes and backups the new address. Keep the old place until none has the old one."
+    "Give your processes and backups the new URL. Keep the old location until none uses the old URL."
   ].join("\n")
 
 export const move = Command.make(
   "move",
   {
-    from: Argument.String("from").pipe(Argument.withDescription("The address of the store")),
+    from: Argument.String("from").pipe(Argument.withDescription("The URL of the store")),
     to: Argument.String("to").pipe(
-      Argument.withDescription("The address of its new place, which must be empty"),
+      Argument.withDescription("The URL of its new location, which must be empty"),
       Argument.optional
     ),
-    knownAs: optional(
-      Flag.String("known-as"),
-      "The address by which your processes reach the new place, if it differs"
-    ),
+    knownAs: optional(Flag.String("known-as"), "The URL at which your processes reach the new location, if it differs"),
     force: toggle(
       "force",
-      "Also moves if a process can't follow, a cell barely fits, the new place has no disk, or your own SQL shares transactions with the store"
+      "Moves even if a process can't follow, a cell barely fits, the new location has no disk, or your own SQL shares transactions with the store"
     ),
     cancel: toggle(
       "cancel",
-      "Undoes a move that is not complete, and empties the new place. Without a new place, opens the source of copyFrom"
+      "Undoes an incomplete move, and empties the new location. Without a new location, opens the source of copyFrom"
     ),
     ...credentials,
     json
@@ -95,7 +92,7 @@ export const move = Command.make(
       if (Option.isNone(given))
         return yield* cancel
           ? reopen({ ...credentials, store: from }, json)
-          : refuse("Name the new place. Nothing was changed.")
+          : refuse("Name the new location. Nothing was changed.")
       const to = given.value
       yield* refuseUnusedTls([from, to], credentials)
       const places = {
@@ -118,4 +115,4 @@ export const move = Command.make(
     },
     (self) => showStoreError(self)
   )
-).pipe(Command.withDescription("Moves a store to another place, while its processes go on"))
+).pipe(Command.withDescription("Moves a store to another location while its processes keep running"))

@@ -11,7 +11,7 @@ export const postgresSql = Command.make(
   "postgres-sql",
   {
     schema: optional(Flag.String("schema"), "The schema for the tables. Default: weft"),
-    role: optional(Flag.String("role"), "Also grant this role all that a store needs")
+    role: optional(Flag.String("role"), "Also grants this role the privileges that a store needs")
   },
   Effect.fnUntraced(function* ({ role, schema }) {
     const { migrationSql } = yield* Effect.promise(() => import("@weft/backends/internal/migrationSql"))
