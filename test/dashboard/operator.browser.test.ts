@@ -113,7 +113,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       await follow(`mails: ${sizes.deadMails - 1} dead jobs`)
       await press("Retry all")
       await press("Yes")
-      await see("No job is dead.")
+      await see("No dead jobs.")
     })
     expect(await service.runPromise(mails.counts)).toMatchObject({ dead: 0, waiting: sizes.deadMails })
     await task("pauses a queue", async () => {

@@ -183,13 +183,13 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
 
     await task("sees that refunds fail, reads why, and runs them all again after the mend", async () => {
       await follow(/refunds: .*fail/)
-      await see(`${failingRefunds} failing jobs`)
+      await see(`${failingRefunds} delayed (retry) jobs`)
       await see(whyRefundsFail)
       await look(tab, "failing")
       await service.runPromise(isProviderUp.set(true))
       await press("Retry all")
       await press("Yes")
-      await see("No job is failing.")
+      await see("No delayed (retry) jobs.")
     })
     await reaches(refunded, failingRefunds)
     expect(errors).toEqual([])

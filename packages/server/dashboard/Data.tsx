@@ -4,6 +4,7 @@ import type { Collection, Section, Row, Status } from "../src/protocol/operators
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, duration } from "./format.ts"
+import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
 import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Table, Tabs } from "./parts.tsx"
@@ -21,7 +22,7 @@ const useDetails = (collections: ReadonlyArray<Collection>): ReadonlyArray<Colle
 }
 
 export const Collections = ({ collections, params }: Pick<Status, "collections"> & { readonly params?: Params }) => (
-  <Named all={collections} view="data" params={params}>
+  <Named all={collections.filter((each) => !isSystem(each))} view="data" params={params}>
     {(shown) => <CollectionTable collections={shown} />}
   </Named>
 )
@@ -56,12 +57,18 @@ export const Data = ({ params, status: { collections } }: { readonly status: Sta
   const chosen = collections.find(({ name }) => name === params.name)
   if (chosen !== undefined) return <OneCollection key={chosen.name} listed={chosen} params={params} />
   if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you can read.</Empty>
+  const system = collections.filter(isSystem)
   return (
     <>
       <Heading title="Data" />
       <Card>
         <Collections collections={collections} params={params} />
       </Card>
+      {system.length > 0 && (
+        <Card title="System collections">
+          <CollectionTable collections={system} />
+        </Card>
+      )}
     </>
   )
 }

@@ -2,6 +2,7 @@
 import { useEffect, useRef } from "preact/hooks"
 import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminAnswers.ts"
 import { count, some, summary } from "./format.ts"
+import { labelOf } from "./lists.ts"
 import { Action, Badge, type Column, Id, Pages, Short, Table, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
@@ -95,7 +96,7 @@ const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Colum
 const emptyOf = (list: JobList) =>
   list === "completed"
     ? "There are no completed jobs. To retain them, set the queue's keepCompleted option."
-    : `No job is ${list}.`
+    : `No ${labelOf(list)} jobs.`
 
 const actionsOf = (list: JobList): ReadonlyArray<JobAction> => {
   if (list === "failing" || list === "planned") return ["retry", "cancel", "remove"]
@@ -150,7 +151,7 @@ export const FoundJobs = ({
   // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
   const question = { queue: queue.name, list, search, reveal: answer.isRevealed }
   const inWords = ({ found }: Jobs): string => {
-    if (!isSearch) return some(sizeOf(queue, list), `${list} job`)
+    if (!isSearch) return some(sizeOf(queue, list), `${labelOf(list)} job`)
     if (found === undefined) return "all matching jobs"
     return found.hasMore ? `more than ${count(found.count)} matching jobs` : some(found.count, "matching job")
   }
@@ -174,7 +175,7 @@ export const FoundJobs = ({
               linkOf={({ id }) => link("jobs", { ...here, job: id })}
               empty={
                 isSearch
-                  ? `No ${list} job matches. Search is case-sensitive. The other tabs keep the search.`
+                  ? `No ${labelOf(list)} job matches. Search is case-sensitive. The other tabs keep the search.`
                   : emptyOf(list)
               }
             />

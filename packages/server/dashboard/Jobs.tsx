@@ -7,6 +7,7 @@ import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
 import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
+import { labelOf } from "./lists.ts"
 import { Named } from "./Named.tsx"
 import { Action, Badge, Card, type Column, Empty, Heading, Id, Short, Table, Tabs, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
@@ -33,7 +34,7 @@ export const Queues = ({
   params?: Params
 }) => {
   const counted = (state: JobList, more = ""): Column<Queue> => ({
-    title: state,
+    title: labelOf(state),
     class: `number ${more}`,
     cell: (queue) => (
       <a
@@ -57,8 +58,8 @@ export const Queues = ({
     counted("waiting"),
     counted("active", "extra"),
     counted("planned", "extra"),
-    counted("blocked", "extra"),
     counted("failing"),
+    counted("blocked", "extra"),
     counted("dead"),
     {
       title: "longest wait",
@@ -140,10 +141,10 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
   const state = [...JobList.literals, "schedules" as const].find((each) => each === params.state) ?? first
   const here = { ...params, state, job: undefined }
   const stats = useStats("queue", params, name, params.name)
-  const tab = (title: string) => ({
-    title,
-    to: link("jobs", { ...here, state: title, cursor: undefined }),
-    isCurrent: title === state
+  const tab = (list: JobList | "schedules") => ({
+    title: list === "schedules" ? list : labelOf(list),
+    to: link("jobs", { ...here, state: list, cursor: undefined }),
+    isCurrent: list === state
   })
   const tabs = JobList.literals.map((each) => ({
     ...tab(each),

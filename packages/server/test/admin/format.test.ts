@@ -2,6 +2,16 @@
 import { expect, it } from "vitest"
 import { fieldOrder } from "../../dashboard/fieldOrder.ts"
 import { inList, shortIds, summary } from "../../dashboard/format.ts"
+import { isSystem, labelOf } from "../../dashboard/lists.ts"
+
+it("lists of jobs are named after the states of the API", () => {
+  expect((["planned", "failing", "dead"] as const).map(labelOf)).toEqual(["delayed", "delayed (retry)", "dead"])
+})
+
+it("only Weft's own collections are system collections", () => {
+  const names = ["weft.calls", "wefts", "shop.weft.calls", "weft.audit"]
+  expect(names.filter((name) => isSystem({ name }))).toEqual(["weft.calls", "weft.audit"])
+})
 
 it("ids are shortened, and words, numbers and addresses are not", () => {
   const ids = {

@@ -1,0 +1,9 @@
+/** Names the dashboard's lists of jobs, and tells Weft's own collections from the application's. */
+import type { JobList } from "../src/protocol/operators/AdminAnswers.ts"
+
+/** A list is named after the state of its jobs, as in the API. Delayed jobs have two lists. */
+export const labelOf = (list: JobList): string =>
+  list === "planned" ? "delayed" : list === "failing" ? "delayed (retry)" : list
+
+/** Whether Weft itself uses the collection, such as `weft.calls`. */
+export const isSystem = ({ name }: { readonly name: string }): boolean => name.startsWith("weft.")
