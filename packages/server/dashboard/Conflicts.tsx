@@ -1,4 +1,4 @@
-/** The view "Hot keys" of the web page: the keys on which attempts lose, who loses there, and what helps. */
+/** The view "Hot keys" of the dashboard: the keys on which attempts lose, who loses there, and what helps. */
 import type { HotKey } from "../src/protocol/operators/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count } from "./format.ts"

@@ -1,4 +1,4 @@
-/** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
+/** The view "Data" of the dashboard. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
 import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"

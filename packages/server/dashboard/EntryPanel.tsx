@@ -1,4 +1,4 @@
-/** One entry of a map on the web page, with a form to edit it. */
+/** One entry of a map on the dashboard, with a form to edit it. */
 import type * as Schema from "effect/Schema"
 import { useState } from "preact/hooks"
 import type { Entry, Section } from "../src/protocol/operators/AdminAnswers.ts"

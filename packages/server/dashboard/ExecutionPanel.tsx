@@ -1,4 +1,4 @@
-/** One execution of a workflow on the web page: why it has stopped, and its steps on a time line. */
+/** One execution of a workflow on the dashboard: why it has stopped, and its steps on a time line. */
 import type {
   Execution,
   ExecutionAction,

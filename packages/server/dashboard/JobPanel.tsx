@@ -1,4 +1,4 @@
-/** One job on the web page: its value, its flow, and why each attempt has failed. */
+/** One job on the dashboard: its value, its flow, and why each attempt has failed. */
 import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/operators/AdminAnswers.ts"
 import { type Call } from "./client.ts"
 import { count, duration, indented, relative, time } from "./format.ts"

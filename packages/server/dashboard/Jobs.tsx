@@ -1,4 +1,4 @@
-/** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
+/** The view "Jobs" of the dashboard: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
 import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminAnswers.ts"

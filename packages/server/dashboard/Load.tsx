@@ -1,4 +1,4 @@
-/** The view "Load" of the web page. It shows how busy the store and this server are, and the members of a cluster. */
+/** The view "Load" of the dashboard. It shows how busy the store and this server are, and the members of a cluster. */
 import * as Effect from "effect/Effect"
 import { useRef } from "preact/hooks"
 import type { Cluster, Overview as State } from "../src/protocol/operators/AdminRpcs.ts"

@@ -1,4 +1,7 @@
-/** Searches a whole map. The page asks for one step after the other, shows how far it is, and can stop and continue. */
+/**
+ * Searches a whole map. The dashboard asks for one step after the other, shows how far it is, and can stop and
+ * continue.
+ */
 import { useEffect, useState } from "preact/hooks"
 import { pageRows, type Row, type SearchStep } from "../src/protocol/operators/AdminAnswers.ts"
 import { askOnce, useChanges } from "./client.ts"

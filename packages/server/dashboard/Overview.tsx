@@ -1,4 +1,4 @@
-/** The first screen of the web page: is anything wrong? */
+/** The first screen of the dashboard: is anything wrong? */
 import type { ExecutionState, Problem, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { headline } from "../src/protocol/operators/problemLine.ts"
 import { Collections } from "./Data.tsx"

@@ -1,4 +1,4 @@
-/** A line chart of the web page for some minutes, or up to a week. */
+/** A line chart of the dashboard for some minutes, or up to a week. */
 import type { ComponentChildren } from "preact"
 import { useEffect, useRef } from "preact/hooks"
 import UPlot from "uplot"

@@ -1,4 +1,4 @@
-/** The views "Locks", "Clients" and "Tuples" of the web page. They show who holds what, and who waits. */
+/** The views "Locks", "Clients" and "Tuples" of the dashboard. They show who holds what, and who waits. */
 import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration } from "./format.ts"

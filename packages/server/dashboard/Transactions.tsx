@@ -1,4 +1,7 @@
-/** The view "Transactions" of the web page: the figures of each named transaction, function and query, in all processes. */
+/**
+ * The view "Transactions" of the dashboard: the figures of each named transaction, function and query, in all
+ * processes.
+ */
 import type { NameStats } from "../src/protocol/operators/ReportAnswers.ts"
 import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"

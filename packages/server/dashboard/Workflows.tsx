@@ -1,4 +1,4 @@
-/** The view "Workflows" of the web page: all workflows, and the executions of one. */
+/** The view "Workflows" of the dashboard: all workflows, and the executions of one. */
 import { useState } from "preact/hooks"
 import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/operators/AdminAnswers.ts"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"

@@ -1,6 +1,6 @@
 /**
- * Builds the web page: an HTML file with its styles, and one script, without anything from outside. A published package
- * contains the results. In the repository, a server builds them when it starts, in about 0.2 s.
+ * Builds the dashboard: an HTML file with its styles, and one script, without anything from outside. A published
+ * package contains the results. In the repository, a server builds them when it starts, in about 0.2 s.
  */
 import { readFile } from "node:fs/promises"
 import { createRequire } from "node:module"
@@ -27,5 +27,5 @@ const bundleAnew = async (): Promise<{ readonly html: string; readonly script: s
 
 let bundled: ReturnType<typeof bundleAnew> | undefined
 
-/** Builds the page once in a process, because tests start many servers in one. */
+/** Builds the dashboard once in a process, because tests start many servers in one. */
 export const bundle = (): ReturnType<typeof bundleAnew> => (bundled ??= bundleAnew())

@@ -1,4 +1,4 @@
-/** Connects the web page to its server, and has the hook by which the views get their data. */
+/** Connects the dashboard to its server, and has the hook by which the views get their data. */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -52,13 +52,13 @@ const problemOf = (cause: Cause.Cause<unknown>): string => {
 const answerOf = <A>(exit: Exit.Exit<A, unknown>): Answer<A> =>
   Exit.isSuccess(exit) ? { value: exit.value } : { problem: problemOf(exit.cause) }
 
-/** After a response, the page waits at least so many times as long as it took. */
+/** After a response, the dashboard waits at least so many times as long as it took. */
 const pausePerWork = 3
 
 const changed = new EventTarget()
 
 /**
- * Asks now, every two seconds while the page is visible, and after each change that is made here. `key` names the
+ * Asks now, every two seconds while the dashboard is visible, and after each change that is made here. `key` names the
  * question: a new one replaces the response. A slow question is asked less often, so that looking does not add to an
  * overload. A new `variant` asks again at once, but keeps the response until then.
  */

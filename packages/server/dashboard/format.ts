@@ -1,4 +1,4 @@
-/** Formats numbers, times and values for people who read the web page. */
+/** Formats numbers, times and values for people who read the dashboard. */
 import { isMask, maskText } from "@weft/domain/core/values/Secrets"
 
 /** `1234567` is `1.2 M`, `0.123` is `0.12`. */

@@ -1,4 +1,4 @@
-/** The web page of a Weft store. Has the navigation, and chooses the view by the page's address. */
+/** The dashboard of a Weft store. Has the navigation, and chooses the view by the URL. */
 import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
 import type { Status } from "../src/protocol/operators/AdminAnswers.ts"

@@ -1,4 +1,4 @@
-/** The pieces that all views of the web page use. Stored values only ever become text, never markup. */
+/** The pieces that all views of the dashboard use. Stored values only ever become text, never markup. */
 import type { ComponentChildren } from "preact"
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks"
 import { type Answer, type Call, call } from "./client.ts"

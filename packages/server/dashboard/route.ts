@@ -1,4 +1,4 @@
-/** The address of the page says all that it shows, so every view can be shared: `#jobs?queue=mails&state=dead`. */
+/** The URL says all that it shows, so every view can be shared: `#jobs?queue=mails&state=dead`. */
 import { useEffect, useState } from "preact/hooks"
 
 export type View =

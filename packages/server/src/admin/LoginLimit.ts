@@ -1,4 +1,4 @@
-/** Limits how fast tokens can be guessed at the login of the web page (`login.ts`). Pure. */
+/** Limits how fast tokens can be guessed at the login of the dashboard (`login.ts`). Pure. */
 
 /** Wrong tokens that one address may send in `windowMillis`. */
 export const maxWrongTokens = 10

@@ -1,6 +1,6 @@
 /**
- * A *viewer* is the person who looks at a store, on the web page or on the command line. This file checks a viewer's
- * rights, and opens collections for it from the catalog, without the code of their applications.
+ * A *viewer* is the person who looks at a store, on the dashboard or on the command line. This file checks a viewer's
+ * permissions, and opens collections for it from the catalog, without the code of their applications.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -16,7 +16,7 @@ export type Read<A> = Effect.Effect<A, StoreError, Store>
 export interface Viewer {
   /** `undefined` for an administrator. */
   readonly user: { readonly name: string; readonly permissions: Permissions } | undefined
-  /** Whether it may change nothing, whatever its rights. */
+  /** Whether it may change nothing, whatever its permissions. */
   readonly isReadOnly: boolean
 }
 
@@ -38,7 +38,7 @@ export const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "boun
 
 export type EntryOf<K extends Catalog.Entry["kind"]> = Extract<Catalog.Entry, { readonly kind: K }>
 
-/** Opens a collection. The rights come first, so the error does not tell a user whether it exists. */
+/** Opens a collection. The permissions come first, so the error does not tell a user whether it exists. */
 export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
   const need: Need = { kind: "collection", name, isWrite: access === "write" }
   if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingPermission(viewer.user.name, need))

@@ -1,6 +1,6 @@
 /**
- * Builds the web page from its sources in the repository. The build replaces this module by one that has the result
- * (`scripts/release/embedded.ts`). So a published package reads no file, and a bundle contains the page.
+ * Builds the dashboard from its sources in the repository. The build replaces this module by one that has the result
+ * (`scripts/release/embedded.ts`). So a published package reads no file, and a bundle contains the dashboard.
  */
 import { existsSync } from "node:fs"
 

@@ -1,5 +1,5 @@
 /**
- * Turns stored values into the columns of a table, and the ids of rows back into keys. The web page and the command
+ * Turns stored values into the columns of a table, and the ids of rows back into keys. The dashboard and the command
  * line use it.
  */
 import * as Effect from "effect/Effect"

@@ -1,6 +1,6 @@
 /**
- * Shows the contents of any collection as tables for the web page (`handlers.ts`), and changes single rows. It needs no
- * code of the applications that use the store, only the descriptions of collections that the store contains.
+ * Shows the contents of any collection as tables for the dashboard (`handlers.ts`), and changes single rows. It needs
+ * no code of the applications that use the store, only the descriptions of collections that the store contains.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

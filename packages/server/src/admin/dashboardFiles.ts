@@ -1,4 +1,4 @@
-/** The files of the web page, with their paths and content types. `Dashboard.ts` serves them. */
+/** The files of the dashboard, with their paths and content types. `Dashboard.ts` serves them. */
 import * as Effect from "effect/Effect"
 import { builtDashboard } from "./builtDashboard.ts"
 

@@ -1,5 +1,5 @@
 /**
- * Warns the web page and `weft problems` that the disk of a store's file is nearly full, before the store refuses
+ * Warns the dashboard and `weft problems` that the disk of a store's file is nearly full, before the store refuses
  * commits.
  */
 import { statfs } from "node:fs/promises"

@@ -1,8 +1,8 @@
 /**
- * Implements `AdminRpcs`, the RPCs of the web page. `Dashboard.ts` makes these handlers once for each user.
+ * Implements `AdminRpcs`, the RPCs of the dashboard. `Dashboard.ts` makes these handlers once for each user.
  *
- * Collections are read and changed in the store of the context, which has only that user's rights. Cells that no user
- * may read, such as locks and reports, come from the server's own store (`asServer`), and are filtered here.
+ * Collections are read and changed in the store of the context, which has only that user's permissions. Cells that no
+ * user may read, such as locks and reports, come from the server's own store (`asServer`), and are filtered here.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -92,8 +92,8 @@ const locks = (viewer: Viewer) =>
   })
 
 /**
- * Returns the workflow of a job queue. The caller has checked the right to that queue. The store checks the rights to
- * the workflow's maps when they are read.
+ * Returns the workflow of a job queue. The caller has checked the permission for that queue. The store checks the
+ * permissions to the workflow's maps when they are read.
  */
 const workflowOf = Effect.fnUntraced(function* ({ asServer }: Shared, { name }: { readonly name: string }) {
   const found = Workflows.among(yield* asServer(Catalog.names)).find(({ queue }) => queue === name)
@@ -116,7 +116,7 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
 })
 
 /**
- * The handlers for the reports that processes write about their load. Users have rights only to collections, and a
+ * The handlers for the reports that processes write about their load. Users have permissions only to collections, and a
  * report about a transaction belongs to no collection. So users get only the reports of queues that they may read, and
  * all others are for administrators.
  */
@@ -142,8 +142,8 @@ interface Settings {
 }
 
 /**
- * Makes the handlers for one user, or for an administrator if `identity` is `undefined`. The rights are read for each
- * call, so a right that was taken away ends at once.
+ * Makes the handlers for one user, or for an administrator if `identity` is `undefined`. The permissions are read for
+ * each call, so revoking one takes effect immediately.
  */
 export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isReadOnly }: Settings) => {
   const { asServer, samples } = shared

@@ -1,8 +1,9 @@
 /**
- * Turns what a person searches for on the web page into a filter of jobs. The page lists and changes jobs by the same
- * filter, so a change hits the jobs that were shown. Pure.
+ * Turns what a person searches for on the dashboard into a filter of jobs. The dashboard lists and changes jobs by the
+ * same filter, so a change hits the jobs that were shown. Pure.
  *
- * The page splits the delayed jobs into two lists. The `failing` ones have an error, and the `planned` ones have none.
+ * The dashboard splits the delayed jobs into two lists. The `failing` ones have an error, and the `planned` ones have
+ * none.
  */
 import type { JobList, JobSearch } from "../protocol/operators/AdminAnswers.ts"
 import { valueTest } from "./valueTest.ts"

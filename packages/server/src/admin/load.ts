@@ -1,5 +1,5 @@
 /**
- * Sums up the metrics of this process for the web page: what a server does for its clients, and what the transactions
+ * Sums up the metrics of this process for the dashboard: what a server does for its clients, and what the transactions
  * of this process do.
  */
 import * as Effect from "effect/Effect"

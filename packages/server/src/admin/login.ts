@@ -1,6 +1,7 @@
 /**
- * Lets people into the web page by a token, and keeps other web sites out. `Dashboard.ts` puts the guard of `makeLogin`
- * before its routes. A person sends the token once, in a form, and gets a signed cookie for the later requests.
+ * Lets people into the dashboard by a token, and keeps other web sites out. `Dashboard.ts` puts the guard of
+ * `makeLogin` before its routes. A person sends the token once, in a form, and gets a signed cookie for the later
+ * requests.
  */
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
 import { IncomingMessage } from "node:http"
@@ -38,7 +39,7 @@ const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a)
  */
 const keepFragment = "document.forms[0].action+=location.hash"
 
-/** The HTTP headers of all files of the page. */
+/** The HTTP headers of all files of the dashboard. */
 export const headers = {
   "content-security-policy": `default-src 'self'; script-src 'self' 'sha256-${digest(keepFragment).toString("base64")}'; img-src data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'`,
   "cache-control": "no-cache",
@@ -181,7 +182,10 @@ export interface LoginOptions {
    * of the others. Default: a new one, so logins end with the process.
    */
   readonly secret?: Redacted.Redacted | undefined
-  /** Lets other machines use a page that has no tokens. Only for a server that has a login of its own before the page. */
+  /**
+   * Lets other machines use a page that has no tokens. Only for a server that has a login of its own before the
+   * dashboard.
+   */
   readonly allowAnyone?: boolean | undefined
 }
 

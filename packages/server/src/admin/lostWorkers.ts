@@ -1,5 +1,5 @@
 /**
- * Finds the job queues whose workers have died, for the web page and `weft problems`.
+ * Finds the job queues whose workers have died, for the dashboard and `weft problems`.
  *
  * Only a process with a session requeues the jobs of a dead worker. So when the last such process has died, its jobs
  * stay active. They look like jobs that take long, except that the heartbeat of their session has stopped. So this file

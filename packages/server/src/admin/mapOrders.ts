@@ -1,9 +1,9 @@
 /**
- * Reads a map page by page, for the web page and `weft find`. An `Order` is one way to sort and search the entries: by
+ * Reads a map page by page, for the dashboard and `weft find`. An `Order` is one way to sort and search the entries: by
  * their keys, or by one index. Each order can be read forwards and backwards.
  *
- * If the application has given its own handle of the map to the page, that handle reads the indexes. Otherwise they are
- * read as they are stored.
+ * If the application has given its own handle of the map to the dashboard, that handle reads the indexes. Otherwise
+ * they are read as they are stored.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -58,7 +58,7 @@ const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
 export interface Found {
   readonly key: unknown
   readonly value: Result.Result<unknown, StoreError>
-  /** Further columns of the table on the page, by their titles. Used to show the entry's index key. */
+  /** Further columns of the table on the dashboard, by their titles. Used to show the entry's index key. */
   readonly cells?: Row["cells"] | undefined
 }
 
@@ -155,7 +155,7 @@ const withEncodedValues = (order: Order, encode: (value: unknown) => Effect.Effe
 })
 
 export interface OrderedMap {
-  /** The map as its application has made it, if the page knows that. */
+  /** The map as its application has made it, if the dashboard knows that. */
   readonly entry: StoredMap
   /** The order of the keys is first. */
   readonly orders: readonly [Order, ...ReadonlyArray<Order>]
@@ -167,7 +167,9 @@ export interface OrderedMap {
   readonly hasMigrations: boolean
 }
 
-/** Returns a map with all its orders. Reads one cell for each index, unless the page has the application's handle. */
+/**
+ * Returns a map with all its orders. Reads one cell for each index, unless the dashboard has the application's handle.
+ */
 export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
   const own = yield* ownOf(stored)
   const entry = own?.entry ?? stored

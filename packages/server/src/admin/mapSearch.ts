@@ -1,5 +1,5 @@
 /**
- * Searches a whole map for a text, in steps, for the web page and `weft find`. The first steps look the text up among
+ * Searches a whole map for a text, in steps, for the dashboard and `weft find`. The first steps look the text up among
  * the keys and in each index, which is fast however large the map is. The later steps compare every entry with the
  * text, by the same test as the search of jobs.
  *
@@ -161,7 +161,7 @@ export const searchStep = (map: OrderedMap, text: string, cursor: string | undef
       : yield* lookUp(map, text, position.at, position.cursor)
   })
 
-/** Runs `searchStep`, and converts its result to the rows that the web page shows. */
+/** Runs `searchStep`, and converts its result to the rows that the dashboard shows. */
 export const searchStepOf = (stored: EntryOf<"DMap">, text: string, cursor: string | undefined): Read<SearchStep> =>
   Effect.gen(function* () {
     const map = yield* withOrders(stored)

@@ -1,7 +1,7 @@
 /**
- * Shows one entry of a map on the web page, and edits it. If the application has given its own handle of the map to the
- * page, its checks, indexes and migrations apply. Otherwise an edit is refused, unless the stored Schema can check all
- * of it.
+ * Shows one entry of a map on the dashboard, and edits it. If the application has given its own handle of the map to
+ * the page, its checks, indexes and migrations apply. Otherwise an edit is refused, unless the stored Schema can check
+ * all of it.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -23,7 +23,7 @@ export type AnySchema = Schema.Codec<any, unknown>
 type Indexes = Readonly<Record<string, DMap.MapIndex<unknown, Part, unknown>>>
 type StoredMap = EntryOf<"DMap">
 
-/** The handles that the application has given to the page, by name. */
+/** The handles that the application has given to the dashboard, by name. */
 export const OwnHandles = Context.Reference<ReadonlyMap<string, object>>("@weft/server/admin/OwnHandles", {
   defaultValue: () => new Map()
 })
@@ -46,7 +46,7 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   const handle = (yield* OwnHandles).get(stored.name)
   const description = Description.of(handle)
   if (description?.kind !== "DMap") return undefined
-  // The description says that this is a map with these Schemas. Their services are those of the page's layer.
+  // The description says that this is a map with these Schemas. Their services are those of the dashboard's layer.
   const { indexes = {} } = description
   const [key, value] = [description.key as AnySchema, description.value as AnySchema]
   const map = handle as DMap.DMap<Part, unknown> & { readonly by?: Indexes }
@@ -59,7 +59,7 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
 const advice =
   "To edit it here, pass this map to the dashboard: `collections` of `Dashboard.routes`, or `weft serve --module`"
 
-/** Returns why the page may not edit this entry without the application's handle, or `undefined` if it may. */
+/** Returns why the dashboard may not edit this entry without the application's handle, or `undefined` if it may. */
 const whyReadOnly = Effect.fnUntraced(function* ({ handle, readOnly }: StoredMap, key: unknown) {
   if (readOnly !== undefined) return `${readOnly}. ${advice}`
   const unique = (yield* InspectMaps.indexesOf(handle)).find(({ isUnique }) => isUnique)

@@ -1,5 +1,5 @@
 /**
- * Samples the state of a store each second for the web page: its commits, the server's load and memory, and the Raft
+ * Samples the state of a store each second for the dashboard: its commits, the server's load and memory, and the Raft
  * cluster if there is one. It keeps the last 5 minutes.
  */
 import * as Clock from "effect/Clock"

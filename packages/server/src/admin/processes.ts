@@ -1,7 +1,7 @@
 /**
- * Lists the processes that use a store, and who holds and waits for locks and tuples, for the web page and the command
+ * Lists the processes that use a store, and who holds and waits for locks and tuples, for the dashboard and the command
  * line. No user may read these cells. So the store must be that of an administrator, and these functions leave out what
- * the *viewer*, the person who asks, has no right to.
+ * the *viewer*, the person who asks, has no permission for.
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
@@ -15,7 +15,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
 
-/** Whether the viewer has the right to the lock or the coordination tool of a request. */
+/** Whether the viewer has the permission for the lock or the coordination tool of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
   const isTool = !isTree || tree === mutexTree || tree === electionTree
   if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true

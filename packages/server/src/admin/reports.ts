@@ -1,5 +1,5 @@
 /**
- * Sums up what processes have reported, for the web page and `weft problems`: the stats of each name, and the *hot
+ * Sums up what processes have reported, for the dashboard and `weft problems`: the stats of each name, and the *hot
  * keys*, on which attempts conflict. Pure.
  *
  * The input is a `History`: the reports of a span of time, in *steps* of equal length. An attempt that ends in a

@@ -1,4 +1,4 @@
-/** Hides the `Redacted` parts of values on the web page and on the command line, until the operator asks for them. */
+/** Hides the `Redacted` parts of values on the dashboard and on the command line, until the operator asks for them. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"

@@ -1,6 +1,6 @@
 /**
- * Reads workflows and their executions for the web page and for `weft workflow`. A workflow is stored as a job queue
- * and some maps, and the rights to these apply.
+ * Reads workflows and their executions for the dashboard and for `weft workflow`. A workflow is stored as a job queue
+ * and some maps, and the permissions to these apply.
  */
 import * as Effect from "effect/Effect"
 import * as Struct from "effect/Struct"
@@ -92,14 +92,14 @@ export const causeFirst = (failure: string | undefined) => {
 
 const cutIfAny = (json: Answers.Execution["payload"]) => (json === undefined ? undefined : cut(json))
 
-/** The page gets only the beginnings of long values. */
+/** The dashboard gets only the beginnings of long values. */
 export const pageOf = (workflow: Workflows.Found, state: Answers.ExecutionState, cursor: string | undefined) =>
   Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
     rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload), failure: causeFirst(row.failure) })),
     next
   }))
 
-/** The page gets only the latest events, and the beginnings of their values. */
+/** The dashboard gets only the latest events, and the beginnings of their values. */
 export const shortened = (detail: Answers.ExecutionDetail | null): Answers.ExecutionDetail | null =>
   detail && {
     ...detail,

@@ -1,4 +1,4 @@
-/** Says whether a store refuses writes, for `weft problems`, the page, `/healthz` and the alerts. */
+/** Says whether a store refuses writes, for `weft problems`, the dashboard, `/healthz` and the alerts. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

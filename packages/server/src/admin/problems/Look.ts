@@ -8,7 +8,7 @@ import type { NameOf } from "../processes.ts"
 import type { Read } from "../Viewer.ts"
 import type { Past } from "./Past.ts"
 
-/** Each `Read` gives `undefined` if the command that asks has no right to that data. */
+/** Each `Read` gives `undefined` if the command that asks has no permission for that data. */
 export interface Look {
   readonly nowMillis: number
   readonly past: Past

@@ -88,7 +88,9 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
   }
 }
 
-/** Returns all problems of this file. Show them only to administrators, because they are not filtered by rights. */
+/**
+ * Returns all problems of this file. Show them only to administrators, because they are not filtered by permissions.
+ */
 export const reportedProblems = Effect.fnUntraced(function* (look: Look) {
   const found = look.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(look, track)))
   const alike = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)

@@ -1,4 +1,4 @@
-/** The command `weft find`. It searches a map as the web page does, and prints the entries as `weft range` does. */
+/** The command `weft find`. It searches a map as the dashboard does, and prints the entries as `weft range` does. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

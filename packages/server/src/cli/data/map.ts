@@ -17,7 +17,7 @@ import { printRows, type Row, textOf } from "../output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
 
-/** The map that the option --create makes: one for strings and JSON, or that of the rights of a server's users. */
+/** The map that the option --create makes: one for strings and JSON, or that of the permissions of a server's users. */
 const newMap = (name: string) => {
   if (name === permissions.name) return { handle: permissions, key: Schema.String, value: Entry }
   const [key, value] = [Schema.String, Schema.Json]
