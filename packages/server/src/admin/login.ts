@@ -183,7 +183,7 @@ export interface LoginOptions {
    */
   readonly secret?: Redacted.Redacted | undefined
   /**
-   * Lets other machines use a page that has no tokens. Only for a server that has a login of its own before the
+   * Lets other machines use a dashboard without tokens. Only for a server with its own login in front of the
    * dashboard.
    */
   readonly allowAnyone?: boolean | undefined

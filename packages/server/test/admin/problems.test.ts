@@ -190,7 +190,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     /^backups, schedule "nightly": has skipped 1 time · Job "nightly@.*" has run for 1d .* pid/
   ],
   "a schedule has no worker": [[left(nightly, "33 hours")], /^backups, schedule "nightly": was due 9h ago/],
-  "a queue has no consumer": [[left(uploads.offer(1))], /^uploads: items are 9h late · Nobody/],
+  "a queue has no consumer": [[left(uploads.offer(1))], /^uploads: items are 9h late · Nothing is taking/],
   "a queue has lost its consumer, while offers go on": [
     [nights(3, kinds["uploads:"]!(works)), running(every("1 minute", uploads.offer(1)), "31 minutes")],
     /^uploads: items are [23]\dm late/
@@ -213,7 +213,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "a few calls of a night have a defect": [
     [left(Effect.forEach(Array.range(1, 99), (n) => close(n % 20 === 0 ? breaks : Effect.void)))],
-    /^RangeError: disk full · transaction "close": 4 of 99 calls have failed/
+    /^RangeError: disk full · transaction "close": 4 of 99 calls failed/
   ],
   "calls have become slow": [
     [left(Effect.replicateEffect(close(Effect.sleep(5)), 200)), running(Effect.forever(close(works)), "1 minute")],

@@ -143,7 +143,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     for (let minute = 0; minute < 3; minute++)
       yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 minute"))
     yield* run(Effect.fail({ _tag: "Declined" }))
-    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · mails: the last 40 runs have failed'])
+    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · mails: the last 40 runs failed'])
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     const [row] = statsOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
@@ -174,7 +174,7 @@ it.effect("jobs that fail slowly are a problem, although no report has ten runs"
     const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), afterReport)
     yield* mails.addMany([{ value: 1 }, { value: 2 }])
     assert.deepStrictEqual((yield* Effect.replicateEffect(timeOut, 9)).flat(), [])
-    assert.deepStrictEqual(yield* timeOut, ['{"_tag":"Timeout"} · mails: the last 10 runs have failed'])
+    assert.deepStrictEqual(yield* timeOut, ['{"_tag":"Timeout"} · mails: the last 10 runs failed'])
     assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), afterReport), [])
   }).pipe(Effect.provide(onMemory()))
 )
@@ -185,7 +185,7 @@ it.effect("runs that fail are a problem also if only the application knows the S
     const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
     yield* sums.add(1)
     yield* Effect.replicateEffect(Effect.ignore(sums.process(() => Effect.fail({ _tag: "Declined" }))), 10)
-    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · sums: the last 10 runs have failed'])
+    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · sums: the last 10 runs failed'])
     const { collections, queues } = yield* statusOf(administrator, yield* Catalog.list, [], noneLost)
     assert.deepStrictEqual([collections.length, queues.length], [1, 0])
   }).pipe(Effect.provide(onMemory()))
@@ -359,7 +359,7 @@ it.live(
         [
           'transaction "pay.call": the last call failed',
           'transaction "board": the last call failed',
-          'transaction "mean": the last 2 calls have failed'
+          'transaction "mean": the last 2 calls failed'
         ]
       )
     }).pipe(Effect.provide(onMemory()))

@@ -124,7 +124,7 @@ it.each<[string, Any, Scene?]>([
 ])("a timeout because of %s is a problem", async (_, wait, scene) => {
   const { errors, problems } = await play(wait, scene)
   expect(wasWaiting(errors)).toEqual([false, false, false])
-  expect(problems).toEqual([expect.stringMatching(/Timeout.*the last 3 calls have failed/)])
+  expect(problems).toEqual([expect.stringMatching(/Timeout.*the last 3 calls failed/)])
 })
 
 it("waits that give up still show a holder that is stuck", async () => {
