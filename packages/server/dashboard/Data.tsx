@@ -1,9 +1,10 @@
-/** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
+/** The view "Data" of the dashboard. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
 import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, duration } from "./format.ts"
+import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
 import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Table, Tabs } from "./parts.tsx"
@@ -21,7 +22,7 @@ const useDetails = (collections: ReadonlyArray<Collection>): ReadonlyArray<Colle
 }
 
 export const Collections = ({ collections, params }: Pick<Status, "collections"> & { readonly params?: Params }) => (
-  <Named all={collections} view="data" params={params}>
+  <Named all={collections.filter((each) => !isSystem(each))} view="data" params={params}>
     {(shown) => <CollectionTable collections={shown} />}
   </Named>
 )
@@ -48,20 +49,26 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
     ]}
     keyOf={({ name }) => name}
     linkOf={({ name }) => link("data", { name })}
-    empty="There is no collection that you may read. Each is here from its first write on."
+    empty="There are no collections that you can read. A collection appears after its first write."
   />
 )
 
 export const Data = ({ params, status: { collections } }: { readonly status: Status; readonly params: Params }) => {
   const chosen = collections.find(({ name }) => name === params.name)
   if (chosen !== undefined) return <OneCollection key={chosen.name} listed={chosen} params={params} />
-  if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you may read.</Empty>
+  if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you can read.</Empty>
+  const system = collections.filter(isSystem)
   return (
     <>
       <Heading title="Data" />
       <Card>
         <Collections collections={collections} params={params} />
       </Card>
+      {system.length > 0 && (
+        <Card title="System collections">
+          <CollectionTable collections={system} />
+        </Card>
+      )}
     </>
   )
 }
@@ -115,7 +122,7 @@ const actionsOf = (collection: string, { actions, name: section }: Section): Rea
         key={action}
         confirm={action === "remove" ? "Remove it permanently?" : undefined}
         run={(admin) => admin["Admin.change"]({ collection, section, id, action })}
-        done={(wasThere) => (!wasThere ? "It was gone already." : action === "retry" ? "Requeued." : "Removed.")}
+        done={(wasThere) => (!wasThere ? "It was already gone." : action === "retry" ? "Requeued." : "Removed.")}
       >
         {action === "retry" ? "Retry" : "Remove"}
       </Action>
@@ -169,7 +176,7 @@ const Subscriptions = ({ collection }: { readonly collection: string }) => (
             }
           ]}
           keyOf={({ name }) => name}
-          empty="This topic has no subscription."
+          empty="This topic has no subscriptions."
         />
       )}
     </Loaded>

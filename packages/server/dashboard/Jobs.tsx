@@ -1,4 +1,4 @@
-/** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
+/** The view "Jobs" of the dashboard: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
 import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminAnswers.ts"
@@ -7,6 +7,7 @@ import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
 import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
+import { labelOf } from "./lists.ts"
 import { Named } from "./Named.tsx"
 import { Action, Badge, Card, type Column, Empty, Heading, Id, Short, Table, Tabs, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
@@ -33,7 +34,7 @@ export const Queues = ({
   params?: Params
 }) => {
   const counted = (state: JobList, more = ""): Column<Queue> => ({
-    title: state,
+    title: labelOf(state),
     class: `number ${more}`,
     cell: (queue) => (
       <a
@@ -57,8 +58,8 @@ export const Queues = ({
     counted("waiting"),
     counted("active", "extra"),
     counted("planned", "extra"),
-    counted("blocked", "extra"),
     counted("failing"),
+    counted("blocked", "extra"),
     counted("dead"),
     {
       title: "longest wait",
@@ -77,7 +78,7 @@ export const Queues = ({
           columns={columns}
           keyOf={({ name }) => name}
           linkOf={({ name }) => link("jobs", { queue: name })}
-          empty="There is no job queue. Each is here from its first job on."
+          empty="There are no job queues. A queue appears when its first job is added."
         />
       )}
     </Named>
@@ -100,7 +101,7 @@ const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly param
 export const Jobs = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
   if (params.queue === undefined) return <AllQueues queues={status.queues} params={params} />
   const queue = status.queues.find(({ name }) => name === params.queue)
-  if (queue === undefined) return <Empty>There is no job queue “{params.queue}” that you may read.</Empty>
+  if (queue === undefined) return <Empty>There is no job queue “{params.queue}” that you can read.</Empty>
   return <OneQueue key={queue.name} queue={queue} params={params} />
 }
 
@@ -109,7 +110,7 @@ const PauseButton = ({ queue: { heldUntilMillis = 0, isPaused, name: queue } }: 
   return (
     <Action
       run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
-      done={() => (action === "pause" ? "Paused. Active jobs go on." : "Resumed.")}
+      done={() => (action === "pause" ? "Paused. Active jobs continue." : "Resumed.")}
     >
       {action === "pause" ? "Pause" : "Resume"}
     </Action>
@@ -140,10 +141,10 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
   const state = [...JobList.literals, "schedules" as const].find((each) => each === params.state) ?? first
   const here = { ...params, state, job: undefined }
   const stats = useStats("queue", params, name, params.name)
-  const tab = (title: string) => ({
-    title,
-    to: link("jobs", { ...here, state: title, cursor: undefined }),
-    isCurrent: title === state
+  const tab = (list: JobList | "schedules") => ({
+    title: list === "schedules" ? list : labelOf(list),
+    to: link("jobs", { ...here, state: list, cursor: undefined }),
+    isCurrent: list === state
   })
   const tabs = JobList.literals.map((each) => ({
     ...tab(each),
@@ -199,7 +200,7 @@ const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Par
             ]}
             keyOf={({ id }) => id}
             linkOf={({ id }) => link("jobs", { ...here, job: id })}
-            empty="This queue has no schedule."
+            empty="This queue has no schedules."
           />
           <JobPages here={here} next={next} />
         </>

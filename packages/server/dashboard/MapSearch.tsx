@@ -1,4 +1,7 @@
-/** Searches a whole map. The page asks for one step after the other, shows how far it is, and can stop and continue. */
+/**
+ * Searches a whole map. The dashboard asks for one step after the other, shows how far it is, and can stop and
+ * continue.
+ */
 import { useEffect, useState } from "preact/hooks"
 import { pageRows, type Row, type SearchStep } from "../src/protocol/operators/AdminAnswers.ts"
 import { askOnce, useChanges } from "./client.ts"
@@ -92,7 +95,7 @@ const inWords = ({ compared, rows, state }: Progress, size: number | undefined):
 
 const whyEmpty = ({ state, unreadable }: Progress, text: string): string => {
   if (state !== "done") return "No match so far."
-  return `No ${unreadable.count > 0 ? "readable " : ""}entry matches “${text}”. Capitals count.`
+  return `No ${unreadable.count > 0 ? "readable " : ""}entry matches “${text}”. Search is case-sensitive.`
 }
 
 const Unreadable = ({ rows, total }: { readonly rows: ReadonlyArray<Row>; readonly total: number }) => (

@@ -1,4 +1,7 @@
-/** The view "Transactions" of the web page: the figures of each named transaction, function and query, in all processes. */
+/**
+ * The view "Transactions" of the dashboard: the figures of each named transaction, function and query, in all
+ * processes.
+ */
 import type { NameStats } from "../src/protocol/operators/ReportAnswers.ts"
 import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"
@@ -28,14 +31,14 @@ const All = ({ params, rows }: { readonly params: Params; readonly rows: Readonl
     ]}
     keyOf={({ name }) => name}
     linkOf={({ name }) => link("transactions", { ...params, name })}
-    empty="No process has reported a named transaction in this time. Tx.fn gives a transaction a name."
+    empty="No process has reported a named transaction in this period. Tx.fn gives a transaction a name."
   />
 )
 
 /** A phone has no room for most columns of the table, so this is where it shows them. */
 const One = ({ row }: { readonly row: NameStats | undefined }) =>
   row === undefined ? (
-    <Empty>No process has reported this transaction in this time.</Empty>
+    <Empty>No process has reported this transaction in this period.</Empty>
   ) : (
     <Facts
       facts={{
@@ -116,7 +119,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           ]}
         />
         <Plot
-          title="Time of a call"
+          title="Call latency"
           unit="ms"
           times={timesOf(stats)}
           lines={[

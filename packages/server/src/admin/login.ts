@@ -1,6 +1,7 @@
 /**
- * Lets people into the web page by a token, and keeps other web sites out. `Dashboard.ts` puts the guard of `makeLogin`
- * before its routes. A person sends the token once, in a form, and gets a signed cookie for the later requests.
+ * Lets people into the dashboard by a token, and keeps other web sites out. `Dashboard.ts` puts the guard of
+ * `makeLogin` before its routes. A person sends the token once, in a form, and gets a signed cookie for the later
+ * requests.
  */
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
 import { IncomingMessage } from "node:http"
@@ -38,7 +39,7 @@ const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a)
  */
 const keepFragment = "document.forms[0].action+=location.hash"
 
-/** The HTTP headers of all files of the page. */
+/** The HTTP headers of all files of the dashboard. */
 export const headers = {
   "content-security-policy": `default-src 'self'; script-src 'self' 'sha256-${digest(keepFragment).toString("base64")}'; img-src data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'`,
   "cache-control": "no-cache",
@@ -58,10 +59,10 @@ const loginPage = (status: number, problem = "") =>
   )
 
 const crossSiteMessage =
-  "This request may come from another web site, so it was refused. Open the page by the server's IP address or localhost, or add its name to the option `names` (--http-name)"
+  "This request may come from another website, so it was refused. Open the dashboard at the server's IP address or localhost, or add its name to the option `names` (--http-name)"
 
 const noTokenMessage =
-  "This page has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token`"
+  "This dashboard has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token`"
 
 /**
  * Whether the request has a known address that is not a loopback address. A request that comes through a web handler
@@ -163,7 +164,7 @@ const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookie
     const token = Redacted.make(given)
     if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
       yield* refused({ what: "login", reason: "Denied", who, message: "a wrong token" })
-      return loginPage(401, "This is not the token.")
+      return loginPage(401, "Invalid token.")
     }
     // The limit has counted this attempt as a wrong token before it was checked. The token was right, so take that
     // back.
@@ -181,7 +182,10 @@ export interface LoginOptions {
    * of the others. Default: a new one, so logins end with the process.
    */
   readonly secret?: Redacted.Redacted | undefined
-  /** Lets other machines use a page that has no tokens. Only for a server that has a login of its own before the page. */
+  /**
+   * Lets other machines use a dashboard without tokens. Only for a server with its own login in front of the
+   * dashboard.
+   */
   readonly allowAnyone?: boolean | undefined
 }
 
@@ -232,7 +236,7 @@ export const makeLogin = (
         {
           onFailure: () => Effect.succeed(loginPage(status)),
           onSuccess: (identity) =>
-            admits(identity) ? answer(request, identity) : refuse(request, notOffered("this page").reason.message)
+            admits(identity) ? answer(request, identity) : refuse(request, notOffered("this dashboard").reason.message)
         }
       )
     })

@@ -1,7 +1,7 @@
 /**
- * Lists the processes that use a store, and who holds and waits for locks and tuples, for the web page and the command
+ * Lists the processes that use a store, and who holds and waits for locks and tuples, for the dashboard and the command
  * line. No user may read these cells. So the store must be that of an administrator, and these functions leave out what
- * the *viewer*, the person who asks, has no right to.
+ * the *viewer*, the person who asks, has no permission for.
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
@@ -15,7 +15,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
 
-/** Whether the viewer has the right to the lock or the coordination tool of a request. */
+/** Whether the viewer has the permission for the lock or the coordination tool of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
   const isTool = !isTree || tree === mutexTree || tree === electionTree
   if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
@@ -52,7 +52,7 @@ const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
  */
 export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: string, stamp: number | undefined) {
   if (viewer.user !== undefined) return yield* denied("Only administrators may end a session. Nothing was changed")
-  if (viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
+  if (viewer.isReadOnly) return yield* denied("This dashboard is read-only. Nothing was changed")
   const isHeld = (each: LockRequest) => each.session === session && each.stamp === stamp && each.state === "holds"
   if (stamp !== undefined && !(yield* lockRequests(viewer)).some(isHeld)) return false
   return yield* end(Store, session)

@@ -72,7 +72,7 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
         { subject: "store" },
         recurs(track, least.refusals, (calls) => ({
           message: `Servers have refused ${some(calls, "call")} in ${minutes(recentMillis)} (${name})`,
-          detail: `${detail === "" ? "" : `The last was of ${detail}. `}The log of the server says why`
+          detail: `${detail === "" ? "" : `The last was for ${detail}. `}The server log says why`
         }))
       )
     case "clock":
@@ -88,7 +88,9 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
   }
 }
 
-/** Returns all problems of this file. Show them only to administrators, because they are not filtered by rights. */
+/**
+ * Returns all problems of this file. Show them only to administrators, because they are not filtered by permissions.
+ */
 export const reportedProblems = Effect.fnUntraced(function* (look: Look) {
   const found = look.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(look, track)))
   const alike = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)
