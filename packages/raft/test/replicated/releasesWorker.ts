@@ -338,7 +338,7 @@ class Run {
     })
   }
 
-  /** Does what "When nodes stop or differ" in the guide says. Then all nodes answer, and have one state with all writes. */
+  /** Does what "Divergence and recovery" in the guide says. Then all nodes answer, and have one state with all writes. */
   private followRunBook(isNew: boolean): Step {
     return Effect.gen({ self: this }, function* () {
       const failed = (text: string) => this.members.filter(({ failure }) => failure?.includes(text))
