@@ -20,7 +20,7 @@ const adviceOf = ({ kind: place }: Place, { count, kind, name }: Feature): RegEx
   if (place === "workflow")
     return count === undefined || isSafeToReplay.test(name) ? undefined : /outside a step.* Activity/
   if (kind === "commitsAlone") return undefined
-  if (kind === "writes") return place === "query" ? /may only read.* function of the server/ : undefined
+  if (kind === "writes") return place === "query" ? /may only read.* server function/ : undefined
   if (place === "query") return /client make the other call.* RPC of your own/
   return place === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : leaving
 }

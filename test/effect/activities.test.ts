@@ -141,7 +141,7 @@ describe.each([
 
   it.live("or a handler that returns a promise writes nothing", () =>
     Effect.gen(function* () {
-      assert.include(String(yield* Effect.exit((yield* Bank.client)("a").Notify())), "has returned a promise")
+      assert.include(String(yield* Effect.exit((yield* Bank.client)("a").Notify())), "returned a promise")
       assert.strictEqual(yield* balance.get, 100)
     }).pipe(Effect.provide(cluster(Effect.succeed(0))))
   )

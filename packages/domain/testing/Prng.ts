@@ -63,7 +63,7 @@ export class Prng {
 
   /** Returns one of the items. Throws `RangeError` if there is none. */
   pick<A>(items: ReadonlyArray<A>): A {
-    if (items.length === 0) throw new RangeError("pick from no items")
+    if (items.length === 0) throw new RangeError("cannot pick from an empty array")
     return items[this.below(items.length)]!
   }
 

@@ -162,8 +162,8 @@ const runCluster = Effect.fnUntraced(function* (options: Options & { readonly se
       duration: timeoutMillis,
       orElse: () => {
         const failed = clusterNodes.find(({ lastFailure }) => lastFailure !== undefined)?.lastFailure
-        const why = failed === undefined ? "" : `. A node started again and again, because it failed: ${failed}`
-        return Effect.die(new Error(`a node still runs after ${timeoutMillis / 1000} simulated seconds${why}`))
+        const why = failed === undefined ? "" : `. A node kept restarting, because it failed: ${failed}`
+        return Effect.die(new Error(`a node is still running after ${timeoutMillis / 1000} simulated seconds${why}`))
       }
     }),
     // Otherwise the nodes that still run would keep this process busy.

@@ -128,7 +128,7 @@ export class Backlog {
     const known = this.errors.get(what)
     if (known !== undefined) return known
     const error = overloaded(
-      `${what} has waited too long, because the store gets more work than it can do (maxQueueTime is ${this.maxQueueMillis} ms). Nothing was changed. Retry later with a backoff, or send less`,
+      `${what} waited too long, because the store is overloaded (maxQueueTime is ${this.maxQueueMillis} ms). Nothing was changed. Retry later with a backoff, or send less`,
       { limit: "maxQueueTime", max: this.maxQueueMillis }
     )
     this.errors.set(what, error)

@@ -22,7 +22,7 @@ export const sharedByCopies = <A>(name: string, make: () => A): A =>
 /** The error for an object of another version. `what` names the object. */
 export const otherVersion = (what: string, version: string): StoreError =>
   invalidInput(
-    `This process has two versions of Weft: ${what} is of ${version}, and the code that uses it is of ${weftVersion}. ` +
+    `This process has two versions of Weft: ${what} is from ${version}, but the code that uses it is from ${weftVersion}. ` +
       "Nothing was done. Install one version of all @weft packages (`npm ls @weft/domain` lists them), and restart."
   )
 

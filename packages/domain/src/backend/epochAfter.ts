@@ -12,6 +12,6 @@ import type { StoreError } from "./StoreError.ts"
 export const epochAfter = (version: Version.Version): Effect.Effect<Version.Version, StoreError> => {
   const [actual, max] = [Version.epochOf(version) + 1, Version.maxEpoch]
   if (actual <= max) return Effect.map(Clock.currentTimeMillis, (now) => Version.nextEpoch(version, now))
-  const message = `The store can't begin epoch ${actual}, because the last one is ${max} (maxEpoch). Nothing was changed. Use a file store, or move the collections by export and import`
+  const message = `The store can't start epoch ${actual}, because the last one is ${max} (maxEpoch). Nothing was changed. Use a file store, or move the collections by export and import`
   return Effect.fail(limitExceeded(message, { limit: "maxEpoch", max, actual }))
 }

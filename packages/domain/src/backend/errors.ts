@@ -33,7 +33,7 @@ export const unsupportedEffect = /* @__PURE__ */ constructorOf(Reasons.Unsupport
 /** The error of a call after the store was closed. */
 export const closedError = (): Reasons.StoreError =>
   closed(
-    "The store was closed while this process still used it. Nothing was written. Keep its Layer open until all fibers have ended."
+    "The store was closed while this process was still using it. Nothing was written. Keep its Layer open until all fibers have ended."
   )
 
 /** The error if Effect has changed something that it does not promise. `what` is what Weft then can't do. */

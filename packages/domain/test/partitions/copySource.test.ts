@@ -132,7 +132,7 @@ it("stays closed if someone tries to move it, and is no target of a move", () =>
       const next = servers.layer("next")
       yield* Bank.copyFrom(old, { collections })
       assert.include(yield* messageOf(Move.run({ from: old, to: next, name: "next" })), "a move would open it")
-      assert.include(yield* messageOf(Move.cancel({ from: old, to: next, name: "next" })), "only its address")
+      assert.include(yield* messageOf(Move.cancel({ from: old, to: next, name: "next" })), "only its URL")
       assert.include(yield* messageOf(Move.run({ from: next, to: old, name: "old" })), "closed source")
       yield* isClosed
     })

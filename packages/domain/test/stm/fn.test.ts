@@ -76,7 +76,7 @@ describe("the forms of Tx.fn", () => {
     const untyped: any = Tx.fn
     expect(() => untyped(function* () {})).toThrow("Tx.fn needs a name")
     await expect(run(untyped("f")(() => {})())).rejects.toThrow('Tx.fn("f") did not return an Effect')
-    await expect(run(untyped("f")(async () => {})())).rejects.toThrow("has returned a promise")
+    await expect(run(untyped("f")(async () => {})())).rejects.toThrow("returned a promise")
   })
 
   it("Tx.transact refuses options, but not the data that Effect.fn passes on", async () => {

@@ -25,7 +25,7 @@ const sent = Effect.sync(send)
 
 const dies = <R>(self: Effect.Effect<unknown, unknown, R>) =>
   Effect.map(Effect.exit(self), (exit) =>
-    expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toMatch(/has returned a promise.*Effect.tryPromise/)
+    expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toMatch(/returned a promise.*Effect.tryPromise/)
   )
 
 const asClient = Effect.fnUntraced(function* <A, E>(self: Effect.Effect<A, E, any>) {
@@ -64,7 +64,7 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
       yield* until(
         Effect.map(jobs.get(id), (job) => !["waiting", "active"].includes(Option.getOrUndefined(job)?.state ?? "gone"))
       )
-      expect((yield* jobs.failures(id))[0]?.message).toMatch(/has returned a promise/)
+      expect((yield* jobs.failures(id))[0]?.message).toMatch(/returned a promise/)
       yield* Fiber.interrupt(fiber)
     }
   })

@@ -7,9 +7,9 @@ import { denied } from "../errors.ts"
 import type { StoreError } from "../StoreError.ts"
 
 /** `label` names the address, and `found` says what is there. */
-export const otherStore = (label: string, found = "is not the one that this process has opened"): StoreError =>
+export const otherStore = (label: string, found = "is not the one that this process opened"): StoreError =>
   denied(
-    `The store of ${label} ${found}. Nothing was read or written there. Check where the address leads. If that is right, restart the process.`,
+    `The store of ${label} ${found}. Nothing was read or written there. Check where the URL points. If that is right, restart the process.`,
     { code: "OtherStore" }
   )
 
@@ -18,12 +18,12 @@ export const lossInWords = {
     what: "The store has gone back to an older state",
     meaning:
       "Acknowledged commits are lost, so numbers may be given out twice, and jobs may be missing or run again. " +
-      "Look for a restore, a failover, or an address that now leads to a copy"
+      "Look for a restore, a failover, or a URL that now points to a copy"
   },
   emptied: {
     what: "The store was emptied",
     meaning:
-      "All its earlier data is lost, so counters begin again, and jobs are missing. If you did not mean that, restore a backup"
+      "All its earlier data is lost, so counters start over, and jobs are missing. If you did not mean that, restore a backup"
   }
 } satisfies Record<LostCommits["kind"], unknown>
 

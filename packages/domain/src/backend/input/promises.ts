@@ -23,14 +23,14 @@ export const isPromise = (value: unknown): boolean =>
 const defect = (what: string, outcome: string) => (): Exit.Exit<never> =>
   Exit.die(
     new TypeError(
-      `${what} has returned a promise, and Effect does not wait for it. ${outcome}, but the work of the promise may go on. ` +
+      `${what} returned a promise, and Effect does not wait for it. ${outcome}, but the promise may still be running. ` +
         "Return an Effect that waits, such as Effect.tryPromise(() => work())"
     )
   )
 
 /** The defect for each kind of work that has returned a promise. */
 export const returnedPromise = {
-  handler: /* @__PURE__ */ defect("A handler", "Its attempt has failed"),
+  handler: /* @__PURE__ */ defect("A handler", "Its attempt failed"),
   transaction: /* @__PURE__ */ defect("The body of a transaction", "Nothing was written"),
   step: /* @__PURE__ */ defect("A step", "It is not stored as done"),
   lock: /* @__PURE__ */ defect("The work under a lock", "The lock does not protect it")

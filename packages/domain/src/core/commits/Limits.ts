@@ -80,7 +80,7 @@ const invalid = (message: string, key?: Key): Refused => refused("InvalidInput",
 const advice: Partial<Record<keyof Limits, string>> = {
   keyBytes: "Use a shorter key",
   valueBytes: "Store a smaller value",
-  deleteRangeKeys: "Remove fewer keys at once (`clear` does so outside a transaction)"
+  deleteRangeKeys: "Remove fewer keys at a time (`clear` does so outside a transaction)"
 }
 
 /** Refuses a request that exceeds `limit`. */
@@ -167,7 +167,7 @@ const sizeOf = (limits: Limits, write: Write): number | Refused => {
     case "Append":
       if (!(Number.isInteger(write.index) && write.index >= 0 && write.index <= maxAppendIndex)) {
         return invalid(
-          `The index of an append must be an integer of 0 to ${maxAppendIndex}, not ${write.index}`,
+          `The index of an append must be an integer from 0 to ${maxAppendIndex}, not ${write.index}`,
           write.prefix
         )
       }
@@ -187,7 +187,7 @@ const checkTake = (limits: Limits, { from, limit, suffix, to }: Take): Refused |
   if (from.length > limits.keyBytes) return exceeded("keyBytes", limits, from.length, from)
   if (to === undefined) return undefined
   if (from.startsWith(to) || to.startsWith(from))
-    return invalid("A take must move cells out of their prefix, but one of its prefixes begins with the other", from)
+    return invalid("A take must move cells out of their prefix, but one of its prefixes starts with the other", from)
   const keyBytes = to.length + suffix.length
   return keyBytes > limits.keyBytes ? exceeded("keyBytes", limits, keyBytes, to) : undefined
 }

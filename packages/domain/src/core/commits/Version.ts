@@ -30,10 +30,10 @@ const epochSize = 2 ** 43
 /** Packs an epoch and a number. Throws `RangeError` if one is out of range. */
 export const make = (epoch: number, number: number): Version => {
   if (!(Number.isInteger(epoch) && epoch >= 0 && epoch <= maxEpoch)) {
-    throw new RangeError(`epoch ${epoch} is not an integer of 0 to ${maxEpoch}`)
+    throw new RangeError(`epoch ${epoch} is not an integer from 0 to ${maxEpoch}`)
   }
   if (!(Number.isInteger(number) && number >= 0 && number <= maxNumber)) {
-    throw new RangeError(`commit number ${number} is not an integer of 0 to ${maxNumber}`)
+    throw new RangeError(`commit number ${number} is not an integer from 0 to ${maxNumber}`)
   }
   return epoch * epochSize + number
 }

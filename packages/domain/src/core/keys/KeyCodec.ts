@@ -199,5 +199,5 @@ export const placeholderStamp = (index: number): Key => STAMP + "\xff\xff\xff\xf
 
 const indexBytes = (index: number): string => {
   if (Number.isInteger(index) && index >= 0 && index <= 0xffff) return chr(index >> 8, index & 255)
-  throw new KeyError("BadPart", `the index of a stamp must be an integer of 0 to 65535, not ${index}`)
+  throw new KeyError("BadPart", `the index of a stamp must be an integer from 0 to 65535, not ${index}`)
 }

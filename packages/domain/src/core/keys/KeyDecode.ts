@@ -49,7 +49,7 @@ export const decodePart = (key: Key, offset: number, depth = 0): Decoded => {
     case typeBytes.tuple:
       return decodeTuple(key, offset + 1, depth)
     default:
-      throw corrupted(key, offset, "no part begins here")
+      throw corrupted(key, offset, "no part starts here")
   }
 }
 

@@ -35,7 +35,7 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
   if (equal(old, next)) return []
   if (old.version !== undefined || next.version !== undefined) {
     const found = differences(withVersion(old, 1), withVersion(next, 1), path)
-    const lower = `${path}: its storedVersion was ${versionOf(old)}, and is ${versionOf(next)}. Keep that annotation`
+    const lower = `${path}: its storedVersion was ${versionOf(old)}, and is now ${versionOf(next)}. Keep that annotation`
     return versionOf(next) < versionOf(old) ? [...found, lower] : found
   }
   const comparison = new Comparison(old, next)
@@ -45,7 +45,7 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
     ...comparison.found,
     ...cellDifferences(old.cells, next.cells ?? [], path),
     ...newlyOptional(old, next, old.cells, "/").map(
-      (cell) => `${cellText(path, cell)}: was required, and is optional. An empty one would read as absent`
+      (cell) => `${cellText(path, cell)}: was required, and is now optional. An empty one would read as absent`
     )
   ]
 }
@@ -346,7 +346,7 @@ class Comparison {
 }
 
 const selectorAdvice = (members: ReadonlyArray<Shape>): string =>
-  ": a union of several types or of tagged members has other bytes" +
+  ": a union of several types or of tagged members is encoded differently" +
   (members.some((member) => kindOf(member) === "Undefined") ? ". `Schema.optionalKey` keeps them" : "")
 
 const isSameType = (old: ShapeOf<"declared">, next: ShapeOf<"declared">): boolean =>

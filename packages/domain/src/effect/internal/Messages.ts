@@ -167,9 +167,9 @@ export class Messages {
       Effect.gen({ self: this }, function* () {
         const same = reply._tag === "WithExit" ? request.exit : Option.getOrNull(yield* this.chunk(id, reply.sequence))
         if (same?.id === reply.id) return undefined
-        if (same !== null || request.exit !== null) return yield* notStored(reply, "there is another one already")
+        if (same !== null || request.exit !== null) return yield* notStored(reply, "another reply already exists")
         if ((yield* this.locks.heldShards([request.shard])).length === 0) {
-          const why = `this runner has lost the shard ${request.shard}. The runner that holds it now will answer the request`
+          const why = `this runner has lost the shard ${request.shard}. The runner that holds it now will respond to the request`
           return yield* notStored(reply, why)
         }
         if (reply._tag === "WithExit") {

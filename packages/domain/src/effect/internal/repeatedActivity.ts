@@ -33,7 +33,7 @@ export const refuseRepeat = (context: Context.Context<never>): Effect.Effect<nev
   if (tries.allowed === metadata) return undefined
   return Effect.die(
     new Error(
-      "An activity was interrupted after a write, and Effect has repeated it in the same transaction. The write would " +
+      "An activity was interrupted after a write, and Effect retried it in the same transaction. The write would " +
         "count twice, so nothing was written. Wrap the whole body of the activity in Tx.transact"
     )
   )

@@ -190,7 +190,7 @@ export class DueWork {
           Effect.succeed(endsWaits(error) || error.reason._tag === "SchemaMismatch" ? never : now + retryMillis)
         ),
         Effect.catchDefect((defect) =>
-          Effect.as(Effect.logWarning("A cleanup has failed. No data is lost", defect), never)
+          Effect.as(Effect.logWarning("A cleanup failed. No data is lost", defect), never)
         ),
         Effect.map((millis) => millis ?? never)
       )

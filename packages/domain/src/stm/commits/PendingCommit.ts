@@ -307,15 +307,15 @@ export const unknownCommit = (client: string, sequence: number, cause: { readonl
   commitUnknown(
     "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
       `Before you retry it, ask Store.outcome with the client "${client}" and the sequence ${sequence}.` +
-      (StoreError.is(cause.cause) ? ` The last attempt to learn it has failed with ${cause.cause.message}` : ""),
+      (StoreError.is(cause.cause) ? ` The last attempt to look it up failed with ${cause.cause.message}` : ""),
     { client, sequence, ...cause }
   )
 
 /** Returns the error for a commit that finds `max` others in the queue. */
 export const tooManyQueued = (max: number): StoreError =>
   overloaded(
-    `${max} commits already wait for the store (maxQueuedRequests). Nothing was written. ` +
-      "Run fewer transactions at once, or raise maxQueuedRequests.",
+    `${max} commits are already waiting for the store (maxQueuedRequests). Nothing was written. ` +
+      "Run fewer transactions concurrently, or raise maxQueuedRequests.",
     { limit: "maxQueuedRequests", max }
   )
 

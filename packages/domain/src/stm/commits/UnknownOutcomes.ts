@@ -98,8 +98,8 @@ export class UnknownOutcomes {
 
 function notSent(cause: StoreError): StoreError {
   return unavailable(
-    "The commit was not sent, because the store has not yet told the outcomes of earlier ones. Nothing was written. " +
-      `Try again. The last question has failed with ${cause.message}`,
+    "The commit was not sent, because the store has not yet reported the outcomes of earlier ones. Nothing was written. " +
+      `Try again. The last lookup failed with ${cause.message}`,
     { cause }
   )
 }

@@ -20,7 +20,7 @@ const ConflictSchema: Schema.Codec<Conflict, unknown> = Schema.Struct({
 const describe = ({ cause, keys, ranges }: Conflict): string => {
   if (cause !== undefined) return `The last was in SQL: ${cause.message}. `
   if (keys.length > 0) return `The last was on ${keys.map(({ key }) => formatEntry(key)).join(", ")}. `
-  return ranges.length > 0 ? `The last was on ${ranges.length} ranges. ` : ""
+  return ranges.length > 0 ? `The last was on ${ranges.length} range${ranges.length === 1 ? "" : "s"}. ` : ""
 }
 
 /** The policy given as `retry` allows no more attempts. Nothing was written. `conflict` is the last conflict. */
@@ -31,7 +31,7 @@ export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("Re
   override get message(): string {
     const { conflict } = this
     return (
-      `${nameOf(this.label)} gave up after ${conflict.attempt} conflicts in ${conflict.elapsedMillis} ms. ` +
+      `${nameOf(this.label)} gave up after ${conflict.attempt} conflict${conflict.attempt === 1 ? "" : "s"} in ${conflict.elapsedMillis} ms. ` +
       describe(conflict) +
       "Nothing was written. Run it again later, or allow more retries"
     )
@@ -50,8 +50,8 @@ export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()
 }) {
   override get message(): string {
     if (this.wasWaiting)
-      return `${nameOf(this.label)} was still waiting for a change at its timeout. Nothing was written. Run it again to go on waiting`
-    return `${nameOf(this.label)} did not commit within its timeout, in ${this.attempts} attempts. Nothing was written. Run it again later, or raise the timeout`
+      return `${nameOf(this.label)} was still waiting for a change at its timeout. Nothing was written. Run it again to keep waiting`
+    return `${nameOf(this.label)} did not commit within its timeout, in ${this.attempts} attempt${this.attempts === 1 ? "" : "s"}. Nothing was written. Run it again later, or raise the timeout`
   }
 }
 

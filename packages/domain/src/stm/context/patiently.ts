@@ -33,7 +33,7 @@ export const despiteErrors = <R, Id>(
     const log = (error: StoreError) =>
       isOver(error)
         ? Effect.void
-        : Effect.logError(`${subject} can't use the store, and try again in 10 seconds. ${error.message}`)
+        : Effect.logError(`${subject} can't use the store, and will retry in 10 seconds. ${error.message}`)
     const logged = Effect.tapError(engine.outages.retry(untraced(self), isOutage), log)
     return Effect.ignore(Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), until: isOver }))
   })

@@ -108,7 +108,7 @@ const listed = (all: ReadonlyArray<string>): string =>
   all.slice(0, maxListed).join("; ") + (all.length > maxListed ? `; and ${all.length - maxListed} more` : "")
 
 const onSnapshot =
-  "It reads so much that it keeps its snapshot beside writers, and delays none of them. Meanwhile its process follows their changes."
+  "It reads so much that it keeps its snapshot while others write, and delays none of them. Meanwhile its process follows their changes."
 
 const textOf = ({
   conflicts,
@@ -120,9 +120,7 @@ const textOf = ({
 }: Omit<Explanation<unknown>, "toString">): string =>
   [
     ...roundTrips.map((reads, i) => `Round trip ${i + 1}: ${listed(reads)}`),
-    value._tag === "None"
-      ? "It would wait for a change of what it has read."
-      : `It ${listed(writes) || "writes nothing"}.`,
+    value._tag === "None" ? "It would wait for a change to what it read." : `It ${listed(writes) || "writes nothing"}.`,
     ...(turns.length > 0 ? [`At the moment, it waits for its turn on ${listed(turns)}.`] : []),
     ...conflicts.flatMap(({ cures, reads }) => [
       `It conflicts with writers of ${listed(reads)}.`,

@@ -35,7 +35,7 @@ export class TxRefInTransaction extends Error {
   readonly _tag = "TxRefInTransaction"
   constructor() {
     super(
-      "A TxRef, a TxQueue or another type of Effect.tx was used inside a transaction of Weft, which could not undo that. It was not changed. " +
+      "A TxRef, a TxQueue or another type of Effect.tx was used inside a Weft transaction, which could not undo that. It was not changed. " +
         "Use a DRef or a DQueue instead, or move the call into Tx.onCommit. If it may run again with each attempt, wrap it in Tx.outside."
     )
     this.name = "TxRefInTransaction"

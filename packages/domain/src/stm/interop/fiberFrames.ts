@@ -37,7 +37,7 @@ const starts = signaturesOf("fiberStarts", sampleStarts, sharedWork)
 const observers = signaturesOf(
   "fiberObservers",
   sampleObservers,
-  "a transaction that waits for ever under Effect.timeout or in a race. Use the option `timeout` of Tx.transactWith there"
+  "a transaction that waits forever under Effect.timeout or in a race. Use the option `timeout` of Tx.transactWith there"
 )
 
 /** Returns which shared work a running fiber was started for, if any. */

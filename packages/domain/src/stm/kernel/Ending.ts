@@ -63,7 +63,7 @@ export const conflictOn = ({ keys, ranges }: ChangedReads, local: boolean): Outd
 export const wait: Wait = { _tag: "Wait" }
 
 /** The store may have lost commits, and with them what this process has set up there. */
-export const newEpoch: Restart = { _tag: "Restart", reason: "the store had begun a new epoch" }
+export const newEpoch: Restart = { _tag: "Restart", reason: "the store had started a new epoch" }
 
 export const oldTime: Restart = { _tag: "Restart", reason: "its time was too old for a write" }
 

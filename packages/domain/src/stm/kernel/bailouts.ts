@@ -23,7 +23,7 @@ export class Bailout {
     this.kind = kind
   }
   toString(): string {
-    return `Bailout(${this.kind}): an attempt is given up and its body will run again. If a promise has rejected with this, pass it on. If you got this from a shared result, wrap its work in Tx.outside`
+    return `Bailout(${this.kind}): an attempt was abandoned and its body will run again. If a promise has rejected with this, pass it on. If you got this from a shared result, wrap its work in Tx.outside`
   }
 }
 

@@ -22,7 +22,7 @@ export class NothingToWaitFor extends Error {
   readonly _tag = "NothingToWaitFor"
   constructor(label: string | undefined) {
     super(
-      `The transaction ${shown(label)} waits for a change of something it read, ` +
+      `The transaction ${shown(label)} waits for a change to something it read, ` +
         `but it has read nothing from its store. It would wait forever. Inside the transaction, read what the condition ` +
         `depends on from a collection of that store. A Ref or a variable can't wake it.`
     )
@@ -35,7 +35,7 @@ export class WaitInReadOnly extends Error {
   readonly _tag = "WaitInReadOnly"
   constructor(label: string | undefined) {
     super(
-      `The transaction ${shown(label)} waits for a change of something it read, but with readOnly it does not remember its reads. ` +
+      `The transaction ${shown(label)} waits for a change to something it read, but with readOnly it does not remember its reads. ` +
         "Remove that option: without it, a transaction that only reads delays no writer either."
     )
     this.name = "WaitInReadOnly"
@@ -47,7 +47,7 @@ export class ForeignBailout extends Error {
   readonly _tag = "ForeignBailout"
   constructor(label: string | undefined, bailout: unknown) {
     super(
-      `The transaction ${shown(label)} got the bailout that has ended another attempt, from a Deferred, a fiber or a stored Exit. ` +
+      `The transaction ${shown(label)} got the bailout that ended another attempt, from a Deferred, a fiber or a stored Exit. ` +
         "Nothing was written. Wrap work whose result is shared in Tx.outside.",
       { cause: bailout }
     )

@@ -51,21 +51,21 @@ export const checkRoomToGrow = (tx: TxView, key: Key, value: Value, bytes: numbe
 
 export const tooManyRestarts = (label: string | undefined, reason: string, max: number): StoreError =>
   unavailable(
-    `The transaction ${label === undefined ? "" : `"${label}" `}has started over ${max} times (maxRestarts), the last time because ${reason}. ` +
-      "Nothing was written. Try again. If this lasts, look for what keeps changing that, or split the transaction.",
+    `The transaction ${label === undefined ? "" : `"${label}" `}restarted ${max} times (maxRestarts), the last time because ${reason}. ` +
+      "Nothing was written. Try again. If this persists, look for what keeps changing that, or split the transaction.",
     { code: "Contended" }
   )
 
 export const nestedTooDeeply = (label: string | undefined, max: number): StoreError =>
   limitExceeded(
     `The transaction ${label === undefined ? "" : `"${label}" `}nests more than ${max} transactions in each other (maxNestingDepth). ` +
-      "The innermost one has not run. Use a loop, or let the recursive function be a plain Effect inside one transaction.",
+      "The innermost one did not run. Use a loop, or let the recursive function be a plain Effect inside one transaction.",
     { limit: "maxNestingDepth", max, actual: max + 1 }
   )
 
 export const writeInReadOnly = (label: string | undefined): StoreError =>
   invalidInput(
-    `The transaction ${label === undefined ? "" : `"${label}" `}has tried to write under readOnly. Nothing was written. ` +
+    `The transaction ${label === undefined ? "" : `"${label}" `}tried to write under readOnly. Nothing was written. ` +
       "Remove that option, or move the write into Tx.onCommit or after the transaction."
   )
 

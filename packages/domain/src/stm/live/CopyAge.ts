@@ -106,7 +106,7 @@ export class CopyAge {
   private tooOld(): StoreError {
     const seconds = Math.round(Math.abs(this.now() - this.currentMillis) / 1000)
     return unavailable(
-      `A view has not been current for ${seconds} s, and its maxAge is ${this.maxMillis / 1000} s. The store does not answer, ` +
+      `A view has not been current for ${seconds} s, and its maxAge is ${this.maxMillis / 1000} s. The store is not responding, ` +
         "or changes faster than the view can read. Try again, use view.ref for the old value, or use follow for a large map"
     )
   }

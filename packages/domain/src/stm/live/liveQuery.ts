@@ -57,7 +57,7 @@ export const readOnly = <A, E, R>(
     self,
     Effect.withFiber((fiber) => {
       if (!attemptOf(fiber)!.journal.hasWrites) return Effect.void
-      const message = `${nameOf(label)} has tried to write, but a query may only read. Nothing was written. Move the write into a transaction of its own, such as a function of the server`
+      const message = `${nameOf(label)} tried to write, but a query may only read. Nothing was written. Move the write into its own transaction, such as a server function`
       return Effect.fail(invalidInput(message, { code: "WriteInQuery" }))
     })
   )

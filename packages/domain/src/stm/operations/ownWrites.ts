@@ -19,7 +19,7 @@ import { adviceIn } from "../context/advice.ts"
 /** Refuses a call that needs the commit of an own write. `lack` says what is missing, such as "The job cannot end". */
 export const needsCommit = (lack: string, cure: string, key?: Key): StoreError =>
   invalidInput(
-    `${lack} before this transaction has committed. This call has done nothing. ${cure}`,
+    `${lack} before this transaction has committed. This call did nothing. ${cure}`,
     key === undefined ? {} : { key }
   )
 

@@ -347,10 +347,7 @@ const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
   Option.getOrElse(Cause.findErrorOption(cause), () =>
     Cause.hasInterrupts(cause)
       ? closedError()
-      : unavailable(
-          `This read has lost its snapshot, because the stream of changes has ended. ${Cause.pretty(cause)}`,
-          {
-            code: "SnapshotLost"
-          }
-        )
+      : unavailable(`This read lost its snapshot, because the change stream ended. ${Cause.pretty(cause)}`, {
+          code: "SnapshotLost"
+        })
   )

@@ -64,7 +64,7 @@ export class TrackedRanges {
       this.holes.find((hole) => overlaps(hole, range)) ?? this.read.find((tracked) => contains(tracked, range))
     if (known !== undefined) return known
     const { reserve } = this
-    if (reserve === undefined) throw new RangeError("A scan has read outside of its ranges")
+    if (reserve === undefined) throw new RangeError("A scan read outside its ranges")
     if (reserve.loss !== undefined) return reserve
     const tracked = { ...reserve, ...keysOfCollection(collectionOf(channelOf(range))) }
     this.read = [...this.read, tracked]

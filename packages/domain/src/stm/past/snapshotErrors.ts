@@ -17,8 +17,8 @@ const forWriters = "If the transaction writes later, let it write first. It then
 export const lostInGap = (): SnapshotLoss => ({
   cause: "gap",
   error: unavailable(
-    "This read has lost its snapshot, because the store has forgotten commits before this process could follow them. " +
-      "Others have written very much at once, or the process was paused or cut off. Nothing was written. Try again, or read less at once. " +
+    "This read lost its snapshot, because the store discarded commits before this process could follow them. " +
+      "There was a large burst of writes, or the process was paused or disconnected. Nothing was written. Try again, or read less at a time. " +
       forWriters,
     { code: "SnapshotLost" }
   )
@@ -27,17 +27,17 @@ export const lostInGap = (): SnapshotLoss => ({
 export const lostInEpoch = (): SnapshotLoss => ({
   cause: "other store",
   error: unavailable(
-    "This read has lost its snapshot, because the store has moved, was restored or emptied, or has begun a new epoch, " +
-      "or the rights of this user have changed. Nothing was written. Run the read again.",
+    "This read lost its snapshot, because the store was moved, restored or emptied, or started a new epoch, " +
+      "or this user's permissions changed. Nothing was written. Run the read again.",
     { code: "SnapshotLost" }
   )
 })
 
 export const lostAtLimit = (actual: number, max: number): SnapshotLoss => ({
   error: limitExceeded(
-    `This read has lost its snapshot, because others have replaced ${actual} bytes of cells since it began (maxSnapshotBytes is ${max}). ` +
+    `This read lost its snapshot, because others replaced ${actual} bytes of cells since it started (maxSnapshotBytes is ${max}). ` +
       "Nothing was written. Read less or faster in one transaction or stream, or raise maxSnapshotBytes in the Store.layer of the process that reads. " +
-      "If what it reads seldom changes, run it in Tx.transact without readOnly, which needs memory for all that it reads. " +
+      "If what it reads seldom changes, run it in Tx.transact without readOnly, which needs memory for everything it reads. " +
       forWriters,
     { limit: "maxSnapshotBytes", max, actual }
   )

@@ -155,7 +155,7 @@ export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.E
     return wasCommitted(engine, reason)
   })
 
-const notAnswered = unavailable("The store has not answered yet whether a commit took effect. Ask again later.")
+const notAnswered = unavailable("The store has not yet reported whether a commit took effect. Ask again later.")
 
 /**
  * Runs an effect as if the caller held no locks. The transactions that acquire and release locks need this, because
@@ -249,6 +249,6 @@ export const finishRequeues = (engine: Engine): Effect.Effect<void> =>
     haveEnded
       ? Effect.void
       : Effect.logWarning(
-          "The store closes, and the requeue of an interrupted take is not confirmed. If that take has removed an item without a lease, the item is lost. For items that must not get lost, use process"
+          "The store is closing, and the requeue of an interrupted take is not confirmed. If that take removed an item without a lease, the item is lost. For items that must not get lost, use process"
         )
   )

@@ -14,10 +14,10 @@ import type { Item, TxView } from "../kernel/TxView.ts"
 
 const notComplete =
   "The store is being restored or moved here, so it has only a part of its data. Nothing was read or written. " +
-  "Try again when that has ended. If it was stopped, run it again"
+  "Try again when that has finished. If it was stopped, run it again"
 
 const removed =
-  "The store is that of a tenant that was removed. Nothing was read or written. It stays closed, so use another store"
+  "The store belongs to a tenant that was removed. Nothing was read or written. It stays closed, so use another store"
 
 /** A restore sets the marker to the version of its backup, which is never negative. */
 const removedCounter = -1

@@ -256,4 +256,4 @@ class KnownChanges {
 }
 
 /** Stands for a gap in the stream of changes. `scanToEnd` catches it, so no caller sees it. */
-const tooSlow = unavailable("The stream of changes has had a gap")
+const tooSlow = unavailable("The change stream had a gap")

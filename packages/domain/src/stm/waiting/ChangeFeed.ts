@@ -207,7 +207,7 @@ export class ChangeFeed {
     )
     const broken = (cause: Cause.Cause<StoreError>) => {
       const error = Option.getOrElse(Cause.findErrorOption(cause), () =>
-        unavailable(`A stream of changes has ended. ${Cause.pretty(cause)}`)
+        unavailable(`A change stream ended. ${Cause.pretty(cause)}`)
       )
       // The stream failed for a reason that may last, such as a revoked token or a server's limit of streams. The
       // waiters would then hang without an error. So each waiter reads the store, and fails if that read is refused, too.

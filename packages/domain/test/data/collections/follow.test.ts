@@ -123,7 +123,7 @@ it("a stream fails if the store has forgotten changes since its first page, alth
     )
     const failure = yield* Effect.match(reading, { onFailure: ({ message }) => message, onSuccess: () => "" })
     expect([...seen]).toEqual([0])
-    expect(failure).toContain("has lost its snapshot")
+    expect(failure).toContain("lost its snapshot")
   }).pipe(Effect.provide(Store.layer(late({ limits: { recentCommits: 4 } }))), Effect.runPromise))
 
 it("a snapshot that takes longer than the store remembers is read once, and a slow consumer misses no change", () =>

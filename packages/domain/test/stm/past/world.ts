@@ -29,7 +29,7 @@ export const faultOf = (error: StoreError): Exclude<Fault, "large commits"> | un
   if (error.reason._tag === "LimitExceeded" && error.reason.limit === "maxSnapshotBytes") return "small undo log"
   if (error.reason._tag !== "Unavailable" || error.reason.code !== "SnapshotLost") return undefined
   if (error.message.includes("new epoch")) return "new epochs"
-  return error.message.includes("has forgotten commits") ? "short store log" : undefined
+  return error.message.includes("discarded commits") ? "short store log" : undefined
 }
 
 const connect = (

@@ -376,7 +376,7 @@ describe("what can't work is refused", () => {
   })
 
   for (const [message, value] of [
-    [/has returned a promise/, Promise.resolve(1)],
+    [/returned a promise/, Promise.resolve(1)],
     [/its result can't be stored/, 0.5]
   ] as const)
     law(`a step that has run stays owed: ${message.source}`, function* ({ log, undone }) {

@@ -233,7 +233,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
       PostgresTx.transactOn(t.client.driver, (query) => Effect.as(t.write(query, "b"), unsent)),
       t.transact((async () => {}) as never)
     ]
-    for (const body of bodies) assert.include(String(yield* Effect.exit(body)), "has returned a promise")
+    for (const body of bodies) assert.include(String(yield* Effect.exit(body)), "returned a promise")
     assert.deepStrictEqual([yield* t.written, yield* written], [both(), both()])
   })
 

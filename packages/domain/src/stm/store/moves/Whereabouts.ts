@@ -104,9 +104,9 @@ type Found = "open" | "fenced" | "closed" | "moved"
 const cantFollow = ({ name, state }: Cells.Fence, why: string): StoreError =>
   unavailable(
     state !== "moved"
-      ? `The store is about to move to "${name}", and this process could not follow. Add that place to its configuration. ${why}`
+      ? `The store is about to move to "${name}", and this process could not follow. Add that location to its configuration. ${why}`
       : `The store has moved to "${name}", and this process can't follow. Nothing was read or written. ` +
-          `Add that place to the configuration of the process, or restart it with the new address. ${why}`,
+          `Add that location to the configuration of the process, or restart it with the new URL. ${why}`,
     { code: "Moved" }
   )
 
@@ -116,12 +116,12 @@ const moverIsGone = (): StoreError =>
       "If `weft move` was stopped, run it again, or cancel the move"
   )
 
-export const howToOpen = "To open it again, run `weft move --cancel` with only its address, or `Move.cancel({ from })`"
+export const howToOpen = "To open it again, run `weft move --cancel` with only its URL, or `Move.cancel({ from })`"
 
 /** It is retryable, so that a page keeps its edits until a server of the new partitions answers. */
 const isClosed = (): StoreError =>
   unavailable(
-    "The store is closed for writes, because `copyFrom` copies it into partitions, or has done so. Nothing was written. " +
+    "The store is closed for writes, because `copyFrom` is copying it into partitions, or has done so. Nothing was written. " +
       `Use the new partitions. ${howToOpen}`,
     { code: "Moved" }
   )
