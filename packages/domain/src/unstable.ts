@@ -54,7 +54,7 @@ export { limitsOf } from "./stm/kernel/refusals.ts"
 export { inSmallSteps } from "./stm/store/StepLimit.ts"
 export { ShardedCapacity } from "./data/collections/base/ShardedCapacity.ts"
 
-// Takes of many fibers in one commit, and cleanup that must happen although its caller is interrupted.
+// Takes of many fibers in one commit, and cleanup that must happen even if its caller is interrupted.
 export { GroupTake, shapeOf, type Source } from "./data/collections/queue/GroupTake.ts"
 export { outsideLocks, releaseInBackground } from "./stm/run/eventually.ts"
 

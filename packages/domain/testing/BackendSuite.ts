@@ -45,13 +45,15 @@ import { wholeMillis } from "../src/backend/input/durations.ts"
 
 /** A store that can be closed and opened again. */
 export interface Location<E = unknown> {
+  /** Opens the new, empty store. */
   readonly layer: Layer.Layer<Backend, E>
-  /** Opens again what `layer` wrote. Leave it out if nothing survives closing. */
+  /** Reopens what `layer` wrote. Omit it if nothing survives closing. */
   readonly reopen?: Layer.Layer<Backend, E> | undefined
-  /** Opens what `layer` wrote as after a loss of data, in a higher epoch. */
+  /** Opens what `layer` wrote as if after data loss, in a higher epoch. */
   readonly newEpoch?: Layer.Layer<Backend, E> | undefined
 }
 
+/** Options of `suite`. */
 export interface Options<E = unknown> {
   /** Returns a new, empty store at each call: its Layer, or a `Location` if it can be opened again. */
   readonly layer: () => Layer.Layer<Backend, E> | Location<E>
@@ -62,13 +64,16 @@ export interface Options<E = unknown> {
   /** Factor for the number of random steps and repetitions. Default 1, or 20 with `WEFT_SCALE=full`. */
   readonly scale?: number | undefined
   /**
-   * Time limit of one law. If it is too short, a slow store fails. If it is too long, a hang is reported late. Default:
+   * Timeout for one law. If it is too short, a slow store fails. If it is too long, a hang is reported late. Default:
    * 3 minutes, or 20 times that with `WEFT_SCALE=full`.
    */
   readonly timeout?: Duration.Input | undefined
 }
 
-/** Some laws need a store that forgets. So run the suite a second time, on a store with these limits. */
+/**
+ * Some laws need a store that discards old commits and outcomes. So run the suite a second time, on a store with these
+ * limits.
+ */
 export const smallLimits = {
   keyBytes: 64,
   valueBytes: 100_000,
@@ -103,7 +108,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
 }
 
 /**
- * Registers the laws as tests of vitest: `<name> > <methods> > <theme> > <law>`. Prints at the end how many were run,
+ * Registers the laws as vitest tests: `<name> > <methods> > <theme> > <law>`. Prints at the end how many were run,
  * and which do not apply to the store.
  */
 export const suite = <E>(name: string, options: Options<E>): void => {

@@ -24,6 +24,7 @@ export type Op =
  */
 export type Status = "ok" | "failed" | "unknown"
 
+/** One recorded transaction. Its times are in the unit of the recorder's clock. */
 export interface Transaction {
   /** Name of the client. A client runs one transaction at a time. */
   readonly process: string
@@ -85,8 +86,8 @@ export class Recorder {
   private values: number
 
   /**
-   * `now` is the clock, by default a counter. `firstValue` is the first result of `value`. Give each process a range of
-   * its own.
+   * `now` is the clock, by default a counter. `firstValue` is the first result of `value`. Give each process its own
+   * range.
    */
   constructor(options: { readonly now?: (() => number) | undefined; readonly firstValue?: number | undefined } = {}) {
     let tick = 0
@@ -123,6 +124,7 @@ export class Recorder {
     return ++this.values
   }
 
+  /** Returns the transactions recorded so far. */
   history(): History {
     return this.transactions
   }
@@ -130,7 +132,9 @@ export class Recorder {
 
 /** A transaction that is being recorded. */
 export interface Open {
+  /** The operations of the current attempt. Empty it at the start of each attempt. */
   readonly ops: Array<Op>
+  /** Records the transaction with its outcome. Call it once. */
   readonly end: (status: Status) => void
 }
 

@@ -85,9 +85,12 @@ export class Prng {
   }
 }
 
-/** Makes a stream from a seed. */
+/** Creates a stream from a seed. */
 export const make = (seed: number): Prng => new Prng(seed)
 
-/** The seed of a test: `WEFT_SEED`, or else 1, so that no run fails by luck. With `WEFT_SCALE=full`, a new one in each run. */
+/**
+ * The seed of a test: `WEFT_SEED`, or else 1, so that no run fails by chance. With `WEFT_SCALE=full`, a new one in each
+ * run.
+ */
 export const chooseSeed = (): number =>
   Number(process.env["WEFT_SEED"] ?? (isFullScale ? Math.floor(Math.random() * 2 ** 31) : 1))

@@ -1,7 +1,8 @@
 /**
  * Checks whether the transactions of a test run could have run one after the other, in an order that agrees with real
  * time (strict serializability). It infers which transaction must precede which, and looks for cycles, with the method
- * of Elle (Kingsbury, Alvaro, VLDB 2020). It reports the simplest cycle of each connected group. Almost linear in time.
+ * of Elle (Kingsbury, Alvaro, VLDB 2020). It reports the simplest cycle of each connected group. Runs in almost linear
+ * time.
  */
 import * as Graph from "./checker/Graph.ts"
 import type { LocalAnomalyKind } from "./checker/infer.ts"
@@ -30,6 +31,7 @@ export type Kind =
   | "StaleRead"
   | "RealTime"
 
+/** One violation of serializability. */
 export interface Anomaly {
   readonly kind: Kind
   /** Indices into the history, in the order of the cycle. */
@@ -37,16 +39,21 @@ export interface Anomaly {
   readonly message: string
 }
 
+/** The result of `check`. `format` renders it as a string. */
 export interface Verdict {
+  /** Whether no anomaly was found. */
   readonly ok: boolean
   readonly transactions: number
+  /** Number of edges in the dependency graph. */
   readonly edges: number
   readonly anomalies: ReadonlyArray<Anomaly>
 }
 
+/** Options of `check` and `assert`. */
 export interface Options {
   /**
-   * Whether a transaction that ended before another one began must precede it (*strict* serializability). Default true.
+   * Whether a transaction that ended before another one started must precede it (*strict* serializability). Default
+   * true.
    */
   readonly realTime?: boolean | undefined
 }

@@ -19,6 +19,7 @@ import { fromRandom, SessionNames } from "../src/backend/SessionNames.ts"
 import { Prng } from "./Prng.ts"
 import { millisOption } from "../src/backend/input/durations.ts"
 
+/** Options of `make`. */
 export interface Options {
   /** Seed for the order of tasks. Without one, tasks run in the order in which they were scheduled. */
   readonly seed?: number | undefined
@@ -30,8 +31,8 @@ export interface Options {
   /** Called when no task can run, before time moves. Returns whether it made one runnable. */
   readonly onIdle?: (() => boolean) | undefined
   /**
-   * After so many iterations of the event loop without a task, time moves. Callbacks of `setImmediate` have run by then.
-   * Default 3. With 1, a program that has no such callbacks runs faster.
+   * After this many iterations of the event loop without a task, time moves. Callbacks of `setImmediate` have run by
+   * then. Default 3. With 1, a program that has no such callbacks runs faster.
    */
   readonly idleIterations?: number | undefined
 }
@@ -58,7 +59,9 @@ interface Sleeper {
 
 /** A scheduler, a clock and a source of randomness. `provide` runs a program with them. */
 export class Sim implements Scheduler.Scheduler {
+  /** Part of Effect's `Scheduler` interface. */
   readonly executionMode = "async"
+  /** The simulated clock, which `provide` gives to a program. */
   readonly clock: Clock.Clock
   /** Number of tasks that were run. */
   tasks = 0
@@ -114,7 +117,7 @@ export class Sim implements Scheduler.Scheduler {
     )
   }
 
-  /** Runs a program to its end. */
+  /** Runs a program to completion. */
   run<A, E>(program: Effect.Effect<A, E>): Promise<A> {
     return Effect.runPromise(this.provide(program))
   }
@@ -133,10 +136,12 @@ export class Sim implements Scheduler.Scheduler {
     return () => this.removeSleeper(sleeper)
   }
 
+  /** Part of Effect's `Scheduler` interface. */
   shouldYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
     return fiber.currentOpCount >= fiber.cache.maxOpsBeforeYield
   }
 
+  /** Part of Effect's `Scheduler` interface. */
   makeDispatcher(): Scheduler.SchedulerDispatcher {
     return {
       scheduleTask: (task) => this.schedule(task),
@@ -245,5 +250,5 @@ export class Sim implements Scheduler.Scheduler {
   }
 }
 
-/** Makes a simulation. With a seed, fibers run in random order, else in the order of scheduling. */
+/** Creates a simulation. With a seed, fibers run in random order, else in the order of scheduling. */
 export const make = (options?: Options): Sim => new Sim(options)

@@ -1,5 +1,5 @@
 /**
- * Tests your application on simulated nodes that share a store. Nodes are killed and started again, partitioned from
+ * Tests your application on simulated nodes that share a store. Nodes are killed and restarted, partitioned from
  * the store, and lose messages. One seed determines all of it, and the order of the fibers, so a failure can be
  * replayed. Time is simulated, so hours pass in seconds.
  *
@@ -12,8 +12,8 @@
  * })
  * ```
  *
- * The program must use Effect's `Clock` and `Random`, and do no I/O besides the store. Wrap what else it does, such as
- * a payment, in a service that the test replaces.
+ * The program must use Effect's `Clock` and `Random`, and do no I/O besides the store. Wrap anything else it does, such
+ * as a payment, in a service that the test replaces.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -36,15 +36,16 @@ import { Prng } from "./Prng.ts"
 import { Sim } from "./Sim.ts"
 import { wholeMillis } from "../src/backend/input/durations.ts"
 
+/** Options of `run` and `search`. */
 export interface Options {
   /**
-   * What each node runs, until it ends. If it fails, or the node is killed, the node starts again, as a supervisor
-   * would do it. Nodes are called `node1`, `node2` and so on.
+   * What each node runs, until it ends. If it fails, or the node is killed, the node restarts, as it would under a
+   * supervisor. Nodes are called `node1`, `node2` and so on.
    */
   readonly node: (name: string) => Effect.Effect<unknown, unknown, Store>
   /** Runs when all nodes have ended, without faults. Let it fail or die if something is wrong. */
   readonly check: Effect.Effect<unknown, unknown, Store>
-  /** Default 3. */
+  /** Number of nodes. Default 3. */
   readonly nodes?: number | undefined
   /** Nodes that are killed in one run. Default 3. */
   readonly kills?: number | undefined
@@ -53,25 +54,29 @@ export interface Options {
   /** Probability of each fault per message. Default: `FaultyBackend.badNetwork`. */
   readonly network?: Partial<Record<Fault, number>> | undefined
   /**
-   * Simulated time after which nodes that still run count as hung. If it is too short, a correct program fails. If it
-   * is too long, a hang takes long to simulate. Default: 1 hour.
+   * Simulated time after which nodes that are still running count as hung. If it is too short, a correct program fails.
+   * If it is too long, a hang takes long to simulate. Default: 1 hour.
    */
   readonly timeout?: Duration.Input | undefined
 }
 
 /** What happened in a run. */
 export interface Report {
+  /** Pass it to `run`, with the same options, to replay the run. */
   readonly seed: number
   readonly simulatedMillis: number
+  /** How many times a node was killed. */
   readonly kills: number
+  /** How many times a node was partitioned from the store. */
   readonly cuts: number
-  /** Faults of messages, by kind. */
+  /** Injected network faults, by kind. */
   readonly faults: Partial<Record<Fault, number>>
 }
 
-/** A run found something wrong. The same seed and options find it again. */
+/** A run found something wrong. The same seed and options reproduce it. */
 export class SimFailure extends Error {
   override readonly name = "SimFailure"
+  /** Pass it to `run`, with the same options, to replay the run. */
   readonly seed: number
   constructor(seed: number, cause: Cause.Cause<unknown>) {
     const error = Cause.squash(cause)
@@ -89,8 +94,8 @@ const Backends = Context.Reference<(name: string) => Layer.Layer<Backend>>("@wef
 })
 
 /**
- * A further store that all nodes share, with the same faults as the first. Give it as the `backend` of `Partitions` or
- * `Tenants`.
+ * An additional store that all nodes share, with the same faults as the first. Give it as the `backend` of `Partitions`
+ * or `Tenants`.
  */
 export const backend = (name: string | number): Layer.Layer<Backend> =>
   Layer.unwrap(Effect.map(Backends, (layerOf) => layerOf(`store ${name}`)))
@@ -121,8 +126,8 @@ const simulate = async (
 const withoutLogs = Effect.provideService(References.MinimumLogLevel, "None")
 
 /**
- * Runs the nodes with many seeds, beginning with `seed` (1). Rejects with the first `SimFailure`. Effect's logs are off,
- * because most of them would be about injected faults. `run` has them.
+ * Runs the nodes with many seeds, starting with `seed` (default 1). Rejects with the first `SimFailure`. Effect's logs
+ * are off, because most of them would be about injected faults. `run` has them.
  */
 export const search = async (
   options: Options & { readonly runs?: number | undefined; readonly seed?: number | undefined }

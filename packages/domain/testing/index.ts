@@ -1,7 +1,7 @@
 /**
  * The public test kit of `@weft/domain`, for your own stores and programs. This entry needs vitest, because
- * `BackendSuite` does. `FaultyBackend`, `Sim`, `SimCluster` and `Workloads` also have entries that need none, such as
- * `@weft/domain/testing/Sim`.
+ * `BackendSuite` does. `FaultyBackend`, `Sim`, `SimCluster` and `Workloads` also have entries that don't need it, such
+ * as `@weft/domain/testing/Sim`.
  */
 export * as BackendSuite from "./BackendSuite.ts"
 export * as FaultyBackend from "./FaultyBackend.ts"

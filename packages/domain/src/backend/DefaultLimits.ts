@@ -16,7 +16,7 @@ export const DefaultLimits = Context.Reference<Partial<Limits>>("@weft/domain/De
 /** The option `limits` of a store. */
 export interface LimitOptions extends Partial<Omit<Limits, "recentMillis">> {
   /**
-   * How long commits stay in the log. The last 256 always stay. If it is too short, streams of changes that fall behind
+   * How long commits stay in the log. The last 256 always stay. If it is too short, change streams that fall behind
    * get a `Gap`. A longer time takes more space, up to `recentCommits`. Default: 1 day for a tenant, and otherwise
    * `Infinity`.
    */

@@ -1,6 +1,6 @@
 /**
  * Lets a caller open a store without creating it. Opening usually creates a store that does not exist. A caller that
- * expects data forbids that, because its address may be mistyped, and it would then show an empty store.
+ * expects data forbids that, because its URL may be mistyped, and it would then show an empty store.
  */
 import * as Context from "effect/Context"
 

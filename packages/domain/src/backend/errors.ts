@@ -73,7 +73,7 @@ export const isTransient = (error: unknown): boolean =>
 /** Whether the store has failed, and not this call. Any other call would have failed, too. */
 export const isStoreFailure = (error: Reasons.StoreError): boolean => error.isOutage || error.reason._tag === "Closed"
 
-/** Whether the caller lacks a right or a login. */
+/** Whether the caller lacks a permission or a login. */
 export const isDenial = (error: unknown): boolean =>
   Reasons.StoreError.is(error) && (error.reason._tag === "Denied" || error.reason._tag === "Unauthenticated")
 

@@ -2,8 +2,8 @@
  * The keys and values of the *inbox*: jobs that SQL has added to a PostgreSQL store, and that no worker has relayed yet.
  *
  * Each such *row* is a cell, `(null, "inbox", queue, state, position)`. The *position* orders the rows of a queue. So a
- * commit deletes a row and adds its job at once, and backups, rights and servers need nothing of their own. But a row
- * is the only cell that appears without a commit: it is in no change stream, and raises no version. So no cache may
+ * commit deletes a row and adds its job at once, and backups, permissions and servers need nothing of their own. But a
+ * row is the only cell that appears without a commit: it is in no change stream, and raises no version. So no cache may
  * remember that a range of these keys is empty. A key is never used twice, and a row is removed only by a commit.
  *
  * A row comes and goes with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller who has the id of a job

@@ -28,8 +28,9 @@ import { RunnerSessions } from "./internal/RunnerSessions.ts"
 import { ShardLocks } from "./internal/ShardLocks.ts"
 import { withTransactions } from "./internal/withTransactions.ts"
 
+/** Options of `layer`. */
 export interface Options {
-  /** Prefix of the collections that have the state of the cluster. Default `cluster`. */
+  /** Prefix of the collections that hold the state of the cluster. Default `cluster`. */
   readonly name?: string | undefined
 }
 

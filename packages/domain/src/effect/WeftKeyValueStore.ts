@@ -5,11 +5,11 @@
  * const layer = WeftKeyValueStore.layer().pipe(Layer.provide(Store.layer(FileBackend.layer({ path: "desk.weft" }))))
  * ```
  *
- * `modify` is atomic, also across processes. Inside `Tx.transact` each method joins the transaction, so several of them
+ * `modify` is atomic, even across processes. Inside `Tx.transact` each method joins the transaction, so several of them
  * take effect together.
  *
  * A string that is read as bytes gives its UTF-8 bytes. Bytes that are read as a string give base64, as in Effect's
- * stores in memory and in SQL.
+ * in-memory and SQL stores.
  */
 import * as Effect from "effect/Effect"
 import * as Base64 from "effect/encoding/Base64"
@@ -21,8 +21,9 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { Store } from "../stm/store/Store.ts"
 
+/** Options of `layer`. */
 export interface Options {
-  /** Name of the map that has the entries. Default `effect/key-values`. */
+  /** Name of the map that holds the entries. Default `effect/key-values`. */
   readonly name?: string | undefined
 }
 

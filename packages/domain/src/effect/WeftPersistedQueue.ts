@@ -1,5 +1,5 @@
 /**
- * Implements Effect's `PersistedQueue` on a Weft store. Each queue is a job queue of Weft (`DJobs`), so if a process
+ * Implements Effect's `PersistedQueue` on a Weft store. Each queue is a Weft job queue (`DJobs`), so if a process
  * dies, another one soon takes its elements.
  *
  * ```ts
@@ -8,10 +8,10 @@
  * )
  * ```
  *
- * Without `layerCleanup`, the store keeps every element that is done.
+ * Without `layerCleanup`, the store keeps every completed element.
  *
  * Inside `Tx.transact`, `offer` joins the transaction. `take` can't run there. If the store does not confirm an
- * acknowledgement within the lease, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
+ * acknowledgement within the lease, `take` fails with `PersistedQueueError`. So retry a worker's loop.
  */
 import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
@@ -40,12 +40,13 @@ import { prefixes } from "../work/workflows/stored/entries.ts"
 import { type ItemQueue, itemQueue, maxItemQueues, takenItems, TakeOverItem } from "../work/workflows/stored/items.ts"
 import { deferInterruption } from "./internal/deferInterruption.ts"
 
+/** Options of `layerStore`. */
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */
   readonly name?: string | undefined
   /**
-   * How long the handler of a `DurableQueue` may go on after its worker is interrupted. Its item then goes to another
-   * worker, and has used no attempt. A plain `take` has no grace. Default: 10 seconds.
+   * How long the handler of a `DurableQueue` may continue after its worker is interrupted. Its item then goes to
+   * another worker without using up an attempt. A plain `take` has no grace period. Default: 10 seconds.
    */
   readonly grace?: Duration.Input | undefined
 }

@@ -20,13 +20,14 @@ import { withoutCommit, withOwnCommits } from "../stm/operations/ownCommits.ts"
 import * as Tx from "../stm/Tx.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
+/** Options of `layerBacking`. */
 export interface Options {
-  /** Name of the map that has the results. Default `effect/results`. */
+  /** Name of the map that holds the results. Default `effect/results`. */
   readonly name?: string | undefined
 }
 
 /**
- * Provides the `BackingPersistence` that `Persistence.layer` needs. Results that have expired are deleted. `setMany`
+ * Provides the `BackingPersistence` that `Persistence.layer` needs. Expired results are deleted. `setMany`
  * sets all entries or none. All callers share the results, so it never joins a caller's transaction.
  */
 export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.Layer<

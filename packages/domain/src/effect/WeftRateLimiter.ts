@@ -36,8 +36,9 @@ import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
 import { TakenTokens } from "./internal/TakenTokens.ts"
 
+/** Options of `layerStore`. */
 export interface Options {
-  /** Prefix of the collections that have the states. Default `effect/rate-limits`. */
+  /** Prefix of the collections that hold the limiters' state. Default `effect/rate-limits`. */
   readonly name?: string | undefined
 }
 
@@ -100,7 +101,7 @@ const limiterError = (cause: StoreError) =>
   new RateLimiter.RateLimiterError({ reason: new RateLimiter.RateLimitStoreError({ message: cause.message, cause }) })
 
 /**
- * Provides the `RateLimiterStore` that `RateLimiter.layer` needs. States are deleted when they don't matter any more.
+ * Provides the `RateLimiterStore` that `RateLimiter.layer` needs. State is deleted when it is no longer needed.
  */
 export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer.Layer<
   RateLimiter.RateLimiterStore,

@@ -1,15 +1,16 @@
 /**
- * Says what a transaction does after a conflict. A policy is a `Schedule` whose input is the `Conflict`, or a function
- * that builds one.
+ * Controls what a transaction does after a conflict. A policy is a `Schedule` whose input is the `Conflict`, or a
+ * function that builds one.
  *
- * By default, transactions retry without end. After a conflict within the process they queue, without a delay. After a
+ * By default, transactions retry forever. After a conflict within the process they queue, without a delay. After a
  * conflict with another process they back off with jitter.
  *
  * Your own schedule decides after every conflict, in this process or with another. Its delay replaces the backoff, and the
  * transaction holds nothing meanwhile. Afterwards the transaction takes its turn as by default, and gets priority if it
- * keeps losing. The schedule begins anew after each `Tx.retry`.
+ * keeps losing. The schedule starts over after each `Tx.retry`.
  *
- * A body also runs again if Weft's own cache was outdated, or a Schema has changed. That is no conflict, and asks no policy.
+ * A body also runs again if Weft's own cache was stale, or a Schema has changed. That is not a conflict, so no policy
+ * applies.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -21,18 +22,19 @@ import type { Conflict, Policy } from "./kernel/TransactOptions.ts"
 export type { Builder, Conflict, Policy } from "./kernel/TransactOptions.ts"
 
 /**
- * Sets the policy of all transactions that have no option `retry`, also of single operations such as `map.modify`. Provide
- * it to a program, to a part of one, or to the Layer of a store. The program's comes first.
+ * Sets the policy of all transactions that have no `retry` option, including single operations such as `map.modify`.
+ * Provide it to a program, to a part of one, or to the Layer of a store. The program's policy takes precedence.
  *
- * On the Layer of a store, it holds for all users of that store, because Effect builds that Layer once. If a program uses
- * the Layer in several places, only the first one counts. So provide the policy where you define the store's Layer.
+ * On the Layer of a store, it applies to all users of that store, because Effect builds that Layer once. If a program
+ * uses the Layer in several places, only the first one counts. So provide the policy where you define the store's
+ * Layer.
  *
  * A Layer can't add an error to their types. So when this policy ends, a transaction fails with `StoreError`: the reason
  * is `Unavailable`, and its `cause` is `RetriesExhausted`. Heartbeats and the store's other background work ignore it.
  */
 export const layer = (policy: Policy): Layer.Layer<never> => Layer.succeed(ProgramPolicy, policy)
 
-/** Retries at most `retries` times, without a delay of its own. */
+/** Retries at most `retries` times, without adding a delay. */
 export const times = (retries: number): Policy => Schedule.recurs(retries)
 
 /** Waits 10 ms, 20 ms and so on, up to 100 ms, between attempts. Never gives up unless `times` is given. */

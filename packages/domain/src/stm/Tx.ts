@@ -1,10 +1,9 @@
 /**
  * Transactions. `transact`, `transactWith` and `fn` run one. Inside, use `retry`, `check`, `orElse`, `onCommit` and
- * `attempt`. `live` streams the results of one that only reads. `explain` says what one would do. `outside` and
+ * `attempt`. `live` streams the results of a read-only one. `explain` says what one would do. `outside` and
  * `resolver` are for Effect's caches and batches.
  *
- * Each operation of a collection is a transaction of its own, unless it runs inside another one. Then it joins that
- * one.
+ * Each operation of a collection is its own transaction. Inside another transaction, it joins that one.
  *
  * The body may run several times, but its writes take effect once. Put side effects that can't be undone into
  * `onCommit`.
@@ -59,11 +58,11 @@ export { Transaction } from "./kernel/Transaction.ts"
 export interface Options {
   /**
    * What to do after a conflict. Adds the error `RetriesExhausted`. Default: the policy of `RetryPolicy.layer`, or else
-   * retry without end.
+   * retry forever.
    */
   readonly retry?: Policy
   /**
-   * Time limit for all attempts and waits together. Adds the error `TransactionTimeout`. Never interrupts a commit in
+   * Timeout for all attempts and waits combined. Adds the error `TransactionTimeout`. Never interrupts a commit in
    * flight.
    */
   readonly timeout?: Duration.Input
@@ -75,10 +74,10 @@ export interface Options {
    */
   readonly escalate?: boolean
   /**
-   * `true`: the transaction reads one version of the store from its first read on, and does not remember what it has
-   * read. So a report over millions of entries needs little memory. A write fails with `InvalidInput`, and `Tx.retry`
-   * can't wait. In a nested transaction, the option only refuses writes. It costs a round trip where the cache would
-   * answer, so leave it out for short reads.
+   * `true`: the transaction reads one version of the store from its first read on, and does not track its reads. So a
+   * scan of millions of entries needs little memory. A write fails with `InvalidInput`, and `Tx.retry` can't wait. In a
+   * nested transaction, the option only refuses writes. It costs a round trip even for cached data, so omit it for
+   * short reads.
    */
   readonly readOnly?: boolean
   /** The store to run on. Default: `Store`. */
@@ -100,14 +99,14 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  * `onCommit` effects are dropped.
  *
  * Nested transactions may run concurrently (`Effect.forEach` with `concurrency`, `Effect.race`). Each sees the writes
- * of the others only after they have ended. Its body may run again if another one has changed what it read. In a race,
+ * of the others only after they have ended. Its body may run again if another one changed what it read. In a race,
  * wrap each side as a whole in `transact`, so that the loser leaves no writes. That includes a side that is a race
  * itself.
  *
- * - Errors: those of the effect, and `StoreError`. After `CommitUnknown`, ask `Store.outcome`. After every other error,
+ * - Errors: those of the effect, and `StoreError`. After `CommitUnknown`, call `Store.outcome`. After any other error,
  *   nothing was written.
- * - Conflicts: commits that change what the effect has read. Then it runs again, until it commits. An effect that only
- *   reads keeps its snapshot instead, at the latest in its third attempt, and delays no writer.
+ * - Conflicts: commits that change what the effect has read. Then it runs again, until it commits. A read-only effect
+ *   keeps its snapshot instead, by its third attempt at the latest, and delays no writer.
  * - Cost: the reads of the effect, and 1 commit if it writes. Transactions of a process share their round trips to
  *   commit.
  *
@@ -159,8 +158,8 @@ export const transactWith: {
    * Runs a transaction with options. The options also apply to a nested transaction. Only the outermost transaction has
    * attempts and waits, so the nested `retry` and `timeout` count those. Their errors still come from the nested call.
    *
-   * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
-   *   written then.
+   * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. In both
+   *   cases, nothing was written.
    * - Conflicts: as `transact`.
    * - Cost: as `transact`.
    *
@@ -194,8 +193,8 @@ export const transactWith: {
 
 /**
  * Runs an effect as one transaction, and returns its result with a version. That is the version of its commit, or if it
- * wrote nothing, of the state that it has read. Give the version to `changes({ from })` to hear of exactly what comes
- * later, or to `compareAndSet` after a write. Can't run inside another transaction.
+ * wrote nothing, of the state that it read. Pass the version to `changes({ from })` to receive exactly the later
+ * changes, or to `compareAndSet` after a write. Can't run inside another transaction.
  *
  * ```ts
  * const { value, version } = yield* Tx.versioned(users.entries())
@@ -225,16 +224,16 @@ export const versioned = <A, E, R, const O extends KnownOptions<Options, O> = {}
 
 /**
  * Runs an effect as one transaction without committing it, and returns what it reads and writes, its round trips, and
- * what conflicts with it. `String(explanation)` is a text for people.
+ * what conflicts with it. `String(explanation)` is a human-readable summary.
  *
  * The round trips are those to a remote store if nothing is in the cache. So a test in memory finds the same ones as
- * production. The body runs at least twice, and its `onCommit` effects never. A `WeftRateLimiter` answers as it would,
- * but takes no token, and is not in the result. What the body does in `Tx.outside`, on another runtime, or outside the
- * store, such as your own SQL, is not undone. Can't run inside another transaction.
+ * production. The body runs at least twice, and its `onCommit` effects never run. A `WeftRateLimiter` responds as
+ * usual, but takes no token, and is not in the result. What the body does in `Tx.outside`, on another runtime, or
+ * outside the store, such as your own SQL, is not undone. Can't run inside another transaction.
  *
  * - Errors: those of the effect, and `StoreError`.
- * - Conflicts: those of a transaction that only reads.
- * - Cost: opens the collections as a new process does, and reads all that the effect reads twice, past the cache.
+ * - Conflicts: those of a read-only transaction.
+ * - Cost: opens the collections as a new process does, and performs each read twice, bypassing the cache.
  *
  * @example
  * ```ts run
@@ -269,7 +268,7 @@ export interface LiveOptions<A, Id = Store> {
   /**
    * How long a result stays valid if nothing is committed. After that the query runs again. At least 100 ms. Set it if
    * the query reads `Date.now()`, or anything else outside the store. Default: 10 seconds if the query has read
-   * Effect's `Clock`, and else no limit.
+   * Effect's `Clock`, otherwise no limit.
    */
   readonly lifetime?: Duration.Input | undefined
   /** Name of the query in messages, spans and metrics. */
@@ -279,14 +278,14 @@ export interface LiveOptions<A, Id = Store> {
 }
 
 /**
- * Makes a live query: streams the result of a read-only transaction, and each later one that differs.
+ * Creates a live query: streams the result of a read-only transaction, and each later one that differs.
  *
- * Each result is of one state of the store, and none is older than the one before. The body runs again only when
+ * Each result reflects one state of the store, and none is older than the one before. The body runs again only when
  * something that it read has changed or expired, and only when the consumer asks for the next result. So a slow
  * consumer gets the newest result, and misses those in between.
  *
  * The stream fails if the body does. It fails with `InvalidInput` if the body writes, and nothing is written. After its
- * first result it outlasts an outage of the store. Can't run inside another transaction.
+ * first result it survives an outage of the store. Can't run inside another transaction.
  *
  * - Errors: those of the body, and `StoreError` as for `transact`.
  * - Conflicts: none for others, because it only reads.
@@ -438,7 +437,7 @@ export const fn: {
  * So `Effect.race(a.take, b.take)` takes from `b` while `a` is empty, and waits when both are empty.
  *
  * - Conflicts: none while it waits. The writes of the attempt are dropped.
- * - Cost: no polling. Each change of what it has read costs another attempt.
+ * - Cost: no polling. Each change to what it read costs another attempt.
  *
  * @example
  * ```ts run
@@ -501,10 +500,10 @@ export const check = (condition: boolean): Effect.Effect<void, never, Transactio
 export const orElse: {
   /**
    * Runs `that` if `self` calls `retry`, and drops the writes of `self`. If both retry, the transaction waits for a
-   * change of anything that either has read. Each runs as a nested transaction.
+   * change to anything that either has read. Each runs as a nested transaction.
    *
    * - Errors: those of the side that ran.
-   * - Conflicts: writers of what either side has read, also of a side that retried.
+   * - Conflicts: writers of what either side has read, even a side that retried.
    * - Cost: the reads of each side that ran, and no commit of its own.
    *
    * @example
@@ -577,12 +576,12 @@ export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Ef
 
 /**
  * Runs an effect outside the current transaction, if there is one. Use it for work whose result other callers share,
- * such as the lookup of a `Cache`. The effect sees only committed data. Its writes commit at once, stay after a
+ * such as the lookup of a `Cache`. The effect sees only committed data. Its writes commit immediately, survive a
  * rollback, and happen again if the body calls it again. It stays under the caller's locks.
  *
  * - Errors: those of the effect.
  * - Conflicts: what it reads is not checked when the current transaction commits. If it writes what that transaction
- *   has read, that one runs again, perhaps without end.
+ *   has read, that one runs again, possibly forever.
  * - Cost: that of the effect.
  *
  * @example
@@ -625,7 +624,7 @@ export const resolver = <A extends Request.Any>(self: RequestResolver<A>): Reque
 
 /**
  * Returns the number of this attempt, counted from 1, and why the previous one ended: by a `conflict`, by `Tx.retry`,
- * or by a `restart` that Weft has needed for itself, for example because its cache was outdated.
+ * or by a `restart` that Weft itself needed, for example because its cache was stale.
  *
  * - Conflicts: none.
  * - Cost: no read.

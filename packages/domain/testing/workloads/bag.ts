@@ -10,7 +10,7 @@ import type { Context, Workload } from "./harness.ts"
 import { maybeAbort, pause, statusOf, transact } from "./harness.ts"
 import { reportProblem } from "./recordedCells.ts"
 
-/** Makes the workload with `bags` bags. `space` is the prefix of its keys. */
+/** Creates the workload with `bags` bags. `space` is the prefix of its keys. */
 export const bag = (space: string, options: { readonly bags: number }): Workload => {
   const added = new Map<number, "ok" | "unknown">()
   const taken = new Set<number>()

@@ -11,7 +11,7 @@ import { recordRead, reportProblem, read, write } from "./recordedCells.ts"
 
 const openingBalance = 100
 
-/** Makes the workload with `accounts` accounts of 100 each. `space` is the prefix of its keys. */
+/** Creates the workload with `accounts` accounts of 100 each. `space` is the prefix of its keys. */
 export const bank = (space: string, options: { readonly accounts: number }): Workload => {
   const accountKeys = Array.from({ length: options.accounts }, (_, i) => `${space}/${String(i).padStart(3, "0")}`)
   const total = openingBalance * accountKeys.length

@@ -8,7 +8,7 @@ import type { Context, Workload } from "./harness.ts"
 import { maybeAbort, pause, transact } from "./harness.ts"
 import { reportProblem, read, write } from "./recordedCells.ts"
 
-/** Makes the workload with a ring of `nodes` keys, at least 4. `space` is the prefix of the keys. */
+/** Creates the workload with a ring of `nodes` keys, at least 4. `space` is the prefix of the keys. */
 export const cycle = (space: string, options: { readonly nodes: number }): Workload => {
   const { nodes } = options
   const keyOf = (i: number) => `${space}/${i}`

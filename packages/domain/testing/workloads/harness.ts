@@ -133,10 +133,12 @@ export const maybeAbort = ({ prng }: Context, rate = 0.03): Effect.Effect<void, 
 
 /** Options of a run. */
 export interface RunOptions {
+  /** Number of concurrent clients. */
   readonly clients: number
   /** Transactions of each client. */
   readonly transactions: number
   readonly prng: Prng
+  /** Receives the history, for `Serializability.check`. */
   readonly recorder: Recorder
   /** Prefix of the names of clients. Default: the name of the workload. */
   readonly process?: string | undefined

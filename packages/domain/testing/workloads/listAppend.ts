@@ -14,7 +14,7 @@ import { maybeAbort, pause, transact } from "./harness.ts"
 /** Number of appends after which a new list is used. This keeps reads and the history small. */
 const appendsPerList = 40
 
-/** Makes the workload with `keys` lists at a time. `space` is the prefix of its keys. */
+/** Creates the workload with `keys` lists at a time. `space` is the prefix of its keys. */
 export const listAppend = (
   space: string,
   options: { readonly keys: number; readonly layout: "cell" | "log" }

@@ -8,7 +8,7 @@ import { pause, transact } from "./harness.ts"
 import { read, write } from "./recordedCells.ts"
 
 /**
- * Makes the workload with groups of `size` keys. When all keys of a group are written, the next group begins. `space`
+ * Creates the workload with groups of `size` keys. When all keys of a group are written, the next group begins. `space`
  * is the prefix of the keys.
  */
 export const longFork = (space: string, options: { readonly size: number }): Workload => {

@@ -39,7 +39,7 @@ export const accountKeys = (space: string, i: number): { readonly account: strin
   twin: `${space}/t${i}`
 })
 
-/** Makes the workload with `accounts` accounts and their twins. `space` is the prefix of its keys. */
+/** Creates the workload with `accounts` accounts and their twins. `space` is the prefix of its keys. */
 export const opacity = (space: string, options: { readonly accounts: number }): Workload => {
   const count = options.accounts
   const total = openingBalance * count

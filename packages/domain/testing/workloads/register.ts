@@ -8,7 +8,7 @@ import { maybeAbort, pause, transact } from "./harness.ts"
 import { read, write } from "./recordedCells.ts"
 
 /**
- * Makes the workload with `keys` keys, which begin with `space`. `blind` is the share of writes without a read. With 0,
+ * Creates the workload with `keys` keys, prefixed with `space`. `blind` is the share of writes without a read. With 0,
  * the default, the checker finds every violation.
  */
 export const register = (

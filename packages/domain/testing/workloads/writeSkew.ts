@@ -7,7 +7,7 @@ import type { Workload } from "./harness.ts"
 import { pause, transact } from "./harness.ts"
 import { reportProblem, read, write } from "./recordedCells.ts"
 
-/** Makes the workload with `wards` wards of two doctors. `space` is the prefix of its keys. */
+/** Creates the workload with `wards` wards of two doctors. `space` is the prefix of its keys. */
 export const writeSkew = (space: string, options: { readonly wards: number }): Workload => {
   const keyOf = (ward: number, doctor: number) => `${space}/${ward}/${doctor}`
   return {

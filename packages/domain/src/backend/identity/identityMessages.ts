@@ -1,12 +1,12 @@
 /**
- * The messages for a process whose address now leads to another store than the one it has opened, or whose store has
+ * The messages for a process whose URL now points to a different store from the one it has opened, or whose store has
  * lost commits.
  */
 import type { LostCommits } from "../../core/StoreIdentity.ts"
 import { denied } from "../errors.ts"
 import type { StoreError } from "../StoreError.ts"
 
-/** `label` names the address, and `found` says what is there. */
+/** `label` names the URL, and `found` says what is there. */
 export const otherStore = (label: string, found = "is not the one that this process opened"): StoreError =>
   denied(
     `The store of ${label} ${found}. Nothing was read or written there. Check where the URL points. If that is right, restart the process.`,

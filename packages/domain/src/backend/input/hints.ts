@@ -6,7 +6,7 @@ import type * as Schema from "effect/Schema"
 
 declare const hint: unique symbol
 
-/** The text is in no property, so that options with one hint also fit a function with another. */
+/** Advice for a compiler error. No property holds the text, so types with different hints stay compatible. */
 export interface Hint<_Text extends string> {
   readonly [hint]?: never
 }
@@ -24,8 +24,8 @@ export type SchemaHint = [Hint<WrapFields>][0]
 export type TupleHint = [Hint<WrapParts>][0]
 
 /**
- * Refuses a Schema that needs services, in the words of `Why`. If the option was no Schema at all, the compiler takes
- * `Schema.Constraint` for `S`, which seems to need services, too. Then `Advice` is shown instead.
+ * Refuses a Schema that needs services, in the words of `Why`. If the option was not a Schema at all, the compiler
+ * takes `Schema.Constraint` for `S`, which seems to need services, too. Then `Advice` is shown instead.
  */
 export type RefuseServices<S, Why, Advice extends string = WrapFields> = Schema.Constraint extends S
   ? { readonly [Text in Advice]: never }

@@ -33,7 +33,7 @@ export interface Range {
 export interface ReadRequest {
   readonly keys: ReadonlyArray<Key>
   readonly ranges: ReadonlyArray<Range>
-  /** The version to read at. If the store no longer has that version, the store answers at a newer version. */
+  /** The version to read at. If the store no longer has that version, the store reads at a newer version. */
   readonly at?: Version | undefined
   /** Only for a store with `hasKeyTurns`: the read first waits for this turn, for at most `maxTurnWaitMillis`. */
   readonly turn?: TurnRequest | undefined
@@ -56,6 +56,7 @@ export interface TurnRequest {
   readonly user?: string | undefined
 }
 
+/** The result of a `ReadRequest`. All cells and ranges are from one version. */
 export interface ReadReply {
   /** The version of the whole reply. */
   readonly version: Version
@@ -65,7 +66,7 @@ export interface ReadReply {
   readonly ranges: ReadonlyArray<ReadonlyArray<Entry>>
   /** Set if `version` differs from the requested `at`: the keys changed in between, or `"unknown"`. */
   readonly changed?: ReadonlyArray<Key> | "unknown" | undefined
-  /** Whether the `turn` of the request has begun. The reply then has all commits of the turns before it. */
+  /** Whether the `turn` of the request has started. The reply then has all commits of the turns before it. */
   readonly hasTurn?: boolean | undefined
 }
 
@@ -78,10 +79,11 @@ export interface CommitKeys {
   readonly keys: ReadonlyArray<Key>
 }
 
-/** Identifies one commit. `sequence` rises for each client. A request that is sent again keeps its id. */
+/** Identifies one commit. `sequence` increases for each client. A request that is sent again keeps its id. */
 export interface CommitId {
   /** The client id: a random name of the opened store. */
   readonly client: string
+  /** The commit's sequence number within its client. At least 0. */
   readonly sequence: number
 }
 
@@ -89,7 +91,7 @@ export interface CommitId {
 export interface AskedId extends CommitId {
   /**
    * An epoch that the client had seen before it first sent the commit. If the store was moved before that epoch, the
-   * commit can't have gone to the old place, so that move doesn't matter for its outcome.
+   * commit can't have gone to the old location, so that move doesn't matter for its outcome.
    */
   readonly minEpoch?: number | undefined
 }
@@ -127,6 +129,7 @@ export interface RangeCheck {
 /** The writes of a request, in order. The last write of a key wins, except that `Add`s accumulate. */
 export type Write = Set | Delete | DeleteRange | Add | Count | Append | Take
 
+/** Creates or overwrites one key. */
 export interface Set {
   readonly _tag: "Set"
   readonly key: Key
@@ -158,7 +161,7 @@ export interface Add {
 
 /**
  * Like `Add`, with `delta` plus the number of absent keys among the next `length` writes. It stops before a write that
- * is no `Set` or `Delete`. So a map keeps its size without reading the keys that it sets. If the total is 0, the
+ * is not a `Set` or `Delete`. So a map keeps its size without reading the keys that it sets. If the total is 0, the
  * counter is not written.
  */
 export interface Count {
@@ -181,12 +184,12 @@ export interface Append {
 }
 
 /**
- * Moves the first `limit` cells whose keys begin with `from`, each to the key `to + rest + suffix`. `rest` is the key
+ * Moves the first `limit` cells whose keys start with `from`, each to the key `to + rest + suffix`. `rest` is the key
  * without `from`. The store chooses the cells when the request takes effect, so takes don't conflict. Finding none is
- * no error.
+ * not an error.
  *
  * The takes of a request together stop at `maxTakenKeys` and `maxTakenBytes`, but each moves one cell if there is one.
- * Neither prefix may begin with the other. A cell at a new key is overwritten.
+ * Neither prefix may start with the other. A cell at a new key is overwritten.
  */
 export interface Take {
   readonly _tag: "Take"
@@ -217,15 +220,18 @@ export interface CommitRequest {
   readonly resolvedBelow: number
   /**
    * The version that the transaction read at. The request is refused (`TooOld`) if it is older than the recorded
-   * outcomes, or from another epoch. A store begins a new epoch when it may have lost commits.
+   * outcomes, or from another epoch. A store starts a new epoch when it may have lost commits.
    */
   readonly base: Version
   /**
    * The writer's `storeMillis`, in milliseconds since 1970. For readers of `changes`, and for the limit `recentMillis`.
    */
   readonly atMillis: number
+  /** The keys that were read. If one has changed, the reply is `Conflict`. */
   readonly reads: ReadonlyArray<ReadCheck>
+  /** The ranges that were read. If one has changed, the reply is `Conflict`. */
   readonly ranges: ReadonlyArray<RangeCheck>
+  /** Applied in order, and only if all checks pass. */
   readonly writes: ReadonlyArray<Write>
   /** Writes nothing, but makes the outcome final: if the id was never seen, it is rejected from now on. */
   readonly seal?: true | undefined
@@ -240,7 +246,7 @@ export interface CommitRequest {
    */
   readonly isRelayed?: true | undefined
   /**
-   * Only for a store with `hasKeyTurns`. All requests of a batch that have this field must be of one client.
+   * Only for a store with `hasKeyTurns`. All requests of a batch that have this field must come from one client.
    * - `obeys`: the request is rejected if it sets, deletes or adds to a key on which another client has the turn.
    * - `ends`: the same, and the client's own turn ends as soon as readers can see this batch.
    */
@@ -252,6 +258,7 @@ export interface CommitRequest {
 /** A weaker durability than the store's usual one. */
 export type Durability = "relaxed"
 
+/** The store's response to one `CommitRequest`. Only `Committed` means that this request was applied. */
 export type Reply = Committed | Conflict | TooOld | Refused
 
 /**
@@ -276,7 +283,9 @@ export interface Committed {
 /** Something that the transaction read has changed. Nothing was written. */
 export interface Conflict {
   readonly _tag: "Conflict"
+  /** The keys that changed, each with the version that was read and the current one. */
   readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version }>
+  /** The ranges that changed, each with the version at which it was read. */
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key; readonly expected: Version }>
   /** Index in the batch of a failed request that this one depends on. */
   readonly dependsOn?: number | undefined
@@ -294,13 +303,16 @@ export interface TooOld {
   readonly _tag: "TooOld"
   /** Lowest base that is accepted now. */
   readonly versionWatermark: Version
+  /** The store's version at the time. */
   readonly version: Version
 }
 
 /** The request is invalid and can never take effect. Nothing was written. */
 export interface Refused {
   readonly _tag: "Refused"
-  /** `Denied`: a server between the process and the store does not allow it. Stores themselves know no rights. */
+  /**
+   * `Denied`: a server between the process and the store does not allow it. Stores themselves don't check permissions.
+   */
   readonly reason: "InvalidInput" | "LimitExceeded" | "Denied" | "Overloaded"
   readonly key?: Key | undefined
   readonly message: string
@@ -310,7 +322,7 @@ export interface Refused {
 
 /**
  * Whether a reply rejects only this transmission of a request. If the request was sent before, that earlier copy may
- * still have taken effect. The store may have forgotten its outcome, or may since have moved to a place with smaller
+ * still have taken effect. The store may have forgotten its outcome, or may since have moved to a location with smaller
  * limits.
  */
 export const rejectsOnlyThisCopy = ({ _tag }: Reply): boolean => _tag === "TooOld" || _tag === "Refused"
@@ -336,6 +348,7 @@ export interface CommitRecord {
   readonly _tag: "Commit"
   readonly version: Version
   readonly id: CommitId
+  /** The `atMillis` of the request, in milliseconds since 1970. */
   readonly atMillis: number
   /** Every changed key once, in key order. Includes the keys of deleted ranges and the results of additions. */
   readonly changes: ReadonlyArray<KeyChange>
@@ -368,6 +381,7 @@ export interface Gap {
   readonly collections?: ReadonlyArray<Key> | undefined
 }
 
+/** An element of a change stream: a commit, a progress marker, or a gap. */
 export type Change = CommitRecord | Progress | Gap
 
 /** Keys from `start` (included) to `end` (excluded). With `suffix`, only those of them that end with it. */
@@ -385,7 +399,7 @@ export interface ChangesRequest {
   readonly ranges?: ReadonlyArray<FollowedRange> | undefined
   /**
    * `true`: a server leaves out the parts of `ranges` that its user may not read. Otherwise it denies the stream. A
-   * change of the user's rights after `from` is a `Gap` with the reason `epoch`.
+   * change of the user's permissions after `from` is a `Gap` with the reason `epoch`.
    */
   readonly onlyReadable?: boolean | undefined
   /**

@@ -12,21 +12,28 @@ import type { Key } from "../keys/Key.ts"
 import { stampLength } from "../keys/KeyCodec.ts"
 import { formatEntry } from "../keys/KeyDecode.ts"
 
-/** Exceeding a limit fails with `StoreError` (`LimitExceeded`), and nothing is written. */
+/**
+ * Exceeding a limit fails with `StoreError` (`LimitExceeded`), and nothing is written. A backend may have different
+ * defaults: see `Capabilities.limits`.
+ */
 export interface Limits {
+  /** Bytes of one encoded key, including the prefix of its collection. Default: 4,096. */
   readonly keyBytes: number
+  /** Bytes of one encoded value. Default: 16 MiB. */
   readonly valueBytes: number
-  /** Bytes of all keys and values in one request. */
+  /** Bytes of all keys and values in one request. Default: 64 MiB. */
   readonly requestBytes: number
+  /** Writes in one request. Default: 100,000. */
   readonly requestWrites: number
+  /** Requests in one batch. Default: 4,096. */
   readonly batchRequests: number
-  /** Keys that one `DeleteRange` may remove. */
+  /** Keys that one `DeleteRange` may remove. Default: 20,000. */
   readonly deleteRangeKeys: number
-  /** Recorded outcomes per client, counted back from its highest sequence. */
+  /** Recorded outcomes per client, counted back from its highest sequence. Default: 4,096. */
   readonly outcomesPerClient: number
-  /** Client ids with recorded outcomes. */
+  /** Client ids with recorded outcomes. Default: 10,000. */
   readonly clients: number
-  /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. */
+  /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. Default: 16,384. */
   readonly recentCommits: number
   /** The option `logRetention`, in milliseconds. `Number.MAX_SAFE_INTEGER` means no limit. */
   readonly recentMillis: number
@@ -65,10 +72,10 @@ export const maxClientIdBytes = 255
 /** Highest `index` of an append. */
 export const maxAppendIndex = 0xffff
 
-/** The takes of one request stop when they have moved so many cells. */
+/** The takes of one request stop when they have moved this many cells. */
 export const maxTakenKeys = 1024
 
-/** The takes of one request also stop before their new keys and values would exceed so many bytes: 1 MiB. */
+/** The takes of one request also stop before their new keys and values would exceed this many bytes: 1 MiB. */
 export const maxTakenBytes = 1024 * 1024
 
 const refused = (reason: Refused["reason"], message: string, key?: Key): Refused =>

@@ -23,7 +23,7 @@ export const maxBigintBytes = 126
 
 /** The position of an appended key: the version of its commit and an index within that commit. */
 export class Stamp {
-  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
   static readonly is = typeId(this, "Stamp")
   /** A packed version (`core/commits/Version.ts`). */
   readonly version: number

@@ -63,7 +63,7 @@ export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: numbe
 
 /**
  * Puts the user's name before a name in that user's report, so that it can't pass for somebody else's. Names of
- * collections stay as they are, because the server has checked the user's right to them.
+ * collections stay as they are, because the server has checked the user's permission for them.
  */
 const signed = (user: string, stats: Stats): Stats =>
   isOfCollection(stats.kind) ? stats : { ...stats, name: `${user}: ${stats.name}` }

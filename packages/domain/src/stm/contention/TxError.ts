@@ -25,6 +25,7 @@ const describe = ({ cause, keys, ranges }: Conflict): string => {
 
 /** The policy given as `retry` allows no more attempts. Nothing was written. `conflict` is the last conflict. */
 export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("RetriesExhausted", {
+  /** The `label` option, or the name given to `Tx.fn`. */
   label: Schema.UndefinedOr(Schema.String),
   conflict: ConflictSchema
 }) {
@@ -40,11 +41,12 @@ export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("Re
 
 /** The transaction did not commit within `timeout`. Nothing was written. */
 export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()("TransactionTimeout", {
+  /** The `label` option, or the name given to `Tx.fn`. */
   label: Schema.UndefinedOr(Schema.String),
   attempts: Schema.Number,
   /**
    * Whether it was waiting for a change that did not come, as a long poll does. Reports count that as an expected error.
-   * If `false`, conflicts, a slow body, or a slow or unreachable store have used up the time, which is a fault.
+   * If `false`, conflicts, a slow body, or a slow or unreachable store used up the time, which is a fault.
    */
   wasWaiting: Schema.Boolean
 }) {

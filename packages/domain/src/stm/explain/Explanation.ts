@@ -13,22 +13,22 @@ import { encode } from "../../core/keys/KeyCodec.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
 
-/** What a transaction would do. The strings are for people, and their wording may change. */
+/** What a transaction would do. The strings are human-readable, and their wording may change. */
 export interface Explanation<out A> {
   /** The result of the body. `None` if it would wait (`Tx.retry`). */
   readonly value: Option.Option<A>
   /** The read set, such as `accounts: ada` or `orders: all keys (120 read)`. */
   readonly reads: ReadonlyArray<string>
-  /** Such as `sets accounts: ada` or `adds 1 to visits: its value`. */
+  /** The write set, such as `sets accounts: ada` or `adds 1 to visits: its value`. */
   readonly writes: ReadonlyArray<string>
   /**
-   * What each round trip fetches, in their order. Each round trip waits for the one before. If the transaction writes,
+   * What each round trip fetches, in order. Each round trip waits for the one before. If the transaction writes,
    * the last is `["commit"]`.
    */
   readonly roundTrips: ReadonlyArray<ReadonlyArray<string>>
   /**
-   * The transaction runs again if another commit changes one of these `reads`. `cures` says what helps if that is
-   * frequent.
+   * The transaction runs again if another commit changes one of these `reads`. `cures` lists remedies for frequent
+   * conflicts.
    */
   readonly conflicts: ReadonlyArray<{ readonly reads: ReadonlyArray<string>; readonly cures: ReadonlyArray<string> }>
   /**

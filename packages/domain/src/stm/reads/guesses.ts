@@ -36,8 +36,8 @@ const unchecked: Restart = { _tag: "Restart", reason: "its outcome had rested on
 
 /**
  * Restarts an attempt that has guessed, unless the store validates the guess. The store does that only for a commit
- * with writes, and only after it has checked the limits and the right to write. So a result without writes, or such a
- * refusal, might be the effect of a wrong guess.
+ * with writes, and only after it has checked the limits and the permission to write. So a result without writes, or
+ * such a refusal, might be the effect of a wrong guess.
  */
 class GuessCheck implements Participant {
   private readonly guessing: Attempt

@@ -1,5 +1,5 @@
 /**
- * Writes what this process has done to the store, for the web page and `weft problems`. `Store.ts` starts it for an
+ * Writes what this process has done to the store, for the dashboard and `weft problems`. `Store.ts` starts it for an
  * engine. docs/internals/REPORTS.md has the whole picture.
  *
  * A `Tally` counts the calls under one name. Every `reportInterval`, the reporter writes all tallies as one *report*. Now

@@ -31,8 +31,8 @@ export const isEndOfWait = (error: unknown): boolean => {
 }
 
 /**
- * Whether a typed error is a fault. A duplicate key or a missing right is only an answer to the caller, and a closed
- * store only means that its process ends.
+ * Whether a typed error is a fault. A duplicate key or a missing permission is only an answer to the caller, and a
+ * closed store only means that its process ends.
  */
 const isUnexpected = (error: unknown): boolean => {
   if (StoreError.is(error))

@@ -276,7 +276,7 @@ export const forwarding = Effect.fnUntraced(function* (backend: Service) {
   return forwardings.set(made.backend, made)
 })
 
-/** Returns the backend at the address of this process, wherever the store is now. */
+/** Returns the backend at the URL of this process, wherever the store is now. */
 export const firstLocationOf = (backend: Service): Service => forwardings.get(backend)?.first ?? backend
 
 /** Adds the check of the fence to a request that does not go through `backend.commit`, and sends it by `send`. */

@@ -99,7 +99,7 @@ type Found = "open" | "fenced" | "closed" | "moved"
 
 /**
  * Makes the error for a process that can't open the target. Until the store has been handed over, calls still succeed,
- * and the target would refuse a process that restarts with its address. So the advice differs.
+ * and the target would refuse a process that restarts with its URL. So the advice differs.
  */
 const cantFollow = ({ name, state }: Cells.Fence, why: string): StoreError =>
   unavailable(
@@ -129,8 +129,8 @@ const isClosed = (): StoreError =>
 export class Whereabouts {
   location: Location
   /**
-   * Set while the store is not at the address that this process was configured with. `mover` has taken it away from
-   * that address, and `name` is where it is now.
+   * Set while the store is not at the URL that this process was configured with. `mover` has taken it away from
+   * that URL, and `name` is where it is now.
    */
   away: { readonly mover: string; readonly name: string } | undefined
   private readonly scope: Scope.Scope
@@ -202,7 +202,7 @@ export class Whereabouts {
       this.location = new Location(backend, { location: this.location, mover: fence.mover, arrivedAt: arrival.version })
       const { mover } = this.away ?? fence
       // A move back names the mover whose move it `undoes`. If that is the mover that took the store from this
-      // process's address, the store is at that address again.
+      // process's URL, the store is at that URL again.
       this.away = fence.undoes === mover ? undefined : { mover, name: fence.name }
       this.onMove()
       yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
@@ -211,7 +211,7 @@ export class Whereabouts {
   }
 
   /**
-   * Opens the target of a move. This process may have a wrong address under the target's name. So the place must prove
+   * Opens the target of a move. This process may have a wrong URL under the target's name. So the location must prove
    * that it is the target, by a cell of this very mover: its *arrival* once the move is complete, or its restore marker
    * before that.
    */
