@@ -49,9 +49,9 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
     })
   /** Changes the files of some nodes, and waits until these nodes commit with them. */
   const change = Effect.fnUntraced(function* (some: ReadonlyArray<string>, files: Files) {
-    const before = count("took new secrets")
+    const before = count("loaded new secrets")
     for (const id of some) write(id, files)
-    yield* until(() => count("took new secrets") >= before + some.length)
+    yield* until(() => count("loaded new secrets") >= before + some.length)
     yield* goesOn(nodes.filter((_, i) => some.includes(ids[i]!)))
   })
   /** Checks that no client has ended with an error, and that each has counted once. */

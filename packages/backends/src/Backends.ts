@@ -69,7 +69,7 @@ const locations = Effect.gen(function* () {
     const url = yield* Effect.provideService(urlOfLocation(name), ConfigProvider.ConfigProvider, provider)
     if (url === undefined)
       return yield* invalidInput(
-        "Its address is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE. Host and port must be spelled as in that name"
+        "Its URL is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE. Host and port must be spelled as in that name"
       )
     return Layer.provide(registry.layer(url), Layer.succeed(MayCreate, false))
   })

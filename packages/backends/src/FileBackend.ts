@@ -121,7 +121,7 @@ const startWriter = (
  * versions that lost commits may have had. So a store can always be restored.
  */
 const raiseEpochAbove = (writer: Writer, above: Version.Version): Effect.Effect<void, StoreError.StoreError> =>
-  retryWhileBusy(writer.store.database.path, "begin a new epoch", () => writer.raiseEpoch(above))
+  retryWhileBusy(writer.store.database.path, "start a new epoch", () => writer.raiseEpoch(above))
 
 const read = (store: FileStore, writer: Writer, request: ReadRequest) =>
   retryWhileLocked(writer, () => store.read(request))

@@ -103,7 +103,7 @@ describe("Backends", () => {
       assert.include(yield* refusal(Backends.layer("prisma+postgres://host/?key=secret")), `called "prisma+postgres"`)
       for (const address of [`"postgres://ada:secret@host/shop"`, "secret@host:7411", ""]) {
         const error = yield* refusal(Backends.layer(address))
-        assert.include(error, "does not begin with the name of a store")
+        assert.include(error, "does not start with the name of a store")
         assert.notInclude(error, "secret")
       }
     })

@@ -16,7 +16,7 @@ const refusalTexts: Record<Because, string> = {
   TooLarge: "the command is longer than maxCommandBytes. Split it",
   Transferring: "the leader is handing over to another node. Retry",
   NotReady: "the leader has only just been elected. Retry",
-  ChangeInProgress: "another change of the members is in progress. Retry when it is finished",
+  ChangeInProgress: "another membership change is in progress. Retry when it is finished",
   BadConfiguration:
     "the members, names or addresses are not valid. A cluster needs a voter and at most maxMembers members",
   NotCaughtUp:
@@ -54,7 +54,7 @@ export class InvalidPayload extends Schema.TaggedError<InvalidPayload>()("Invali
   detail: Schema.String
 }) {
   override get message(): string {
-    return `the payload of ${this.command} does not fit its Schema, and nothing was sent: ${this.detail}`
+    return `the payload of ${this.command} does not match its Schema, and nothing was sent: ${this.detail}`
   }
 }
 

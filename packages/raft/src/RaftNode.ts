@@ -417,7 +417,7 @@ const open = Effect.fnUntraced(function* (
       if (warning !== undefined) warn(warning)
       events.publish(event)
     },
-    thrown: (error) => warn(`its state machine or a callback has thrown an error: ${detailOf(error)}`),
+    thrown: (error) => warn(`its state machine or a callback threw an error: ${detailOf(error)}`),
     fatal: (error) => {
       stopReason = detailOf(error)
       warn(`it has stopped: ${stopReason}`)

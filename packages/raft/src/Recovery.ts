@@ -148,8 +148,8 @@ export const recover: (options: Options) => Effect.Effect<Report, RaftError | Lo
     const { durableIndex: lastIndex, lineage, term } = raft
     const { configuration } = raft.configuration
     const members = membersOf(configuration)
-    if (lineage === undefined) return yield* refuse(id, `its log ${storage.name} has no data. Use a node that has`)
-    if (!members.includes(id)) return yield* refuse(id, `it is no member. The log has ${members.join(", ")}`)
+    if (lineage === undefined) return yield* refuse(id, `its log ${storage.name} has no data. Use a node that has data`)
+    if (!members.includes(id)) return yield* refuse(id, `it is not a member. The log has ${members.join(", ")}`)
     if (!allowIncomplete && (raft.recoverTo > 0 || lastIndex < raft.lastIndex)) {
       const advice = "Use another node. If there is none, allow an incomplete log"
       return yield* refuse(id, `its log is corrupted or incomplete after entry ${lastIndex}. ${advice}`)

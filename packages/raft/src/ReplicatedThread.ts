@@ -156,7 +156,7 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
   // This thread encodes the payloads. With other objects than the node has, the node could not decode them.
   const other = Object.keys(copies).find((name) => !isSame(copies[name]!.declaration, entryOf(objects, name)))
   if (other !== undefined) {
-    const detail = `the thread has no object "${other}", or another one. Give \`make\` and \`serve\` the same objects`
+    const detail = `the thread has no object "${other}", or a different one. Give \`make\` and \`serve\` the same objects`
     return yield* new RaftError({ node: id, operation: "start", reason: new Stopped({ detail }) })
   }
   const read: ObjectsNode["read"] = (object, consistency) => {

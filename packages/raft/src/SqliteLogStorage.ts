@@ -26,7 +26,7 @@ const closeInTime = (storage: LogStorage.LogStorage, closeMillis: number): Effec
       duration: closeMillis,
       orElse: () =>
         Effect.logWarning(
-          `The disk has not answered for ${closeMillis} ms, so "${storage.name}" was not closed. Nothing acknowledged is lost. Check the disk. The log can be opened again when this process has ended`
+          `The disk has not responded for ${closeMillis} ms, so "${storage.name}" was not closed. Nothing acknowledged is lost. Check the disk. The log can be opened again when this process has ended`
         )
     }),
     inRealTime

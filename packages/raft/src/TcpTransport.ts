@@ -74,7 +74,7 @@ export interface TcpTransport extends Transport {
   readonly address: string
 }
 
-const notAnAddress = "this is no address. Write host:port, or [host]:port for IPv6"
+const notAnAddress = "this is not a valid address. Write host:port, or [host]:port for IPv6"
 
 const defaultFrameBytes = 65 * 1024 * 1024
 const defaultQueueBytes = 64 * 1024 * 1024
@@ -92,11 +92,11 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
     return "other nodes cannot connect to this address. Set `advertise` to one that they can reach"
   }
   if (security.authenticates || isLoopback(host) || options.allowUnauthenticated === true) return undefined
-  return "everybody who reaches this port could change all data. Set `password` or `certificates`"
+  return "anyone who can reach this port could change all data. Set `password` or `certificates`"
 }
 
 const describeListenError = ({ code, message }: NodeJS.ErrnoException): string =>
-  code === "EADDRINUSE" ? "another process uses this port. Stop it, or choose another port" : message
+  code === "EADDRINUSE" ? "another process is using this port. Stop it, or choose another port" : message
 
 /** Returns a function that warns of a refused connection, but at most once in `warningIntervalMillis`. */
 const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void) => {
@@ -135,7 +135,7 @@ const connectionLimits = (maxConnections: number, reportRefusal: (why: string) =
   })
   let open = 0
   const admit: Acceptor["admit"] = (socket) => {
-    if (open >= maxConnections) return `the node has ${maxConnections} connections already (maxConnections)`
+    if (open >= maxConnections) return `the node already has ${maxConnections} connections (maxConnections)`
     unauthenticated.authenticated(socket)
     open++
     socket.once("close", () => open--)
@@ -203,7 +203,7 @@ export const make = Effect.fnUntraced(function* (
         socket.once("close", () => accepted.delete(connection))
       }),
     catch: (error) =>
-      new CannotListen({ address: options.listen, detail: `the certificates are wrong: ${String(error)}` })
+      new CannotListen({ address: options.listen, detail: `the certificates are invalid: ${String(error)}` })
   })
   // Connections are closed at once until the node has started. The key that is derived from the password is not known
   // before that, so a handshake would fail as if the password were wrong.
@@ -220,7 +220,7 @@ export const make = Effect.fnUntraced(function* (
   const open = Effect.fnUntraced(function* (endpoint: Endpoint) {
     const fail = (detail: string) =>
       new RaftError({ node: endpoint.id, operation: "start", reason: new Stopped({ detail }) })
-    if (acceptor !== undefined) return yield* fail("this transport already has a node. Make another one")
+    if (acceptor !== undefined) return yield* fail("this transport already has a node. Create another one")
     if (endpoint.maxMessageBytes > maxFrameBytes) {
       return yield* fail(`maxFrameBytes is ${maxFrameBytes}, but messages can have ${endpoint.maxMessageBytes} bytes`)
     }

@@ -86,7 +86,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("objects that were not restored from one moment are an error, not a wait without end", () =>
+  it.live("objects that were not restored to one point in time are an error, not a wait without end", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = { ...fresh(), flushRows: 1 }
@@ -294,7 +294,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
       const key = `${options.key.slice(0, 20)}AAAA${options.key.slice(24)}`
       assert.match(
         yield* refusal({ ...options, key, responseTimeout: "1 second" }),
-        /^Unavailable: No monitor at .* and its key/
+        /^Unavailable: No monitor at .* the user name and key/
       )
     })
   )

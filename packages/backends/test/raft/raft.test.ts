@@ -296,7 +296,7 @@ describe("the store on Raft", () => {
     Effect.gen(function* () {
       const options = { id: "b", transport: new LocalNetwork(), tcp: { multicast: {} } }
       const { message } = yield* Effect.flip(RaftBackend.make({ ...options, leaderWaitTimeout: 1, openTimeout: 1 }))
-      assert.include(message, "Multicast has found no running cluster")
+      assert.include(message, "Multicast found no running cluster")
       assert.notInclude(message, "recover")
     }).pipe(Effect.scoped)
   )

@@ -18,7 +18,7 @@ withRedis("Redis Sentinel", () => {
       for (const plain of [url, `${url}/3`, url.replace("//", "//ada:secret@")])
         assert.match(yield* refusalOf({ url: plain }), /^InvalidInput: .* is a Sentinel.*\?sentinel=main/)
       assert.match(yield* refusalOf({ url, sentinel: "mian" }), /^InvalidInput: .* monitors no primary called "mian"/)
-      assert.match(yield* refusalOf({ url: primary.url, sentinel: "main" }), /^InvalidInput: .* is no Sentinel/)
+      assert.match(yield* refusalOf({ url: primary.url, sentinel: "main" }), /^InvalidInput: .* is not a Sentinel/)
     })
   )
 

@@ -103,7 +103,7 @@ const foreignLog = (view: View): string | undefined => {
   return (
     `its log belongs to ${clusterOf(view.self)}, but that of ${named(foreign)} to ${clusterOf(foreign[0])}. No log was ` +
     `changed. If the others have the right data, check the path and the addresses, or ${startAgainEmpty}. If they have ` +
-    "lost their disks and begun anew, stop them, move their logs away, run `weft member recover` for this node, and start it before them"
+    "lost their disks and started over, stop them, move their logs away, run `weft member recover` for this node, and start it before them"
   )
 }
 

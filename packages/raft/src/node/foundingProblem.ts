@@ -15,20 +15,20 @@ export const foundingProblem = (
   const differing = members.find(({ abstains, voters }) => !abstains && voters.join() !== self.voters.join())
   if (differing !== undefined) {
     return (
-      `it founds no cluster, because its first members are ${self.voters.join(", ")}, but those of node ` +
+      `it cannot bootstrap a cluster, because its initial members are ${self.voters.join(", ")}, but those of node ` +
       `"${differing.id}" are ${differing.voters.join(", ")}. Give all nodes the same \`members\`, and ${startAnew}`
     )
   }
   const awaited = self.voters.flatMap((id) => {
     const member = members.find((one) => one.id === id)
     if (id === self.id || member?.abstains === false) return []
-    const why = member === undefined ? "does not answer" : "casts no vote: it has `join`, or has lost a log"
+    const why = member === undefined ? "is not responding" : "casts no vote: it has `join`, or has lost a log"
     return `node "${id}" at ${self.addresses[id]} (${why})`
   })
   if (!needsAll || awaited.length === 0) return undefined
   return (
-    `its log is empty, and it founds a cluster only with all first members. It waits for ${awaited.join(" and ")}. ` +
+    `its log is empty, and it needs all initial members to bootstrap a cluster. It is waiting for ${awaited.join(" and ")}. ` +
     "Start each with the same `members`, and check addresses and passwords. If the cluster ran before, a missing node " +
-    "may have its data. Only if it is new, set `founding` to `majority` to begin without that node"
+    "may have its data. Only if it is new, set `founding` to `majority` to start without that node"
   )
 }

@@ -60,7 +60,7 @@ const replaceSnapshot = (driver: Driver): Effect.Effect<void> =>
     // Without a leader, the proposal is refused. The first entry of the next leader then serves as the new entry.
     driver.propose({ kind: "closeSession", ...withoutSession, data: new Uint8Array(0) }, () => {})
     return Effect.logWarning(
-      `raft node "${driver.raft.id}": the snapshot on its disk is corrupted. The node makes another one. Check the disk`
+      `raft node "${driver.raft.id}": the snapshot on its disk is corrupted. The node takes a new one. Check the disk`
     )
   })
 

@@ -63,7 +63,7 @@ const saveSnapshot = (driver: Driver, maxMillis: number, warn: (text: string) =>
       const failure =
         result._tag === "Some" ? result.value : `it took longer than stopSnapshotTimeout (${maxMillis} ms)`
       if (failure === undefined) return
-      warn(`it has stopped without a snapshot, so its next start applies the log again: ${errorText(failure)}`)
+      warn(`it stopped without a snapshot, so its next start applies the log again: ${errorText(failure)}`)
     }
   )
 

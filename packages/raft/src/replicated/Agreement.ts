@@ -94,7 +94,7 @@ export class Agreement {
     if (found.length === 0) return
     const named = found.slice(0, MAX_NAMED_CONFLICTS)
     throw new ProgramTooOld(
-      `the objects of this process do not fit those that its cluster uses: ${named.map(({ what }) => what).join("; ")}. ` +
+      `the objects of this process are incompatible with those that its cluster uses: ${named.map(({ what }) => what).join("; ")}. ` +
         `The node has stopped, and its data is intact. Start it with the release of the other members. ` +
         [...new Set(named.map(({ advice }) => advice))].join(". ")
     )

@@ -53,11 +53,11 @@ const advices = {
   limits: "A new release must keep the limits of the cluster",
   object:
     "A new release may leave out an object only after its `drop`. " +
-    "If that has happened, this node has missed it: start it once with the release before, until it has caught up",
+    "If that has happened, this node has missed it: start it once with the previous release, until it has caught up",
   command: "A new release must keep each command, even an unused one, because the log may contain it",
   schema: "A new release must keep this command as it was, and can add one with a new name",
   state: "A new release must keep this object as it was, and can add one with a new name and move the data",
-  initial: "A new release must keep `initial`, and can change the state by a command",
+  initial: "A new release must keep `initial`, and can change the state with a command",
   field: "A new field must be optional, and have no default"
 }
 
@@ -87,7 +87,7 @@ const objectConflicts = (name: string, old: ObjectDeclaration, next: ObjectDecla
   if (inState[0]?.advice === advices.state) return inState
   return [
     ...inState,
-    ...advised(old.initial === next.initial ? undefined : `${name} has another initial state`, advices.initial),
+    ...advised(old.initial === next.initial ? undefined : `${name} has a different initial state`, advices.initial),
     ...settingConflicts(old.settings, next.settings, name, advices.state),
     ...inCommands
   ]

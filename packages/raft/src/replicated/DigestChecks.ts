@@ -133,9 +133,11 @@ export class DigestChecks {
       this.past = []
       this.isVerified = objects.length === 0 || acceptsOtherState
       if (objects.length === 0) return
-      const found = `its log now gives another state of ${objects.join(", ")} than before the restart, at entry ${check!.index}`
+      const found = `its log now produces a different state of ${objects.join(", ")} than before the restart, at entry ${check!.index}`
       if (acceptsOtherState)
-        return yield* Effect.logWarning(`raft node "${this.id}": ${found}. It goes on, by \`acceptRecomputedState\``)
+        return yield* Effect.logWarning(
+          `raft node "${this.id}": ${found}. It continues because of \`acceptRecomputedState\``
+        )
       driver.fail(
         new Error(
           `${found}. A function has changed, or uses more than its arguments. The node has stopped, and its data is intact. ` +
@@ -174,7 +176,7 @@ export class DigestChecks {
       const pause = Effect.suspend(() => Effect.sleep(Math.max(digestMillis, this.pauseMillis)))
       yield* whileRunning(node, Effect.forever(Effect.andThen(pause, lead)))
       const report = Effect.catchDefect(this.report(node), (defect) =>
-        Effect.sync(() => warn(`it can't compare its state, which may not fit its Schema: ${errorText(defect)}`))
+        Effect.sync(() => warn(`it can't compare its state, which may not match its Schema: ${errorText(defect)}`))
       )
       yield* whileRunning(node, Effect.forever(Effect.andThen(this.hasBegun.await, report)))
     })
@@ -212,13 +214,13 @@ export class DigestChecks {
     if (winner !== undefined && !isSame(winner, own)) {
       this.isWrong = true
       return driver.fail(
-        new Error(`${differs} at log entry ${index}, and the majority agrees. It answers no more. ${cure}`)
+        new Error(`${differs} at log entry ${index}, and the majority agrees. It no longer responds. ${cure}`)
       )
     }
     if (winner === undefined && !isFinal && reports.length < voters.length) return
     const problem =
       winner === undefined && others.length > 0
-        ? `${differs}, and no majority agrees. The nodes go on, and may give different answers. ${cure}`
+        ? `${differs}, and no majority agrees. The nodes continue, and may return different results. ${cure}`
         : undefined
     if (problem !== undefined && problem !== this.problem) warn(problem)
     this.problem = problem

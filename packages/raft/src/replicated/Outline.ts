@@ -76,7 +76,7 @@ export const outlineOf = (state: unknown, copy: unknown): string => {
   const refuse = (): never => {
     throw new Error(
       `state${path.map((key) => (key === undefined ? "[]" : `.${key}`)).join("")} would not read back as it was written. ` +
-        "Declare each field in the Schema of the state, and cut no string within a character"
+        "Declare each field in the Schema of the state, and don't cut a string inside a character"
     )
   }
   const lacking = (value: unknown, place: Place) =>

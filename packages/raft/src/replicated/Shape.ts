@@ -148,12 +148,12 @@ export const isSame = (a: unknown, b: unknown): boolean => JSON.stringify(a) ===
  */
 export const conflict = (old: Shape, next: Shape, at: string): string | undefined => {
   if (isSame(old, next) || (old.t === "leaf" && old.name === "Never")) return undefined
-  const otherType = `${at} has another type`
+  const otherType = `${at} has a different type`
   if (old.t === "union" || old.t === "literal")
-    return old.checks === next.checks ? unionConflict(old, next, at) : `${at} has other checks`
+    return old.checks === next.checks ? unionConflict(old, next, at) : `${at} has different checks`
   if (old.t !== next.t || old.t === "ref" || ("name" in old && "name" in next && old.name !== next.name))
     return otherType
-  if (old.checks !== next.checks) return `${at} has other checks`
+  if (old.checks !== next.checks) return `${at} has different checks`
   if (!("of" in old && "of" in next) || old.of.length !== next.of.length) return otherType
   if (old.t === "declared" && !containers.test(old.name)) return otherType
   const inFields = "fields" in old && "fields" in next ? fieldConflict(old, next, at) : undefined
@@ -173,7 +173,7 @@ const fieldConflict = (old: Compound, next: Compound, at: string): string | unde
   for (const { id, name, optional, shape } of old.fields) {
     const field = next.fields.find((field) => field.name === name)
     if (field === undefined) return `${at}.${name} is missing`
-    if (field.optional !== optional || field.id !== id) return `${at}.${name} has another type`
+    if (field.optional !== optional || field.id !== id) return `${at}.${name} has a different type`
     const found = conflict(shape, field.shape, `${at}.${name}`)
     if (found !== undefined) return found
   }
@@ -217,7 +217,7 @@ const nameOf = (member: Shape): string => {
 }
 
 const unionConflict = (old: Shape, next: Shape, at: string): string | undefined => {
-  if (layoutOf(old) !== layoutOf(next) || (old.t === "union" && next.t !== "union")) return `${at} has another type`
+  if (layoutOf(old) !== layoutOf(next) || (old.t === "union" && next.t !== "union")) return `${at} has a different type`
   const added = new Set(members(next))
   for (const member of members(old)) {
     const similar = members(next).filter((other) => other.t === member.t && isSame(tagsOf(other), tagsOf(member)))
@@ -231,7 +231,7 @@ const unionConflict = (old: Shape, next: Shape, at: string): string | undefined 
   // A union that has a declared type may not get another one. `unknownPart` could not tell a value of the new type from
   // one of the old type.
   const isOpaque = (member: Shape) => stored(member).t === "declared"
-  return [...added].some(isOpaque) && members(old).some(isOpaque) ? `${at} has another type` : undefined
+  return [...added].some(isOpaque) && members(old).some(isOpaque) ? `${at} has a different type` : undefined
 }
 
 export const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>

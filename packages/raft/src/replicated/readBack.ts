@@ -87,7 +87,7 @@ export const checkReadBack = (what: "state" | "payload", root: AST, value: unkno
   if (path === undefined) return
   throw new Error(
     `${what}${path} would not read back as it was written. A record drops the keys that its Schema rejects, ` +
-      "`Schema.Unknown` keeps only JSON, a union takes the first member that fits, and a transformation may round"
+      "`Schema.Unknown` keeps only JSON, a union takes the first member that matches, and a transformation may round"
   )
 }
 

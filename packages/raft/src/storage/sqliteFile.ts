@@ -104,7 +104,7 @@ export const checkHeader = (file: string): "missing" | "ours" => {
   }
   const application = header.readUInt32BE(68)
   if (header.toString("latin1", 0, 15) !== "SQLite format 3") {
-    throw new Failure({ _tag: "NotALog", detail: `${file} does not begin as a SQLite file` })
+    throw new Failure({ _tag: "NotALog", detail: `${file} has no SQLite header` })
   }
   if (application !== applicationId) {
     throw new Failure({ _tag: "NotALog", detail: `application id ${application}, expected ${applicationId}` })

@@ -68,7 +68,7 @@ export class TcpConnections implements Connections {
           { ...listener, frame: (payload) => deliver(payload, to, endpoint) }
         ),
       unreachable: () => endpoint.unreachable(to),
-      warn: (why) => warn(`no connection to node "${to}" at ${addresses.join(" or ")}: ${why}. This node tries again`)
+      warn: (why) => warn(`no connection to node "${to}" at ${addresses.join(" or ")}: ${why}. This node will retry`)
     })
   }
 

@@ -31,7 +31,7 @@ export interface DialListener extends FrameListener {
 const openSocket = (security: Security, address: string): Socket => {
   const target = parseAddress(address)
   return target === undefined
-    ? new Socket().destroy(new Error(`"${address}" is no address. Write host:port, or [host]:port for IPv6`))
+    ? new Socket().destroy(new Error(`"${address}" is not a valid address. Write host:port, or [host]:port for IPv6`))
     : security.connect(target)
 }
 

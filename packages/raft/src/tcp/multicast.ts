@@ -41,10 +41,10 @@ const macBytes = 32
 export const multicastProblem = (options: Multicast, hasPassword: boolean): string | undefined => {
   const { group = defaultGroup, interface: own, ttl = 1 } = options
   const { host = "", port = 0 } = parseAddress(group) ?? {}
-  if (!hasPassword) return "multicast needs a `password`, by which the nodes know each other"
+  if (!hasPassword) return "multicast needs a `password`, with which the nodes authenticate each other"
   if (!isIPv4(host) || !/^2(2[4-9]|3\d)\./.test(host) || port === 0)
-    return `"${group}" is no multicast group. Write an IPv4 address from 224 to 239 and a port, such as ${defaultGroup}`
-  if (own !== undefined && !isIPv4(own)) return `the multicast interface "${own}" is no IPv4 address`
+    return `"${group}" is not a multicast group. Write an IPv4 address from 224 to 239 and a port, such as ${defaultGroup}`
+  if (own !== undefined && !isIPv4(own)) return `the multicast interface "${own}" is not an IPv4 address`
   return Number.isInteger(ttl) && ttl >= 1 && ttl <= 255 ? undefined : `the multicast ttl must be 1 to 255, not ${ttl}`
 }
 

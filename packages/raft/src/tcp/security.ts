@@ -58,7 +58,7 @@ export interface Security {
   readonly keys: () => ReadonlyArray<Buffer>
 }
 
-const otherKind = Effect.fail("a node changes between a password, certificates and neither only at its start")
+const otherKind = Effect.fail("a node can switch between a password, certificates and neither only at startup")
 
 const unprotected: Security = {
   authenticates: false,
@@ -193,7 +193,7 @@ const certified = (first: Certificates): Security => {
                 throw new Error("the certificate or its key is empty")
               take(certificates)
             },
-            catch: (error) => `the certificates are wrong: ${String(error)}`
+            catch: (error) => `the certificates are invalid: ${String(error)}`
           }),
     keys: () => []
   }
@@ -224,8 +224,8 @@ export const followSecrets = (
   const take = (secrets: Secrets) => {
     const problem = secretsProblem(secrets)
     return Effect.matchEffect(problem === undefined ? security.use(secrets, cluster) : Effect.fail(problem), {
-      onFailure: (why) => Effect.logError(`raft node "${id}": ${why}. The node goes on with the secrets that it had`),
-      onSuccess: () => Effect.logInfo(`raft node "${id}": took new secrets`)
+      onFailure: (why) => Effect.logError(`raft node "${id}": ${why}. The node continues with its previous secrets`),
+      onSuccess: () => Effect.logInfo(`raft node "${id}": loaded new secrets`)
     })
   }
   return Effect.asVoid(Effect.forkScoped(Stream.runForEach(updates, take)))

@@ -83,7 +83,7 @@ describe("nodes", () => {
       const logger = Logger.make(({ message }) => Deferred.doneUnsafe(warning, Effect.succeed(String(message))))
       yield* startNode({ id: "b", transport, members })
       const node = yield* Effect.provide(startNode({ id: "a", transport, members }), Logger.layer([logger]))
-      const waits = /It waits for node "c" at c \(does not answer\)\. Start each/
+      const waits = /It is waiting for node "c" at c \(is not responding\)\. Start each/
       assert.match(yield* Deferred.await(warning), waits)
       assert.match((yield* node.status).problems.join(), waits)
       const wrong = yield* startNode({ id: "c", transport, members: { a: "a", c: "c" } })

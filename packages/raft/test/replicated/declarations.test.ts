@@ -128,9 +128,9 @@ describe("a node does not start", () => {
       Objects.list(Schema.Int),
       Objects.list(Schema.Int, Order.flip(Order.Number))
     ],
-    ["x has another initial state", "must keep `initial`", number(0), number(1)],
-    ["x: state[].0 has another type", newObject, Objects.set(Schema.Int), Objects.set(Schema.String)],
-    ["x.put: payload has another type", newCommand, taking(Schema.Int), taking(Schema.NullOr(Schema.Int))],
+    ["x has a different initial state", "must keep `initial`", number(0), number(1)],
+    ["x: state[].0 has a different type", newObject, Objects.set(Schema.Int), Objects.set(Schema.String)],
+    ["x.put: payload has a different type", newCommand, taking(Schema.Int), taking(Schema.NullOr(Schema.Int))],
     ["the command x.put is missing", "must keep each command", taking(Schema.Int), number(0)],
     ["payload.n is new", "must be optional", taking(Before), taking(Schema.Struct({ ...Before.fields, n: Schema.Int }))]
   ]

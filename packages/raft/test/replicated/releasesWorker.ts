@@ -307,7 +307,8 @@ class Run {
       yield* this.deployHidden(plan === "random" ? 1 + this.pick(3) : 3)
       for (let count = 0; count < 3; count++) yield* this.write(this.any(), false)
       yield* Effect.sleep(5 * digestInterval)
-      for (const { failure } of this.members) if (failure !== undefined) assert.match(failure, /differs|another state/)
+      for (const { failure } of this.members)
+        if (failure !== undefined) assert.match(failure, /differs|a different state/)
       assert.ok(this.running.length >= 2)
       yield* this.checkStates()
       const [first, second] = this.members

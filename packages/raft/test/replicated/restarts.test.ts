@@ -67,7 +67,7 @@ describe("a release that changes a function", () => {
       const next = { account: { ...account, start: () => watched } }
       const { message } = yield* Effect.flip(start(next, { limits: { snapshotEntries: 1 } }))
       assert.strictEqual(snapshots, 0)
-      for (const part of ["another state of account", "data is intact", "acceptRecomputedState"])
+      for (const part of ["a different state of account", "data is intact", "acceptRecomputedState"])
         assert.include(message, part)
       assert.strictEqual(yield* (yield* start(accountWith(1), crashing)).objects.account.read(), 890)
       const accepting = yield* start(accountWith(5), { acceptRecomputedState: true })
@@ -159,7 +159,7 @@ describe("a release may leave out an object", () => {
       yield* Effect.andThen(third!.objects.old.inc(), c!.stop)
       yield* Effect.eventually(first!.drop("old"))
       for (const { start } of [a!, b!]) yield* (yield* start(one)).objects.kept.inc()
-      assert.include((yield* Effect.flip(c!.start(one))).message, "start it once with the release before")
+      assert.include((yield* Effect.flip(c!.start(one))).message, "start it once with the previous release")
       assert.strictEqual(yield* (yield* c!.start(both)).objects.kept.read(), 2)
       assert.strictEqual(yield* (yield* c!.start(one)).objects.kept.inc(), 3)
     }).pipe(ignoringStalls)

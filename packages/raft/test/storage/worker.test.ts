@@ -106,7 +106,7 @@ it("a scope does not wait forever for a disk that hangs", async () => {
   const { stdout } = await promisify(execFile)(process.execPath, args, {
     env: { ...process.env, WEFT_HANG: `${file}.hangs` }
   })
-  expect(stdout).toMatch(/The disk has not answered for 50 ms.*\n(.*\n)*given up\nanswered\n$/)
+  expect(stdout).toMatch(/The disk has not responded for 50 ms.*\n(.*\n)*given up\nanswered\n$/)
   const again = await openWorker({ path: file })
   expect(again.restored.entries.length).toBe(1)
   await close(again)

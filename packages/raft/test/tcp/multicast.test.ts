@@ -37,5 +37,5 @@ it("a recorded query gets no second announcement, and a recorded announcement an
 it("multicast needs a password and a group", () => {
   expect(multicastProblem({}, true)).toBeUndefined()
   expect(multicastProblem({}, false)).toContain("password")
-  expect(multicastProblem({ group: "10.0.0.1:55300" }, true)).toContain("no multicast group")
+  expect(multicastProblem({ group: "10.0.0.1:55300" }, true)).toContain("not a multicast group")
 })

@@ -341,7 +341,7 @@ class TooLarge extends Error {
 const tooLargeReply = (bytes: number, max: number): Reply => ({
   _tag: "Refused",
   reason: "LimitExceeded",
-  message: `The request and the cells that it replaces or deletes have ${bytes} bytes, and Ceph takes at most ${max} in one write (maxWriteBytes). Nothing was written. Change fewer cells at once`,
+  message: `The request and the cells that it replaces or deletes have ${bytes} bytes, and Ceph accepts at most ${max} in one write (maxWriteBytes). Nothing was written. Change fewer cells at once`,
   exceeded: { limit: "maxWriteBytes", max, actual: bytes }
 })
 

@@ -47,13 +47,13 @@ export const notConnected = ({
   storeLabel
 }: Readonly<Record<"client" | "monitors" | "storeLabel", string>>) =>
   unavailable(
-    `No monitor at ${monitors} let "client.${client}" in, so ${storeLabel} was not opened. Check that the monitors are up, the name of the user, and its key.`
+    `No monitor at ${monitors} accepted "client.${client}", so ${storeLabel} was not opened. Check the user name and key, and that the monitors are up.`
   )
 
 /** The error if the objects of a store are of different age. */
 export const partlyRestored = (storeLabel: string): StoreError =>
   unavailable(
-    `Some data of ${storeLabel} is newer than its log, so its objects were not restored from one moment. Nothing was read or written. Restore the whole pool from a snapshot, or from a copy that was made while no process had the store open.`
+    `Some data of ${storeLabel} is newer than its log, so its objects were not restored to one point in time. Nothing was read or written. Restore the whole pool from a snapshot, or from a copy that was made while no process had the store open.`
   )
 
 /** The error if a commit has waited for a flush in vain. */
@@ -86,11 +86,11 @@ export const toStoreError = (storeLabel: string, code: number): StoreError => {
       )
     case codes.shutDown:
       return notWritten(
-        `The cluster has shut out this client of ${storeLabel} (see "ceph osd blocklist ls"), and did not let a new one in.`
+        `The cluster blocklisted this client of ${storeLabel} (see "ceph osd blocklist ls"), and did not accept a new one.`
       )
     default:
       return notWritten(
-        `Ceph did not answer for ${storeLabel} in time (error ${-code}). Try again when the cluster is up.`
+        `Ceph did not respond for ${storeLabel} in time (error ${-code}). Try again when the cluster is up.`
       )
   }
 }

@@ -334,7 +334,7 @@ export class Writer {
         id === undefined
           ? SqliteError.toStoreError(this.store.database.path, "commit", error)
           : commitUnknown(
-              `The store in ${this.store.database.path} failed during a commit: ${why}. The commit may have taken effect or not. Open the store again and ask for its outcome.`,
+              `The store in ${this.store.database.path} failed during a commit: ${why}. The commit may or may not have taken effect. Open the store again and ask for its outcome.`,
               { client: id.client, sequence: id.sequence }
             )
       respond(Effect.fail(failure))
@@ -401,6 +401,6 @@ const syncFailedElsewhere = (path: string): StoreError =>
 
 const queueFull = (path: string): StoreError =>
   overloaded(
-    `Too many commits are waiting to be written to the store in ${path} (maxWaitingBatches is ${maxWaitingBatches}, in batches). Nothing of this one was written. Try again later.`,
+    `Too many commits are waiting to be written to the store in ${path} (maxWaitingBatches is ${maxWaitingBatches}, in batches). This one was not written. Try again later.`,
     { limit: "maxWaitingBatches", max: maxWaitingBatches }
   )

@@ -138,7 +138,7 @@ const refuseHardLinks = (file: string): void => {
 const refuseEmptiedFile = (file: string): void => {
   const sizeOf = (name: string) => fs.statSync(name, { throwIfNoEntry: false })?.size
   if ((sizeOf(`${file}-wal`) ?? 0) === 0 || sizeOf(file) !== 0 || isInUse(file)) return
-  const message = `The file ${file} is empty, but its log ${file}-wal is not. So the store has lost its data. Nothing was opened. Put the file back. Or delete the log, and then restore a backup or begin with an empty store.`
+  const message = `The file ${file} is empty, but its log ${file}-wal is not. So the store has lost its data. Nothing was opened. Put the file back. Or delete the log, and then restore a backup or start with an empty store.`
   throw corrupt(message)
 }
 

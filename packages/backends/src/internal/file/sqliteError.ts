@@ -77,13 +77,13 @@ export const toStoreError = (path: string, doing: string, error: unknown): Store
       )
     case 13:
       return unavailable(
-        `${what}: the disk is full (${detail}). Nothing was written, and earlier commits are safe. Free some space. The store then works again by itself.`
+        `${what}: the disk is full (${detail}). Nothing was written, and earlier commits are safe. Free some space. The store then recovers automatically.`
       )
     case 5:
     case 6:
     case 15:
       return unavailable(
-        `${what}: another process holds the file's lock (${detail}). Nothing was written. Try again, or end that process.`
+        `${what}: another process holds the file's lock (${detail}). Nothing was written. Try again, or stop that process.`
       )
     default:
       return unavailable(

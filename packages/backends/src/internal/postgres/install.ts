@@ -25,7 +25,7 @@ export const install = Effect.fnUntraced(function* (server: Server, schema: stri
   }).pipe(Effect.mapError((failure) => toStoreError(label, failure)))
   if (format === schemaFormat) return
   if (format === 0 && !mayCreate) return yield* noStore(label)
-  const has = format === 0 ? "has no tables of Weft" : `has the format ${format}`
+  const has = format === 0 ? "has no Weft tables" : `has the format ${format}`
   const advice = format > schemaFormat ? "Use a newer Weft." : migrationAdvice
   const message = `The ${label} ${has}, and this Weft needs the format ${schemaFormat}. Nothing was opened. ${advice}`
   return yield* Effect.fail(denied(message))
@@ -40,5 +40,5 @@ export const hasStore = (server: Server, schema: string, namespace: string, labe
 /** Deletes a temporary store. A store that stays does no harm, so a failure is only logged. */
 export const dropStore = (server: Server, schema: string, namespace: string, label: string): Effect.Effect<unknown> =>
   Effect.catch(server.query(`select ${quoted(schema)}.drop_store($1)`, [namespace], true), ({ message }) =>
-    Effect.logWarning(`The temporary store in ${label} may not be deleted: ${message}. Call drop_store for it.`)
+    Effect.logWarning(`The temporary store in ${label} may not have been deleted: ${message}. Call drop_store for it.`)
   )

@@ -124,7 +124,7 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
 export const maxRowBytes = 2 ** 30
 
 export const migrationAdvice =
-  "Let the role that owns the schema, or may create it, run the SQL that `weft postgres-sql --role ROLE --schema SCHEMA` prints."
+  "As a role that owns the schema or can create it, run the SQL that `weft postgres-sql --role ROLE --schema SCHEMA` prints."
 
 /** `subject` names the store or its server. */
 export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError => {
@@ -154,18 +154,18 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
 
 /** The kinds that become `Denied`, each with the beginning of its message and the advice. */
 const refusals = {
-  denied: ["PostgreSQL denies access to", "Check the address, password and certificates."],
-  noDatabase: ["PostgreSQL has no database for", "Check the address."],
-  standby: ["PostgreSQL takes no writes for", "Name the primary in the address."],
+  denied: ["PostgreSQL denies access to", "Check the URL, password and certificates."],
+  noDatabase: ["PostgreSQL has no database for", "Check the URL."],
+  standby: ["PostgreSQL does not accept writes for", "Point the URL at the primary."],
   subscriber: [
     "Another database is still the source of",
-    "Name the publisher in the address. To switch to this database, run DROP SUBSCRIPTION first."
+    "Point the URL at the publisher. To switch to this database, run DROP SUBSCRIPTION first."
   ]
 } as const
 
 /** The same for the kinds that become `Unavailable`. */
 const outages = {
-  unreachable: ["There is no connection to", "Check the address, and that the server runs."],
+  unreachable: ["There is no connection to", "Check the URL, and that the server is running."],
   lost: ["No response came from", "Check the server and the network."],
   busy: [
     "PostgreSQL is too busy for",
@@ -175,12 +175,12 @@ const outages = {
     "PostgreSQL is read-only for",
     "Check default_transaction_read_only. Hosted databases turn it on when their disk is nearly full."
   ],
-  full: ["The disk of PostgreSQL is full for", "Free some space. The store then works again by itself."],
+  full: ["The PostgreSQL disk is full for", "Free some space. The store then recovers automatically."],
   missing: ["Tables or functions are missing for", "If the schema was dropped, restore it, or restart this process."],
-  restoring: ["A restore has not finished for", "Wait for its end. If it has failed, run it again."],
+  restoring: ["A restore has not finished for", "Wait for it to finish. If it failed, run it again."],
   incomplete: [
     "The tables don't belong together in",
-    "Restore the whole schema. To begin with an empty store, empty all its tables, or call its function drop_store."
+    "Restore the whole schema. To start with an empty store, empty all its tables, or call its function drop_store."
   ],
-  other: ["PostgreSQL has failed a call to", "Look at the log of the server."]
+  other: ["PostgreSQL failed a call to", "Check the server log."]
 } as const

@@ -14,7 +14,7 @@ const Namespace = Schema.NonEmptyString.check(
   Schema.makeFilter(
     (name) =>
       (name.length <= 512 && name.isWellFormed() && !name.includes("\0")) ||
-      "Expected at most 512 characters of valid Unicode, without a zero character"
+      "Expected at most 512 characters of valid Unicode, without a NUL character"
   )
 )
 

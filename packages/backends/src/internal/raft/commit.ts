@@ -144,7 +144,7 @@ export const fromRaftError = (error: Error): StoreError.StoreError => {
 const unknownCommit = (requests: ReadonlyArray<CommitRequest>, cause?: RaftError): StoreError.StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id
   const message =
-    "The cluster did not confirm the commit in time. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome."
-  if (id === undefined) return unavailable("The cluster did not answer in time. Nothing was written. Try again.")
+    "The cluster did not confirm the commit in time. It took effect completely or not at all. Send it again under the same id, or ask Store.outcome."
+  if (id === undefined) return unavailable("The cluster did not respond in time. Nothing was written. Try again.")
   return commitUnknown(message, { ...id, ...(cause && { cause }) })
 }

@@ -138,4 +138,4 @@ export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Option
         Effect.mapError(invalidSettings("raft")),
         Effect.map(raftOptions)
       )
-    : Effect.fail(invalidInput("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))
+    : Effect.fail(invalidInput("This is not the URL of a Raft node. Nothing was changed. Name one: raft://..."))

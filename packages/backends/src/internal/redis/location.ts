@@ -59,7 +59,7 @@ export const withUrl = <Options extends Location>(given: Options): Effect.Effect
     Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
     Effect.mapError((why) =>
       invalid(
-        `The options in "${withoutPassword(given.url!)}" are invalid: ${why}. An address takes ${Object.keys(RedisSettings.fields).slice(1).join(", ")}.`
+        `The options in "${withoutPassword(given.url!)}" are invalid: ${why}. A URL accepts ${Object.keys(RedisSettings.fields).slice(1).join(", ")}.`
       )
     )
   )
@@ -70,7 +70,7 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
   const url = reveal(location.url)
   if ((url === undefined) === (client === undefined)) return "A Redis store needs either the option url or client."
   if (url !== undefined && nodeUrls(url) === undefined)
-    return "This is not the address of a Redis server. Use redis://host:port, or redis://user:password@host:port/0."
+    return "This is not the URL of a Redis server. Use redis://host:port, or redis://user:password@host:port/0."
   if (
     url?.startsWith("redis:") === true &&
     location.sentinelTls !== true &&

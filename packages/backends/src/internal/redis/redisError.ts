@@ -146,7 +146,7 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
       )
     case "untrusted":
       return denied(
-        `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. Check the address, and the certificates in the option tls.`
+        `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. Check the URL, and the certificates in the option tls.`
       )
     case "misaddressed":
       return invalidInput(`Cannot use ${storeLabel}. ${detail}`)
@@ -163,7 +163,7 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
       )
     default:
       return unavailable(
-        `The Redis server of ${storeLabel} did not take the call in time (${detail}). Nothing was written. Try again when it is reachable.`,
+        `The Redis server of ${storeLabel} did not accept the call in time (${detail}). Nothing was written. Try again when it is reachable.`,
         { cause: error }
       )
   }

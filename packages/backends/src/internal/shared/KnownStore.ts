@@ -158,6 +158,6 @@ export class KnownStore {
 const epochsUsedUp = (label: string): StoreError =>
   limitExceeded(
     `The store of ${label} has lost commits that this process has seen, and the process has used up all ${maxEpoch + 1} epochs. Nothing was written. ` +
-      "Restart the process. If tests empty or reset the database, open the store anew in each test file.",
+      "Restart the process. If tests empty or reset the database, reopen the store in each test file.",
     { limit: "maxEpoch", max: maxEpoch, actual: maxEpoch + 1 }
   )

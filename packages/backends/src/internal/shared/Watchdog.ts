@@ -209,7 +209,7 @@ export class Watch {
     // A probe that fails proves nothing about the connection. But the whole server may be away.
     const isOvertaken = await this.overtakes(silence).catch(() => {
       const { label, options } = this.watchdog
-      for (const log of options.logs ?? []) log.suspect(`No response comes from ${label}.`)
+      for (const log of options.logs ?? []) log.suspect(`No response from ${label}.`)
       return false
     })
     if (isOvertaken) silence.replaceAt = silence.checks + graceChecks

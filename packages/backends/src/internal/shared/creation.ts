@@ -7,6 +7,6 @@ export { MayCreate } from "@weft/domain/internal/MayCreate"
 /** `label` names the store. */
 export const noStore = (label: string): StoreError =>
   invalidInput(
-    `The address names a store that does not exist: ${label}. Nothing was created. Check the address, and its namespace.`,
+    `The URL names a store that does not exist: ${label}. Nothing was created. Check the URL and its namespace.`,
     { code: "NoStore" }
   )

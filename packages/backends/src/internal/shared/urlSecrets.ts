@@ -72,10 +72,10 @@ export const decodeUrl = <A>(
   settings: unknown
 ): Effect.Effect<A, string> => {
   if (!url.startsWith("file:") && isAmbiguous(url))
-    return Effect.fail(`It is unclear where the password of the address ends. ${howToEncode}`)
+    return Effect.fail(`It is unclear where the password in the URL ends. ${howToEncode}`)
   if (hasSecondQuery(url))
     return Effect.fail(
-      "The address has a second ? before a setting. Write & there. If the ? is part of a value, write it as %3F"
+      "The URL has a second ? before a setting. Write & there. If the ? is part of a value, write it as %3F"
     )
   const decode = (onExcessProperty: "error" | "ignore") =>
     Effect.mapError(Schema.decodeUnknownEffect(schema, { onExcessProperty })(settings), ({ message }) => message)

@@ -185,7 +185,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
       // On a busy machine, opening may take longer than this client waits.
       const client = yield* Effect.retry(open(pooler.url, { responseTimeout: 3000, outageTimeout: 0 }), { times: 20 })
       yield* (yield* sessionOf(pooler.url))("begin; select 1")
-      assert.include((yield* Effect.flip(client.get("a"))).message, "a pool of its own")
+      assert.include((yield* Effect.flip(client.get("a"))).message, "its own pool")
     })
   )
 

@@ -132,7 +132,7 @@ const emptied = (): void => {
       const client = yield* open(url)
       yield* client.store.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
       yield* run(url, truncateAll)
-      assert.match(yield* refusal(client.version), /^LimitExceeded.*open the store anew/)
+      assert.match(yield* refusal(client.version), /^LimitExceeded.*reopen the store/)
       assert.strictEqual(yield* epoch(yield* open(url)), 0)
     })
   )

@@ -485,7 +485,7 @@ onPostgres("PostgresTx", (on) => {
   test("so is a write in a bare transaction of a second client, inside or around PostgresTx.transact", function* (t) {
     const second = yield* Effect.provide(makeTable(t.place), yield* Layer.build(Layer.fresh(clientLayer(t.place.url))))
     const { withTransaction } = second.sql
-    assert.include(yield* refusal(PostgresTx.transact(withTransaction(second.write("a")))), "after a rollback")
+    assert.include(yield* refusal(PostgresTx.transact(withTransaction(second.write("a")))), "survive a rollback")
     assert.include(yield* refusal(withTransaction(PostgresTx.transact(t.write("a")))), "inside sql.withTransaction")
     assert.deepStrictEqual(yield* t.written, both())
   })

@@ -104,7 +104,7 @@ export const replaceFile = (tempFile: string, to: string): void => {
 
 export const refuseExisting = (to: string): void => {
   if (!fs.existsSync(to)) return
-  const message = `The file ${to} exists already. No copy was made. Choose another path.`
+  const message = `The file ${to} already exists. No copy was made. Choose another path.`
   throw invalidInput(message)
 }
 
@@ -158,7 +158,7 @@ export const refuseInUse = (file: string): void => {
 
 export const inUse = (file: string): StoreError =>
   unavailable(
-    `The store in ${file} is open in a process. Nothing was changed. End all processes that use it, then try again.`
+    `The store in ${file} is open in a process. Nothing was changed. Stop all processes that use it, then try again.`
   )
 
 /** Syncs a file and its directory. Windows can't sync a directory. */

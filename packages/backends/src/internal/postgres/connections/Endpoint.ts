@@ -220,7 +220,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     connect: (use) => inEitherWay(ways, (config) => connect(config, use)),
     closeAll: (except) => {
       for (const [connection, socket] of sockets)
-        if (connection !== except) socket.destroy(new Error("the address leads to another server now"))
+        if (connection !== except) socket.destroy(new Error("the URL now leads to another server"))
     },
     logs,
     onSilence: shared.onSilence

@@ -91,7 +91,7 @@ const maxRetryMillis = 500
 const maxOpenMillis = 10_000
 
 /** A transaction of `PostgresTx` keeps one connection of the pooler while it waits for a read, which needs another. */
-const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store a pool of its own"
+const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store its own pool"
 
 /** A connection that no call has used for so long is closed, in milliseconds. */
 const maxIdleMillis = 60_000
@@ -318,7 +318,7 @@ const retried = <Row>(
         // Each store has a log of outages, which tests the server when it is told of a failure. A process may have a
         // thousand stores on this server, so only the first log is told.
         const [log] = logs
-        log?.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
+        log?.attemptFailed(`The last attempt on PostgreSQL failed: ${message}`)
         const backoff = withRealClock(Effect.sleep(backoffMillis))
         return Effect.flatMap(backoff, () => next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun))
       }

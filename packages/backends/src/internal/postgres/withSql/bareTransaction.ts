@@ -24,7 +24,7 @@ export const isInBareTransaction = (context: Context.Context<never>): boolean =>
 export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
   if (!isInBareTransaction(context)) return undefined
   return invalidInput(
-    "A write to the store inside sql.withTransaction would stay after a rollback. It was refused. " +
+    "A write to the store inside sql.withTransaction would survive a rollback. It was refused. " +
       "Use PostgresTx.transact instead of sql.withTransaction to commit both together, or write after the transaction."
   )
 }

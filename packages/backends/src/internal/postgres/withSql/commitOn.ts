@@ -133,12 +133,12 @@ const clientDenied = (label: string, said: string) =>
 const wrongIsolation = () =>
   invalidInput(
     "PostgresTx needs the isolation level READ COMMITTED, because an older snapshot hides the newest commits of " +
-      "the store. Nothing was written. Begin the body with SET TRANSACTION ISOLATION LEVEL READ COMMITTED, and " +
-      "protect the rows that you read by SELECT FOR UPDATE."
+      "the store. Nothing was written. Start the body with SET TRANSACTION ISOLATION LEVEL READ COMMITTED, and " +
+      "protect the rows that you read with SELECT FOR UPDATE."
   )
 
 const otherDatabase = (label: string) =>
   invalidInput(
     `The SQL client of PostgresTx is connected to another database or server than the store in ${label}. ` +
-      "Nothing was written. Open the store with the address of the client."
+      "Nothing was written. Open the store with the client's URL."
   )

@@ -80,7 +80,7 @@ export const makeFence = (options: {
     for (let polls = 1; open.length > 0; polls++) {
       if (polls % pollsPerWarning === 0)
         yield* Effect.logWarning(
-          `The move or removal of ${label} waits for open transactions of PostgreSQL: ${open.map(({ name }) => name).join(", ")}. Meanwhile add_job fails. End them, or cancel the move`
+          `The move or removal of ${label} is waiting for open PostgreSQL transactions: ${open.map(({ name }) => name).join(", ")}. Meanwhile add_job fails. End them, or cancel the move`
         )
       open = (yield* Effect.delay(list, pollMillis)).filter(({ id }) => first.has(id))
     }

@@ -269,6 +269,9 @@ const explain = (error: unknown, host: string, name: string): unknown => {
       `The Sentinel at ${host} monitors no primary called "${name}". SENTINEL MASTERS lists the names.`
     )
   if (text.startsWith("ERR unknown command"))
-    return new Refusal("misaddressed", `${host} is no Sentinel. Name the Sentinels, or leave out the option sentinel.`)
+    return new Refusal(
+      "misaddressed",
+      `${host} is not a Sentinel. Name the Sentinels, or leave out the option sentinel.`
+    )
   return error
 }

@@ -105,7 +105,7 @@ class Cluster implements Topology {
     const ask = (args: Args) =>
       this.nodes.has(address)
         ? this.send(address, args, false, 0)
-        : Promise.reject(new NotSent(`${address} is no primary any more`))
+        : Promise.reject(new NotSent(`${address} is no longer a primary`))
     const primary = new Primary(ask, () => new Link(endpoint))
     const close = () => {
       primary.close()

@@ -108,7 +108,7 @@ const refuseSentinel = (info: string): void => {
   const names = Array.from(info.matchAll(/^master\d+:name=([^,]*)/gm), ([, name]) => `?sentinel=${name}`)
   throw new Refusal(
     "misaddressed",
-    `The server is a Sentinel, which has no data. Add the name of its primary to the address: ${names.join(" or ") || "?sentinel=NAME"}.`
+    `The server is a Sentinel, which has no data. Add the name of its primary to the URL: ${names.join(" or ") || "?sentinel=NAME"}.`
   )
 }
 
@@ -127,7 +127,7 @@ const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> 
   refuseOldClient(create())
   const topology = await ofServer({ label: "the Redis server of the given client", kind: "server", create }, options)
   if (topology !== undefined) return topology
-  throw new Refusal("misaddressed", "The server is a node of a cluster. Give a client of createCluster.")
+  throw new Refusal("misaddressed", "The server is a node of a cluster. Pass a client from createCluster.")
 }
 
 const ofSentinels = async (redis: typeof Redis, name: string, options: Options): Promise<Topology> => {

@@ -152,7 +152,7 @@ const ofEachClient = (test: Test): void => {
 
   test("a transaction is not taken for a client", function* (t) {
     const error = yield* Effect.flip(t.transact((query) => query(async (tx) => t.client.driverOf(tx))))
-    assert.include(error.message, "needs a connection of its own")
+    assert.include(error.message, "needs its own connection")
   })
 }
 

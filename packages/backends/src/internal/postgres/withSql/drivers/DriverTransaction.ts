@@ -52,7 +52,7 @@ export class DriverTransaction<T> implements Sender {
     }
     const begun = new Promise<{ readonly tx: T }>((resolve) => (begin = resolve))
     const ended = (async () => driver.transaction(body))().then(() => {
-      throw new Error("The driver has ended the transaction before its body")
+      throw new Error("The driver ended the transaction before its body")
     })
     this.begun = Promise.race([begun, ended])
     this.closed = ended.catch((cause: unknown) => void (this.failure = { cause }))

@@ -17,7 +17,7 @@ const firstRows = (result: PgResult): Rows => ("rows" in result ? result : resul
  */
 const needsPool = (driver: string, given: string): TypeError =>
   new TypeError(
-    `PostgresTx.${driver} needs a connection of its own for each transaction, but was given ${given}. ` +
+    `PostgresTx.${driver} needs its own connection for each transaction, but was given ${given}. ` +
       "Pass the client that has your pool."
   )
 

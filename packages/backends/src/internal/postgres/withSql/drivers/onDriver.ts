@@ -112,8 +112,8 @@ const noTransaction = "25P01"
 const explain = <E>(error: E) =>
   isSqlError(error) && [noTransaction, unseenRollback].includes(Object(error.reason.cause).code)
     ? invalidInput(
-        "A query of PostgresTx.transactOn has ended the SQL transaction, or has returned to a savepoint of an earlier query. " +
-          "The store can't follow that, so nothing was written to it. Only rows that the body has committed itself stay. " +
+        "A query of PostgresTx.transactOn ended the SQL transaction, or rolled back to a savepoint of an earlier query. " +
+          "The store can't follow that, so nothing was written to it. Only rows that the body itself committed remain. " +
           "Use a nested Tx.transact for a savepoint, and let the body fail for a rollback."
       )
     : error
