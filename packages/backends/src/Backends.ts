@@ -33,6 +33,7 @@ export const BackendConfig = Schema.Union([
   Schema.TaggedStruct("ceph", CephSettings.fields),
   Schema.TaggedStruct("raft", RaftSettings.fields)
 ])
+/** The decoded settings of a built-in store. */
 export type BackendConfig = typeof BackendConfig.Type
 
 /** Lets each optional setting be `undefined`, also in a group. */
@@ -60,8 +61,8 @@ const fromEnvironment = Effect.filterOrFail(
 
 /**
  * Returns the function with which a process follows a store that has moved. That function gets the name of the new
- * place, and opens the store there. If the application provides its own `Move.Locations`, that one is used. Otherwise the
- * name is looked up among the addresses in the configuration.
+ * location, and opens the store there. If the application provides its own `Move.Locations`, that one is used.
+ * Otherwise the name is looked up among the URLs in the configuration.
  */
 const locations = Effect.gen(function* () {
   const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]
@@ -78,12 +79,12 @@ const locations = Effect.gen(function* () {
 
 /**
  * Opens a store by its settings, or by a string as in `WEFT_STORE`. Stores that you added to the registry work, too.
- * Each call makes a separate store, so keep the Layer in a constant to share it. After `weft move`, the process goes
- * on at the new place if `WEFT_NEXT_STORE` has its address.
+ * Each call creates a separate store, so keep the Layer in a constant to share it. After `weft move`, the process
+ * continues at the new location if `WEFT_NEXT_STORE` has its URL.
  *
  * The URL may be `Redacted`, and so may each URL, password and key among the settings.
  *
- * - Errors: `InvalidInput` for a bad address or setting, and if the store's module can't be loaded. Also those of that
+ * - Errors: `InvalidInput` for an invalid URL or setting, and if the store's module can't be loaded. Also those of that
  *   store's `layer`.
  * - Cost: that of the store's `layer`.
  *

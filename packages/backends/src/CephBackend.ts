@@ -20,6 +20,7 @@ import { convertOptions } from "@weft/domain/internal/durations"
 import { DefaultLimits, givenLimits, type LimitOptions } from "@weft/domain/internal/DefaultLimits"
 
 export interface Options extends Settings {
+  /** Overrides the store's size and retention limits. docs/guide/limits.md lists them. */
   readonly limits?: LimitOptions | undefined
 }
 
@@ -99,7 +100,7 @@ const asStoreError = (error: unknown): StoreError =>
   StoreError.is(error) ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })
 
 /**
- * Reads the new commits, loads the cells that are not in memory, and answers from memory. Starts again if a cell was
+ * Reads the new commits, loads the cells that are not in memory, and is served from memory. Starts again if a cell was
  * evicted meanwhile, or if a crash of Ceph has undone a commit that the answer rests on.
  */
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>

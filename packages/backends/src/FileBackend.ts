@@ -27,7 +27,7 @@ import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
 export interface Options {
   /**
-   * Path of the file. Its directory must exist. The store also creates files beside it: `-wal`, `-shm`, `-wake`,
+   * Path of the file. Its directory must exist. The store also creates files next to it: `-wal`, `-shm`, `-wake`,
    * `-lease`, `-open` and `-rollback`. The latest commits are in `-wal`, so move or mount only the whole directory.
    */
   readonly path: string
@@ -38,7 +38,7 @@ export interface Options {
   readonly journal?: Journal | undefined
   /**
    * Permissions of a new file. `0o600` by default: only its owner may use it. Use `0o660` to share it with a group. An
-   * existing file keeps its permissions, and the files beside it get the same.
+   * existing file keeps its permissions, and the files next to it get the same.
    */
   readonly mode?: number | undefined
   /** Memory for cached cells (keys with their values), in bytes. 64 MiB by default. */
@@ -56,6 +56,7 @@ export interface Options {
    * idle, and a longer one adds latency where file events are lost. Default: 250 ms.
    */
   readonly pollInterval?: Duration.Input | undefined
+  /** Overrides the store's size and retention limits. docs/guide/limits.md lists them. */
   readonly limits?: LimitOptions | undefined
 }
 

@@ -11,8 +11,8 @@
  * )
  * ```
  *
- * `transact` is for `@effect/sql-pg`, and `transactOn` for Drizzle, Kysely, Prisma and `pg`. docs/guide/sql.md has whole
- * programs.
+ * `transact` is for `@effect/sql-pg`, and `transactOn` for Drizzle, Kysely, Prisma and `pg`. docs/guide/sql.md has
+ * complete programs.
  */
 import type { KnownOptions } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -30,9 +30,9 @@ export type { Driver, Query }
 /** The options of `Tx.transactWith`. */
 export interface Options extends Tx.Options {
   /**
-   * With `true`, this transaction gets priority after repeated conflicts, as one of `Tx.transact` does: other writers
-   * then wait for it. With `false` (the default), it only takes turns with the other writers of hot data. A body that
-   * takes more than 650 ms is too long for a turn, and may then lose again and again.
+   * With `true`, this transaction gets priority after repeated conflicts, as with `Tx.transact`: other writers then
+   * wait for it. With `false` (the default), it only takes turns with the other writers of hot data. A body that takes
+   * more than 650 ms is too long for a turn, and may then conflict repeatedly.
    */
   readonly escalate?: boolean
 }
@@ -92,15 +92,16 @@ export const transact = <A, E, R, const O extends KnownOptions<Options, O> = {}>
 > => jointTransaction(body, options ?? {})
 
 /**
- * Like `transact`, on a transaction of Drizzle, Kysely, Prisma or `pg`. Use it instead of the client's own `transaction`.
- * The body runs its SQL by `query`, which passes the client's transaction to a function that returns a promise.
+ * Like `transact`, on a transaction of Drizzle, Kysely, Prisma or `pg`. Use it instead of the client's own
+ * `transaction`. The body runs its SQL through `query`, which passes the client's transaction to a function that
+ * returns a promise.
  *
- * A nested `Tx.transact`, a nested `transactOn` with the same driver, and each side of `Tx.orElse`, is a savepoint for both
- * sides. A savepoint of the client itself must begin and end within one `query`. An interruption takes effect at once, and
- * the rollback follows when the running query has ended.
+ * A nested `Tx.transact`, a nested `transactOn` with the same driver, and each side of `Tx.orElse`, is a savepoint for
+ * both sides. A savepoint of the client itself must begin and end within one `query`. An interruption takes effect
+ * immediately, and the rollback follows when the running query has ended.
  *
- * - Errors: as `transact`. Also `InvalidInput` if a query has ended the SQL transaction, or has returned to a savepoint from
- *   before a write to the store.
+ * - Errors: `SqlError` and `StoreError`, as for `transact`, including `CommitUnknown`. Also `InvalidInput` if a query
+ *   ended the SQL transaction, or rolled back to a savepoint from before a write to the store.
  * - Conflicts: as `transact`.
  * - Cost: as `transact`, and two more round trips, or three with Kysely and Prisma. If the body runs a query, writes to
  *   the store, and then runs another query, that query takes one more round trip, and so does the commit.

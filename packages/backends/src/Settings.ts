@@ -1,7 +1,7 @@
 /**
- * Parts for the settings of a store, which an address can give: `file:desk.weft?cacheBytes=1000000&limits.keyBytes=512`.
- * Each Schema takes its value as it is, or as the string in an address. docs/operations/settings.md lists all settings.
- * This is the entry `@weft/backends/unstable`, for authors of stores. Its names may change in any version.
+ * Schemas for store settings, which can be given in a URL: `file:desk.weft?cacheBytes=1000000&limits.keyBytes=512`.
+ * Each Schema takes its value as it is, or as the string in a URL. docs/operations/settings.md lists all settings. This
+ * is the entry `@weft/backends/unstable`, for authors of stores. Its names may change in any version.
  */
 import { accessSync, constants, readFileSync, statSync } from "node:fs"
 import type { Input } from "effect/Duration"
@@ -34,13 +34,13 @@ export const group = <const Fields extends Schema.Struct.Fields>(fields: Fields)
 const digits = Schema.String.check(Schema.isPattern(/^\d+(\.\d+)?$/))
 const number = Schema.Union([Schema.Finite, digits.pipe(Schema.decodeTo(Schema.FiniteFromString))])
 
-/** A number from 0 on. */
+/** A non-negative number. */
 export const Amount = number.pipe(Schema.decodeTo(Schema.Finite.check(Schema.isGreaterThanOrEqualTo(0))))
 
-/** A whole number from 0 on. */
+/** A non-negative integer. */
 export const Count = number.pipe(Schema.decodeTo(Schema.Int.check(Schema.isGreaterThanOrEqualTo(0))))
 
-/** A whole number from 1 on. */
+/** A positive integer. */
 export const Whole = number.pipe(Schema.decodeTo(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))))
 
 const durationText = {
@@ -57,7 +57,7 @@ const durationInput = Schema.declare((given): given is Input => signedMillis(giv
   toCodecJson: () => Schema.link<Input>()(Schema.String, durationText)
 })
 
-/** A duration from 0 on: a `Duration.Input`, or text with a unit, such as `5s`. */
+/** A non-negative duration: a `Duration.Input`, or a string with a unit, such as `5s`. */
 export const Duration = Schema.Union([Schema.String.pipe(Schema.decodeTo(durationInput, durationText)), durationInput])
 
 /** `true` or `false`. */
@@ -67,7 +67,7 @@ export const Flag = Schema.Union([
   Schema.Literal("false").transform(false)
 ])
 
-/** Permissions of a file. In an address, three octal digits, such as `640`. */
+/** Permissions of a file. In a URL, three octal digits, such as `640`. */
 export const FileMode = Schema.Union([
   Schema.Int,
   Schema.String.check(Schema.isPattern(/^0?[0-7]{3}$/)).pipe(
@@ -105,7 +105,7 @@ export const ReadablePath = Schema.NonEmptyString.check(
   Schema.makeFilter((path) => isReadable(path) || "Expected the path of a readable file")
 )
 
-/** Like `Pem`, but does not replace a path by the text of its file. */
+/** Like `Pem`, but does not replace a path with the file's contents. */
 export const PemOrPath = Secret.check(Schema.makeFilter((given) => isPem(given) || isReadable(given) || notPem))
 
 /** A certificate or key: PEM text, or the path of a file with it. */
@@ -135,7 +135,7 @@ export const StoreLimits = Schema.Struct({
   ...optional({ logRetention: Duration })
 })
 
-/** Reads `a=1&b.c=2` as `{ a: "1", b: { c: "2" } }`. A plus sign stays one: it is common in passwords. */
+/** Reads `a=1&b.c=2` as `{ a: "1", b: { c: "2" } }`. A plus sign is preserved: it is common in passwords. */
 export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {
   const settings = new Map<string, unknown>()
   for (const [name, value] of new URLSearchParams(query.replaceAll("+", "%2B"))) {

@@ -9,6 +9,7 @@ import { RaftError, Stopped, Unreachable } from "./RaftError.ts"
 import type { Connections, Endpoint, Transport } from "./Transport.ts"
 import { typeId } from "./core/typeId.ts"
 
+/** An in-process transport. Pass the same instance to all nodes. A node's address is its name. */
 export class LocalNetwork implements Transport {
   /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
   static readonly is = typeId(this, "LocalNetwork")

@@ -16,9 +16,9 @@
  * holder six times in a row, it releases that holder's locks. For a holder with a longer lease, it waits proportionally
  * longer.
  *
- * So the clocks of the machines are never compared. And because a process counts its own looks instead of the time, it
- * does not think that others are gone after it was paused itself. A holder counts its lease from the moment before it
- * asked for the renewal, so it stops relying on its locks before others release them.
+ * So the clocks of the machines are never compared. And because a process counts its own checks instead of elapsed
+ * time, it does not think that others are gone after it was paused itself. A holder counts its lease from the moment
+ * before it asked for the renewal, so it stops relying on its locks before others release them.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -38,6 +38,7 @@ const Lock = Schema.Struct({ holder: Schema.String, token: Schema.Number })
 
 /** The state of `table`. */
 export interface Table {
+  /** The locks that are held, by name. */
   readonly locks: PersistentMap<string, typeof Lock.Type>
   /** Each holder with the number of its last renewal. */
   readonly holders: PersistentMap<string, number>
@@ -111,15 +112,17 @@ export const table = define({
 })
 
 /**
- * The locks of one process. Its fibers are one holder.
+ * The locks of one process. All its fibers count as one holder.
  *
  * - Errors: `RaftError`, as for any command of a replicated object.
  */
 export interface Locks {
   /**
-   * Acquires a lock, or returns nothing if another process has it. Returns a fencing token: each later holder gets a
-   * higher one. A process that has the lock already gets the same token again.
+   * Acquires a lock, or returns `None` if another process holds it. Returns a fencing token: each later holder gets a
+   * higher one. A process that already holds the lock gets the same token again.
    *
+   * - Errors: `RaftError` with the reason `Refused` (no effect), `OutcomeUnknown` (it may have taken effect) or
+   *   `Stopped`.
    * - Conflicts: another process that has the lock. It does not wait for that one.
    * - Cost: 1 command, and renewals of the lease while the process has a lock.
    */
@@ -127,12 +130,14 @@ export interface Locks {
   /**
    * Releases a lock. Returns `false` if this process did not have it.
    *
+   * - Errors: `RaftError` with the reason `Refused` (no effect), `OutcomeUnknown` (it may have taken effect) or
+   *   `Stopped`.
    * - Conflicts: none.
    * - Cost: 1 command.
    */
   readonly release: (lock: string) => Effect.Effect<boolean, RaftError>
   /**
-   * True if this process has the lock, and no other can have got it yet.
+   * True if this process holds the lock, and no other can have acquired it yet.
    *
    * - Conflicts: none.
    * - Cost: 1 local read.
@@ -141,7 +146,7 @@ export interface Locks {
 }
 
 export interface MakeOptions {
-  /** The locks of a process are released when it has been gone for this time. Default 10 seconds. */
+  /** The locks of a process are released when it has been gone for this long. Default 10 seconds. */
   readonly lease?: Duration.Input
 }
 
@@ -214,7 +219,7 @@ const makeClock = Clock.clockWith((clock) =>
 )
 
 /**
- * Makes a holder of locks, and releases its locks at the end of the scope.
+ * Creates a lock holder, and releases its locks at the end of the scope.
  *
  * - Conflicts: none.
  * - Cost: a fiber that renews the lease, and releases the locks of holders that are gone.

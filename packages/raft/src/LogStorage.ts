@@ -55,14 +55,15 @@ export type {
 } from "./core/Types.ts"
 export * from "./storage/reasons.ts"
 
+/** The storage call that a `LogStorageError` came from. */
 export type Operation = LogStorageError["operation"]
 
 /** True if the handle can no longer be used and the node must stop. Other errors changed nothing. */
 export const isFinal = (error: LogStorageError): boolean => isFinalReason(error.reason)
 
 /**
- * Receives the result of a call. Called once, in the order of the calls, possibly before the call returns. Calls after the
- * end (`Ended`, `Closed`) are answered at once, possibly before earlier ones that are still in progress.
+ * Receives the result of a call. Called once, in the order of the calls, possibly before the call returns. Calls after
+ * the end (`Ended`, `Closed`) complete immediately, possibly before earlier ones that are still in progress.
  */
 export type Done<A> = (result: Result.Result<A, LogStorageError>) => void
 
@@ -76,6 +77,7 @@ export interface StorageLimits {
   readonly maxChunkBytes: number
 }
 
+/** 16 MiB per entry and per snapshot chunk. */
 export const defaultStorageLimits: StorageLimits = {
   maxEntryBytes: 16 * 1024 * 1024,
   maxChunkBytes: 16 * 1024 * 1024
@@ -93,11 +95,13 @@ export interface EntriesRead {
 export interface ChunkRequest {
   /** Index of the snapshot. A newer snapshot may have replaced it. */
   readonly index: Index
+  /** Position in the snapshot, in bytes. */
   readonly offset: number
   /** Maximum number of bytes. Fewer are returned only at the end. */
   readonly length: number
 }
 
+/** The open log of one node. An implementation must pass `@weft/raft/testing/LogStorageSuite`. */
 export interface LogStorage {
   /** Path or name of the log, for error messages. */
   readonly name: string

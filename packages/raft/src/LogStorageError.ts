@@ -1,4 +1,4 @@
-/** The error of a node's log, as when its file is in use, is damaged, or lies on a full disk. */
+/** The error of a node's log, as when its file is in use, is corrupted, or is on a full disk. */
 import * as Schema from "effect/Schema"
 import { typeId } from "./core/typeId.ts"
 import { LogStorageReason } from "./storage/reasons.ts"

@@ -2,7 +2,7 @@
  * Keeps the log of a Raft node in memory. For tests, simulations, and clusters that rely on replication alone for
  * durability.
  *
- * A `MemoryDisk` holds the data, also after its node has crashed. Tests can make it hang, fill it and corrupt it. It
+ * A `MemoryDisk` holds the data, even after its node has crashed. Tests can make it hang, fill it and corrupt it. It
  * stores entries as objects, so a corrupted entry is only marked as such. Of the writes that are in progress at a
  * crash, the oldest may survive, and the others are lost. No write survives in part, as every log storage must ensure.
  */
@@ -31,6 +31,7 @@ export interface MemoryDiskOptions {
    * Capacity in bytes of entries and chunks. Beyond it, writes fail with `IoFailed`, kind `full`. Default: unlimited.
    */
   readonly maxBytes?: number
+  /** Maximum sizes of an entry and of a snapshot chunk. Default: 16 MiB each. */
   readonly limits?: Partial<LogStorage.StorageLimits>
 }
 
@@ -87,10 +88,12 @@ export class MemoryDisk {
     this.nextFailure = new LogStorage.IoFailed({ kind, detail })
   }
 
+  /** Changes the capacity (`maxBytes`), to simulate a disk that fills up or is freed. */
   setMaxBytes(maxBytes: number): void {
     this.maxBytes = maxBytes
   }
 
+  /** With `true`, writes wait for `sync`. With `false`, pending and later writes complete immediately. */
   setManual(manual: boolean): void {
     this.manual = manual
     if (!manual) this.sync()
@@ -119,10 +122,12 @@ export class MemoryDisk {
     this.currentImage.tail = undefined
   }
 
+  /** Marks the stored snapshot as corrupted, if there is one. */
   corruptSnapshot(): void {
     this.currentImage.snapshotCorrupted = this.currentImage.snapshot !== undefined
   }
 
+  /** Marks the term and vote as corrupted, so opening fails with `HardStateCorrupted`. */
   corruptHardState(): void {
     this.currentImage.hardStateCorrupted = true
   }
@@ -132,6 +137,7 @@ export class MemoryDisk {
     return { ...this.currentImage, entries: this.currentImage.entries.slice() }
   }
 
+  /** Simulates a crash, then replaces the contents with a copy from `image`. */
   restoreImage(image: ReturnType<MemoryDisk["image"]>): void {
     const copy = image as Images.Image
     this.crash()

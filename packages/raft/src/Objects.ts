@@ -45,7 +45,7 @@ const directionOf = <A>(item: Codec<A>, order: Order.Order<A>): string | undefin
   return low !== undefined && high !== undefined && order(low, high) > 0 ? "descending" : undefined
 }
 
-/** A number. Each command returns the new one. */
+/** A number. Each command returns the new value. */
 export const counter = define({
   state: Schema.Number,
   initial: 0,
@@ -78,7 +78,7 @@ const defineMap: <K, V, const C extends Commands>(
   options: Options<PersistentMap<K, V>, C>
 ) => Definition<ReadonlyMap<K, V>, C> = define
 
-/** A map, in the order in which its keys were added. */
+/** A map, in key insertion order. */
 export const dict = <K, V>(key: Codec<K>, value: Codec<V>) => {
   const entry = Schema.Struct({ key, value })
   const entries = Schema.Array(Schema.Tuple([key, value]))
@@ -90,7 +90,7 @@ export const dict = <K, V>(key: Codec<K>, value: Codec<V>) => {
       /** Replaces the whole map. */
       reset: { payload: entries },
       set: { payload: entry },
-      /** Returns the present value, or stores this one and returns it. */
+      /** Returns the current value, or stores this one and returns it. */
       setdefault: { payload: entry, success: value },
       update: { payload: entries },
       /** Removes a key and returns its value. */
@@ -115,7 +115,7 @@ export const dict = <K, V>(key: Codec<K>, value: Codec<V>) => {
   })
 }
 
-/** Different elements, in the order in which they were added. Its state is a map whose keys are the elements. */
+/** A set of distinct elements, in insertion order. Its state is a map whose keys are the elements. */
 export const set = <A>(item: Codec<A>) => {
   const items = Schema.Array(item)
   const from = (items: ReadonlyArray<A>) => PersistentMap.from(items.map((item) => [item, true] as const))
@@ -209,7 +209,7 @@ export const list = <A>(item: Codec<A>, order: Order.Order<A> = ascending) => {
   })
 }
 
-/** First in, first out. */
+/** A FIFO queue of at most `maxSize` elements. Default: unbounded. */
 export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxSize?: number } = {}) =>
   defineMap({
     state: mapOf(Schema.Number, item),
@@ -238,7 +238,7 @@ export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxS
   })
 
 /**
- * Returns the smallest element first, and of equal ones the oldest. `order`: by default, that of numbers and strings.
+ * Returns the smallest element first, or the oldest among equals. `order`: by default, that of numbers and strings.
  *
  * Cost: each command copies the references to all elements.
  */

@@ -48,7 +48,7 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", {
   }
 }
 
-/** The payload of a command does not fit its Schema. Nothing was sent. */
+/** The payload of a command does not match its Schema. Nothing was sent. */
 export class InvalidPayload extends Schema.TaggedError<InvalidPayload>()("InvalidPayload", {
   command: Schema.String,
   detail: Schema.String
@@ -82,7 +82,7 @@ export class NotApplied extends Schema.TaggedError<NotApplied>()("NotApplied", {
   }
 }
 
-/** No node answered at that address. The transport tries again. */
+/** No node responded at that address. The transport retries. */
 export class Unreachable extends Schema.TaggedError<Unreachable>()("Unreachable", {
   address: Schema.String,
   detail: Schema.String
@@ -108,6 +108,7 @@ const RaftErrorReason = Schema.Union([
   Unreachable,
   Stopped
 ])
+/** The `reason` of a `RaftError`. Its `_tag` tells whether the request may have taken effect. */
 export type RaftErrorReason = typeof RaftErrorReason.Type
 
 /** Every failure of a node. Handle the cases by `reason` (`Effect.catchReason`). */

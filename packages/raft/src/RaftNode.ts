@@ -1,6 +1,6 @@
 /**
  * Runs one node of a Raft cluster, which applies the same commands in the same order on all nodes. You give it a state
- * machine, a place for its log, and a way to reach the other nodes.
+ * machine, storage for its log, and a way to reach the other nodes.
  *
  * ```ts
  * const network = new LocalNetwork()
@@ -14,8 +14,8 @@
  * const answer = yield* node.propose(command)
  * ```
  *
- * The node runs until its scope ends. If it leads then, it first transfers leadership, so that the cluster need not wait
- * for an election timeout.
+ * The node runs until its scope ends. If it is the leader at that point, it first transfers leadership, so that the
+ * cluster need not wait for an election timeout.
  */
 import { randomInt } from "node:crypto"
 import * as Context from "effect/Context"
@@ -69,23 +69,24 @@ export interface Options extends Pick<
    * clusters with the same name don't mix.
    */
   readonly cluster?: string
+  /** The state machine to which this node applies committed commands. It must be deterministic. */
   readonly machine: StateMachine
   /** Where the node keeps its log: `SqliteLogStorage.layer` or `MemoryLogStorage.layer`. */
   readonly storage: Layer.Layer<LogStorageFactory>
   /** How the nodes reach each other: `TcpTransport`, or a `LocalNetwork` for nodes of one process. */
   readonly transport: Transport
   /**
-   * Starts a new cluster: the names of its first voters with their addresses, the same on all of them. The cluster
-   * begins when all of these nodes have met: see `founding`.
+   * Starts a new cluster: the names of its initial voters with their addresses, the same on all of them. The cluster
+   * starts when all of these nodes have met: see `founding`.
    *
    * A node that has a log takes the members from that log. It uses these addresses only to find members that have
-   * moved. If a node with an empty log finds a running cluster at these addresses, it starts no new one, but copies
-   * that cluster's log.
+   * moved. If a node with an empty log finds a running cluster at these addresses, it doesn't start a new one, but
+   * copies that cluster's log.
    */
   readonly members?: Readonly<Record<NodeId, string>>
   /**
    * Joins a running cluster: addresses of some of its nodes; one is enough. The node first copies the log, then becomes
-   * a voter. A node that is a member already uses these addresses to find members that have moved, and announces its
+   * a voter. A node that is already a member uses these addresses to find members that have moved, and announces its
    * own address. A host name stands for all its IP addresses, and is resolved again for each attempt.
    */
   readonly join?: ReadonlyArray<string>
@@ -117,14 +118,14 @@ export interface Options extends Pick<
    */
   readonly stepped?: boolean
   /**
-   * How long an orderly stop may take to save a snapshot. A node saves one at its stop if it has replicated objects, or
-   * a state machine with `wantsSnapshot`. If it is too short, the next start applies the log again, as after a crash.
-   * If it is too long, a slow disk delays the stop. Default: 10 seconds.
+   * How long a graceful shutdown may take to save a snapshot. A node saves one at shutdown if it has replicated
+   * objects, or a state machine with `wantsSnapshot`. If it is too short, the next start applies the log again, as
+   * after a crash. If it is too long, a slow disk delays shutdown. Default: 10 seconds.
    */
   readonly stopSnapshotTimeout?: Duration.Input | undefined
   /**
-   * Is told the leader's time of day. That comes with the leader's answers to reads, so a follower that makes no reads
-   * asks the leader every 5 seconds.
+   * Receives the leader's wall-clock time. It arrives with the leader's responses to reads, so a follower that makes no
+   * reads asks the leader every 5 seconds.
    */
   readonly leaderClock?: ClockObserver
 }
@@ -143,30 +144,48 @@ export interface RaftNode {
   /**
    * Replicates a command, applies it, and returns the response of the state machine. The log keeps the bytes
    * themselves, so never change them afterwards.
+   *
+   * - Errors: `RaftError` with the reason `CommandFailed` (the state machine threw), `Refused` (no effect),
+   *   `OutcomeUnknown` (it may have taken effect) or `Stopped`.
    */
   readonly propose: (command: Uint8Array, session?: InSession) => Effect.Effect<Uint8Array, RaftError>
   /**
    * Returns as soon as the leader has the command in its log. The command is lost if the leader fails before a majority
    * has it. Its response is not reported.
+   *
+   * - Errors: `RaftError` with the reason `Refused` (no effect), `OutcomeUnknown` (it may have taken effect) or
+   *   `Stopped`.
    */
   readonly append: (command: Uint8Array, session?: InSession) => Effect.Effect<void, RaftError>
   /**
-   * Waits until every voter has applied all that was acknowledged before the call, so that you can read it from the state
-   * machine of each. Fails with `NotApplied` if a voter does not run. Opens a connection to each voter.
+   * Waits until every voter has applied everything that was acknowledged before the call, so that you can read it from
+   * the state machine of each. Opens a connection to each voter.
+   *
+   * - Errors: `RaftError` with the reason `NotApplied` if a voter does not confirm within `leaderWaitTimeout`. Also
+   *   `Refused` or `Stopped`, as for `read`.
    */
   readonly awaitAll: Effect.Effect<void, RaftError>
-  /** Opens a client session and returns its number, for `propose`. */
+  /**
+   * Opens a client session and returns its number, for `propose`.
+   *
+   * - Errors: `RaftError` with the reason `Refused` (no effect), `OutcomeUnknown` (it may have taken effect) or
+   *   `Stopped`.
+   */
   readonly openSession: Effect.Effect<number, RaftError>
   /**
    * Waits until this node's state contains everything that was acknowledged before the call. Then read the state
-   * machine at once. `lease` saves a round trip at the leader, if `leaseDriftBound` is set. Default `readIndex`.
+   * machine immediately. `lease` saves a round trip at the leader, if `leaseDriftBound` is set. Default `readIndex`.
+   *
+   * - Errors: `RaftError` with the reason `Refused` if no leader confirms the read within `leaderWaitTimeout`, or
+   *   `Stopped`.
    */
   readonly read: (mode?: "readIndex" | "lease") => Effect.Effect<void, RaftError>
   /** Returns the state of this node, as it sees itself. */
   readonly status: Effect.Effect<NodeStatus>
   /**
-   * With the option `stepped`: handles the messages, timers and requests that wait, and applies commands. Synchronous, and
-   * begins nothing new after 5 ms. Requests need several steps, so don't wait for them in the loop. Otherwise does nothing.
+   * With the option `stepped`: handles pending messages, timers and requests, and applies commands. Synchronous, and
+   * starts no new work after 5 ms. Requests need several steps, so don't wait for them in the loop. Otherwise does
+   * nothing.
    */
   readonly step: Effect.Effect<void>
   /**
@@ -174,16 +193,27 @@ export interface RaftNode {
    * behind, it misses the oldest.
    */
   readonly events: Stream.Stream<NodeEvent>
-  /** Transfers leadership to that node, or to the most up-to-date voter. Returns the new leader. */
+  /**
+   * Transfers leadership to that node, or to the most up-to-date voter. Returns the new leader.
+   *
+   * - Errors: `RaftError`, for example `Refused` with `BadTarget` if the target is not a voter.
+   */
   readonly transfer: (to?: NodeId) => Effect.Effect<NodeId | undefined, RaftError>
-  /** Removes a node from the cluster. It does not join again. Stop its process, and never use its name again. */
+  /**
+   * Removes a node from the cluster. It does not join again. Stop its process, and never use its name again.
+   *
+   * - Errors: `RaftError`, for example `Refused` with `ChangeInProgress` or `NoQuorum`.
+   */
   readonly remove: (id: NodeId) => Effect.Effect<void, RaftError>
   /**
-   * From now on, all nodes apply commands with this version of their code. Refused until every member supports it. A node
-   * that does not support it could not apply them, so it stops.
+   * From now on, all nodes apply commands with this version of their code. Refused until every member supports it. A
+   * node that does not support it could not apply them, so it stops.
+   *
+   * - Errors: `RaftError`, for example `Refused` with `VersionUnsupported` if a member lacks the version or the cluster
+   *   has a higher one.
    */
   readonly switchVersion: (version: number) => Effect.Effect<void, RaftError>
-  /** Makes a snapshot and shortens the log now. Otherwise this happens after `snapshotEntries` or `snapshotBytes`. */
+  /** Takes a snapshot and compacts the log now. Otherwise this happens after `snapshotEntries` or `snapshotBytes`. */
   readonly compact: Effect.Effect<void>
   /**
    * Reads the log and the snapshot from the disk, and replaces what is corrupted. Returns how many corrupted entries it
@@ -192,7 +222,10 @@ export interface RaftNode {
   readonly scrub: Effect.Effect<number, LogStorageError>
   /** Stops the node and closes its log before the scope ends. A leader first transfers leadership. */
   readonly stop: Effect.Effect<void>
-  /** Waits until the node has stopped. Fails if it had to stop by itself, for example because its disk has failed. */
+  /**
+   * Waits until the node has stopped. Fails with `Stopped` if it had to stop itself, for example because its disk has
+   * failed.
+   */
   readonly stopped: Effect.Effect<void, RaftError>
 }
 
@@ -276,7 +309,7 @@ interface Running {
   driver?: Driver
   finder?: PeerFinder
   requests?: NodeRequests
-  /** Set by an orderly stop: the last work on the log. */
+  /** Set by a graceful shutdown: the last work on the log. */
   beforeClose?: Effect.Effect<void>
 }
 
@@ -467,10 +500,10 @@ const open = Effect.fnUntraced(function* (
 })
 
 /**
- * Starts a node, which stops at the end of the scope. Fails if the options are wrong, its log cannot be opened, or the log
- * belongs to another cluster than the nodes that the options name. It waits up to 2 s for named nodes that don't
- * answer. On TCP, a node with an empty log that is the only one in `members` also waits `founderWaitTimeout`, in case it
- * has lost its disk and the other nodes of its cluster call.
+ * Starts a node, which stops at the end of the scope. Fails with `LogStorageError` if its log cannot be opened, and
+ * with `RaftError` if the options are invalid or the log belongs to a different cluster than the nodes that the options
+ * name. It waits up to 2 s for named nodes that don't respond. On TCP, a node with an empty log that is the only one in
+ * `members` also waits `founderWaitTimeout`, in case it has lost its disk and the other nodes of its cluster call.
  */
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>
   Effect.gen(function* () {

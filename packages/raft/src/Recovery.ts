@@ -1,6 +1,6 @@
 /**
- * Makes a new cluster of the log of one Raft node, after a majority of the logs is lost. Commands that only the lost nodes
- * had are gone then, although they may have been acknowledged.
+ * Creates a new cluster from the log of one Raft node, after a majority of the logs is lost. Commands that only the
+ * lost nodes had are lost, even though they may have been acknowledged.
  *
  * The node becomes the only member, and the cluster gets a new identity. So a node with a log from before the recovery
  * stops when it meets the new cluster, and changes nothing. The former members join again if they start with empty logs.
@@ -35,19 +35,22 @@ export interface Options extends RaftNode.Options {
    * called when `machine` has applied the log.
    */
   readonly lastCommand?: () => Uint8Array
-  /** Makes all checks and returns the report, but changes nothing. Default false. */
+  /** Runs all checks and returns the report, but changes nothing. Default false. */
   readonly dryRun?: boolean | undefined
   /** Accepts a log that is corrupted or was still being copied, and keeps it up to the first gap. Default false. */
   readonly allowIncomplete?: boolean | undefined
 }
 
+/** What a recovery kept and lost. With `dryRun`, what it would keep and lose. */
 export interface Report {
+  /** The recovered node, which becomes the only member. */
   readonly id: NodeId
   /**
    * The last entry that was kept. If several nodes have survived, recover from the one with the highest `lastTerm`, and
    * among these from the one with the highest `lastIndex`.
    */
   readonly lastTerm: number
+  /** Index of the last entry that was kept. See `lastTerm`. */
   readonly lastIndex: number
   /** The other members before the recovery. */
   readonly lost: ReadonlyArray<NodeId>
@@ -137,8 +140,9 @@ const replaceLog = Effect.fnUntraced(function* (
 
 /**
  * Recovers the cluster from the log of this node, which must not be running. Start it as before afterwards. Fails with
- * `RaftError`, and changes nothing, if the log is empty or incomplete, or if the nodes that answer are a majority or have
- * been recovered already. After a crash or an interruption, run it again. Needs memory for the state and its snapshot.
+ * `RaftError`, and changes nothing, if the log is empty or incomplete, or if the nodes that respond are a majority or
+ * have already been recovered. After a crash or an interruption, run it again. Needs memory for the state and its
+ * snapshot.
  */
 export const recover: (options: Options) => Effect.Effect<Report, RaftError | LogStorageError> = Effect.fnUntraced(
   function* (options: Options) {

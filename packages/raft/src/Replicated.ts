@@ -1,6 +1,6 @@
 /**
- * Shares your own objects between the nodes of a Raft cluster. You describe their state and commands by Schema, and every
- * node applies the same commands in the same order.
+ * Shares your own objects between the nodes of a Raft cluster. You describe their state and commands with Schemas, and
+ * every node applies the same commands in the same order.
  *
  * ```ts
  * const Counter = Replicated.define({
@@ -95,7 +95,7 @@ export const since = <State, C extends Commands>(
  */
 export interface Read<out State> {
   /**
-   * Returns the state on this node, which may lack the last commands. It works without a leader.
+   * Returns the state on this node, which may lack the latest commands. It works without a leader.
    *
    * - Cost: no round trip.
    */
@@ -129,8 +129,8 @@ export type Handle<D> =
       } & {
         readonly read: Read<State>
         /**
-         * The state on this node, and then the newest one whenever a command has changed it, whichever node has sent that.
-         * It skips the states that were replaced while the reader was busy. Ends when the node stops.
+         * The state on this node, and then the newest one whenever a command has changed it, whichever node sent it. It
+         * skips the states that were replaced while the reader was busy. Ends when the node stops.
          *
          * - Errors: `RaftError` with the reason `Stopped`, if the node had to stop by itself.
          * - Conflicts: none.
@@ -148,24 +148,26 @@ export type BestEffort<D> =
       }
     : never
 
+/** A running node and handles to its objects, as returned by `make`. */
 export interface Replicated<Objects extends Definitions> {
+  /** The underlying Raft node, for status, events and membership changes. */
   readonly node: RaftNode.RaftNode
   /** A command returns when a majority has it on the disk and this node has applied it. */
   readonly objects: { readonly [Name in keyof Objects]: Handle<Objects[Name]> }
   /**
-   * The same objects, but a command returns only when every voter has applied it. Then `read("local")` of each shows it.
-   * If a voter does not run, commands take effect, but fail with `NotApplied` after `leaderWaitTimeout`.
+   * The same objects, but a command returns only when every voter has applied it. Then `read("local")` of each shows
+   * it. If a voter is not running, commands take effect, but fail with `NotApplied` after `leaderWaitTimeout`.
    */
   readonly all: { readonly [Name in keyof Objects]: Handle<Objects[Name]> }
   /**
-   * The same objects, but a command returns as soon as the leader has it in its log. If the leader fails then, the command
-   * may be lost. Use it for what you can do without, such as statistics.
+   * The same objects, but a command returns as soon as the leader has it in its log. If the leader fails then, the
+   * command may be lost. Use it for data that you can afford to lose, such as statistics.
    */
   readonly bestEffort: { readonly [Name in keyof Objects]: BestEffort<Objects[Name]> }
   /**
    * **Deletes the data of an object** on all nodes: it returns to its initial state. The next release of your
-   * application may then leave the object out, provided that the object has got no further command. Each node makes a
-   * snapshot.
+   * application may then leave the object out, provided that the object has received no further commands. Each node
+   * takes a snapshot.
    *
    * - Errors: `RaftError`. After `OutcomeUnknown`, the object may have been dropped.
    * - Conflicts: none.
@@ -179,8 +181,8 @@ export interface Replicated<Objects extends Definitions> {
  * does not run the old commands again.
  *
  * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start,
- *   for example because its objects do not fit those in its log, or because the log gives another state than before a
- *   crash (`acceptRecomputedState`).
+ *   for example because its objects are incompatible with those in its log, or because the log produces a different
+ *   state than before a crash (`acceptRecomputedState`).
  * - Conflicts: none.
  * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory. If the objects have
  *   changed since the node's last start, it waits up to 2 s until the cluster has recorded the new ones. The stop takes
@@ -228,12 +230,12 @@ export const make = <const Objects extends Definitions>(
   }))
 
 /**
- * Makes a new cluster of the log of one stopped node, as `Recovery.recover` does. Use it after a majority of the logs is
- * lost or wrong. Takes the options with which the node starts, also if it runs in a thread. Afterwards, start that node
- * as before, and the others with empty logs. **Commands that only the other nodes had are gone.**
+ * Creates a new cluster from the log of one stopped node, as `Recovery.recover` does. Use it after a majority of the
+ * logs is lost or wrong. Takes the options with which the node starts, even if it runs in a thread. Afterwards, start
+ * that node as before, and the others with empty logs. **Commands that only the other nodes had are gone.**
  *
- * - Errors: `LogStorageError`. `RaftError` if the log is empty or incomplete, or if a majority still runs. Nothing has
- *   changed then.
+ * - Errors: `LogStorageError`. `RaftError` if the log is empty or incomplete, or if a majority is still running. In
+ *   each case, nothing changes.
  * - Conflicts: none.
  * - Cost: applies the log with the functions of `objects`, so use the release that the node had. Writes a snapshot.
  */

@@ -1,6 +1,6 @@
 /**
- * Runs the node of replicated objects in a worker thread. It then answers its cluster while your program blocks its own
- * thread. The program calls `make` or `layer`, and the module of the thread calls `serve`, with the same objects.
+ * Runs the node of replicated objects in a worker thread. It then responds to its cluster while your program blocks its
+ * own thread. The program calls `make` or `layer`, and the module of the thread calls `serve`, with the same objects.
  *
  * Cost: two messages between the threads for each call. A `read` also copies the state, if it has changed since the last.
  */
@@ -31,19 +31,20 @@ export interface Options<Objects extends Definitions> {
   readonly module: URL
   /** The same objects as in that module. */
   readonly objects: Objects
-  /** Arguments for the module, such as the name of the node. It finds them in `process.argv`, from index 2 on. */
+  /** Arguments for the module, such as the name of the node. It finds them in `process.argv`, starting at index 2. */
   readonly argv?: ReadonlyArray<string> | undefined
 }
 
 /**
- * The objects of a node in another thread. If the thread ends, commands that wait fail with `OutcomeUnknown`, and later
- * ones with `Stopped`. A local read then returns the state that was read last. `changes` reads the state whenever it has
- * changed, so it skips those that were replaced meanwhile.
+ * The objects of a node in another thread. If the thread ends, pending commands fail with `OutcomeUnknown`, and later
+ * ones with `Stopped`. A local read then returns the state that was read last. `changes` reads the state whenever it
+ * has changed, so it skips those that were replaced meanwhile.
  */
 export interface ReplicatedThread<Objects extends Definitions>
   extends Omit<Replicated<Objects>, "node">, Pick<RaftNode, "switchVersion" | "transfer"> {
+  /** Fetches `RaftNode.status` from the thread. */
   readonly status: Effect.Effect<NodeStatus, RaftError>
-  /** Makes a snapshot and shortens the log now, as `RaftNode.compact` does. */
+  /** Takes a snapshot and compacts the log now, as `RaftNode.compact` does. */
   readonly compact: Effect.Effect<void, RaftError>
   /** Waits until the thread has ended. Fails if the scope did not end it. */
   readonly stopped: Effect.Effect<void, RaftError>
@@ -137,8 +138,8 @@ class Thread {
 }
 
 /**
- * Starts a thread, and waits until its node has started. At the end of the scope, the node stops as any other, and the
- * thread ends. Fails with `Stopped` if the node can't start, or if the thread has other objects.
+ * Starts a thread, and waits until its node has started. At the end of the scope, the node stops like any other, and
+ * the thread ends. Fails with `Stopped` if the node can't start, or if the thread has different objects.
  */
 export const make = Effect.fnUntraced(function* <const Objects extends Definitions>(
   options: Options<Objects>
@@ -249,7 +250,7 @@ const answerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<R
 
 /**
  * Runs the node in the thread that `make` has started, until that stops it. Then ends the thread. Takes the options of
- * `Replicated.make`, or an effect that makes them, for example to open a `TcpTransport`.
+ * `Replicated.make`, or an effect that returns them, for example to open a `TcpTransport`.
  */
 export const serve = async <E>(
   options:

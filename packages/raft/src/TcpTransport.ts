@@ -43,7 +43,7 @@ export interface Options extends Secrets {
    * machine, a password or certificates are required.
    */
   readonly listen: string
-  /** The address under which the other nodes reach this one, if it is different. */
+  /** The address at which the other nodes reach this one, if it is different. */
   readonly advertise?: string
   /**
    * Replaces the password or the certificates while the node runs. Connections end if their password or authority is
@@ -55,7 +55,7 @@ export interface Options extends Secrets {
    * that know it are found. `{}` takes the defaults. Off if left out.
    */
   readonly multicast?: Multicast | undefined
-  /** Accepts everybody who can reach the port. Whoever can connect can change all data. Default false. */
+  /** Accepts anyone who can reach the port. Whoever can connect can change all data. Default false. */
   readonly allowUnauthenticated?: boolean
   /** Longest message in bytes. Must exceed `maxCommandBytes`, `maxAppendBytes`, `snapshotChunkBytes` and twice
    * `maxEntryBytes`. Default 65 MiB. */
@@ -63,12 +63,14 @@ export interface Options extends Secrets {
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */
   readonly maxQueueBytes?: number
   /**
-   * Most connections that other nodes may open to this one. The same number again may be in their handshake, each for
-   * at most 5 seconds. If one more arrives, the oldest of those in the handshake is closed. Default 1,024.
+   * Maximum number of connections that other nodes may open to this one. The same number again may be in their
+   * handshake, each for at most 5 seconds. If one more arrives, the oldest of those in the handshake is closed. Default
+   * 1,024.
    */
   readonly maxConnections?: number
 }
 
+/** A listening transport for one node, as returned by `make`. */
 export interface TcpTransport extends Transport {
   /** The address of this node, with the real port. Use it in `members`. */
   readonly address: string
@@ -171,8 +173,8 @@ const listen = (server: Server, { host, port }: HostPort): Effect.Effect<string,
 }
 
 /**
- * Begins to accept connections, until the scope ends. For one node. Fails if the address cannot be used. To wait until
- * another process has left the port, add `Effect.retry`.
+ * Accepts connections for one node until the scope ends. Fails with `CannotListen` if the address cannot be used. To
+ * wait until another process has released the port, add `Effect.retry`.
  */
 export const make = Effect.fnUntraced(function* (
   options: Options

@@ -2,7 +2,7 @@
  * A store on a Ceph cluster, for many processes on many machines.
  *
  * A commit is one atomic write to one object. Commits that arrive meanwhile share the next write. A read asks the
- * cluster for new commits, and answers from memory if it can.
+ * cluster for new commits, and is served from memory if it can.
  *
  * Needs the package `koffi` (`npm install koffi`) and the library `librados2`, version 15 or later.
  * docs/internals/CEPH.md has the settings.
@@ -31,7 +31,8 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
 /**
  * Opens the store as a `Backend`, until the scope closes.
  *
- * - Errors: as `layer`.
+ * - Errors: `Denied` if the cluster refuses the user. `Unavailable` if it can't be reached or used. The message says
+ *   what to do.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Backend["Service"], StoreError, Scope.Scope> =>

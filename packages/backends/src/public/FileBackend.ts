@@ -22,10 +22,10 @@ export type { Options }
 const load = Effect.promise(() => import("../FileBackend.ts"))
 
 /**
- * Opens the store, and creates the file if there is none.
+ * Opens the store, and creates the file if it does not exist.
  *
- * - Errors: `InvalidInput` for a path that it cannot use, such as a mount point, and for a file that has lost its `-wal`.
- *   `Denied` without access to the file. `Corrupt` for a damaged file. `Unavailable` for any other reason.
+ * - Errors: `InvalidInput` for a path that it cannot use, such as a mount point, and for a file that has lost its
+ *   `-wal`. `Denied` without access to the file. `Corrupt` for a corrupted file. `Unavailable` for any other reason.
  * - Cost: keeps the file open, with a cache of `cacheBytes`. A commit waits for one sync, which concurrent commits
  *   share.
  *
@@ -49,7 +49,8 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
 /**
  * Opens the store as a `Backend`, until the scope closes.
  *
- * - Errors: as `layer`.
+ * - Errors: `InvalidInput` for a path that it cannot use, such as a mount point, and for a file that has lost its
+ *   `-wal`. `Denied` without access to the file. `Corrupt` for a corrupted file. `Unavailable` for any other reason.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Backend["Service"], StoreError, Scope.Scope> =>

@@ -20,9 +20,10 @@ export type { Options }
 const load = Effect.promise(() => import("../PostgresBackend.ts"))
 
 /**
- * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within
- * 10 seconds, and with `Denied` if it refuses the user, is a standby, or lacks tables that the store may not create.
+ * Opens the store.
  *
+ * - Errors: `InvalidInput` for an invalid option. `Unavailable` if the server can't be reached within 10 seconds.
+ *   `Denied` if it refuses the user, is a standby, or lacks tables that the store may not create.
  * - Cost: connections that the stores of a process share. Each batch of commits holds the lock of its store while
  *   the server applies it, and then waits for a sync.
  */
@@ -32,7 +33,8 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
 /**
  * Opens the store until the scope closes.
  *
- * - Errors: as `layer`.
+ * - Errors: `InvalidInput` for an invalid option. `Unavailable` if the server can't be reached within 10 seconds.
+ *   `Denied` if it refuses the user, is a standby, or lacks tables that the store may not create.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Backend["Service"], StoreError, Scope.Scope> =>

@@ -7,8 +7,8 @@
  * const store = Store.layer(RaftBackend.layer({ id: "a", path: "a.raft", members }))
  * ```
  *
- * Every node accepts commits and answers reads. Commits and reads of one iteration of the event loop share a round trip from
- * the leader to a majority. docs/internals/RAFT.md has the details.
+ * Every node accepts commits and serves reads. Commits and reads of one iteration of the event loop share a round trip
+ * from the leader to a majority. docs/internals/RAFT.md has the details.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -40,20 +40,21 @@ export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreErr
 /**
  * Starts a node and opens the store on it, until the scope closes.
  *
- * - Errors: as `layer`.
+ * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
+ *   `Unavailable` if the node can't start or finds no majority.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Context.Context<Backend | Replica>, StoreError, Scope.Scope> =>
   Effect.flatMap(load, (store) => store.make(options))
 
 /**
- * Recovers a cluster that has lost the logs of a majority, from the log of one node. Pass the options with which you start
- * that node; it must not be running. Commits that only the lost nodes had are gone. So the store begins a new epoch, in the
- * same atomic step. Afterwards start the node as before. When it runs, start the others with empty logs: they join it.
+ * Recovers a cluster that has lost the logs of a majority, from the log of one node. Pass the options with which you
+ * start that node; it must not be running. Commits that only the lost nodes had are gone. So the store starts a new
+ * epoch, in the same atomic step. Afterwards start the node as before. Once it is running, start the others with empty
+ * logs: they join it.
  *
- * Fails with `InvalidInput` if there is no log at `path`. Fails with `Unavailable` if the log is in use, empty or
- * incomplete, or if the nodes that answer are a majority or have been recovered already. Nothing is changed then.
- *
+ * - Errors: `InvalidInput` if there is no log at `path`. `Unavailable` if the log is in use, empty or incomplete, or if
+ *   the nodes that respond are a majority or have already been recovered. In each case, nothing changes.
  * - Cost: reads the node's log, and asks the other members.
  */
 export const recover = (

@@ -5,7 +5,7 @@
  * the next batch. The settings of the server determine what an acknowledged commit survives.
  * `capabilities.durability` is "disk" only if every reply follows a sync of the append-only file.
  *
- * All stores of a process that have the same address, user and `responseTimeout` share their connections.
+ * All stores of a process that have the same URL, user and `responseTimeout` share their connections.
  *
  * Needs the package `@redis/client` and Redis 7.0 or later. docs/internals/REDIS.md has the settings.
  */
@@ -23,7 +23,7 @@ const load = Effect.promise(() => import("../RedisBackend.ts"))
 /**
  * Opens the store.
  *
- * - Errors: `InvalidInput` for a bad address. `Unavailable` if the server can't be reached. `Denied` if it refuses the
+ * - Errors: `InvalidInput` for an invalid URL. `Unavailable` if the server can't be reached. `Denied` if it refuses the
  *   user, is older than Redis 7.0, or may evict keys, or if its certificate is not accepted.
  * - Cost: connections that the stores of a process share. A batch of commits is 1 round trip.
  */
@@ -33,7 +33,8 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
 /**
  * Opens the store until the scope closes.
  *
- * - Errors: as `layer`.
+ * - Errors: `InvalidInput` for an invalid URL. `Unavailable` if the server can't be reached. `Denied` if it refuses the
+ *   user, is older than Redis 7.0, or may evict keys, or if its certificate is not accepted.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Backend["Service"], StoreError, Scope.Scope> =>

@@ -5,6 +5,7 @@
  */
 import type { Configuration, NodeId } from "./Entry.ts"
 
+/** Timeouts and size limits of a node. Times are in ticks (`tickInterval`). */
 export interface Limits {
   /** Ticks between heartbeats. Default 1. */
   readonly heartbeatTicks: number
@@ -64,13 +65,13 @@ export interface Limits {
   readonly maxApplyBytes: number
 
   /**
-   * Entries applied since the last snapshot after which a new one is made. Default 100,000.
+   * Entries applied since the last snapshot after which a new one is taken. Default 100,000.
    *
    * Snapshots of a large state are expensive. So after this limit or `snapshotBytes` is reached, the node still waits
    * until the log has a quarter of the state's size, or four times `snapshotBytes` if that is less.
    */
   readonly snapshotEntries: number
-  /** Bytes of entries applied since the last snapshot after which a new one is made. Default 64 MiB. */
+  /** Bytes of entries applied since the last snapshot after which a new one is taken. Default 64 MiB. */
   readonly snapshotBytes: number
   /** Entries below the snapshot that are kept for slow followers. Default 20,000. */
   readonly keepEntries: number
@@ -136,6 +137,7 @@ export const defaultLimits: Limits = {
 }
 
 export interface RaftOptions {
+  /** Unique name of this node in its cluster. Never reuse the name of a removed node. */
   readonly id: NodeId
   /**
    * Name of the cluster, the same on all its nodes. The log stores it, and all messages carry it. Messages with another
@@ -160,11 +162,12 @@ export interface RaftOptions {
    */
   readonly bootstrap?: Configuration
   /**
-   * How many of the first members must meet to found a new cluster. `majority` has a risk: if a majority has lost its
-   * disks and reaches no node with data, it founds a new, empty cluster. That can happen as soon as one of these nodes
-   * has the option. It has no effect on a node that has the cluster's data. Default `all`.
+   * How many of the initial members must meet to bootstrap a new cluster. `majority` has a risk: if a majority has lost
+   * its disks and reaches no node with data, it bootstraps a new, empty cluster. That can happen as soon as one of
+   * these nodes has the option. It has no effect on a node that has the cluster's data. Default `all`.
    */
   readonly founding?: "all" | "majority"
+  /** Overrides the default timeouts and size limits. */
   readonly limits?: Partial<Limits>
   /**
    * Enables lease reads. The clock rates of any two nodes must differ by a factor of less than 1 + this bound. If
@@ -173,8 +176,9 @@ export interface RaftOptions {
    */
   readonly leaseDriftBound?: number
   /**
-   * As the leader, tells the others of each commit at once. Otherwise they learn of it with the next message, at the
-   * latest with a heartbeat. Costs a message to each follower and its response, unless an append is due. Default false.
+   * As the leader, tells the others of each commit immediately. Otherwise they learn of it with the next message, at
+   * the latest with a heartbeat. Costs a message to each follower and its response, unless an append is due. Default
+   * false.
    */
   readonly announceCommits?: boolean
   /**

@@ -76,7 +76,7 @@ export interface Configuration {
   readonly lineage?: Lineage
 }
 
-/** What tells a cluster from all others, also from those with the same name and members. See `Identity.ts`. */
+/** What distinguishes a cluster from all others, even from those with the same name and members. See `Identity.ts`. */
 export interface Lineage {
   /** A random integer from 1 to `maxIdentity`. */
   readonly identity: number

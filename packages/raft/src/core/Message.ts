@@ -1,7 +1,7 @@
 /**
  * The messages that Raft nodes send to each other, as plain data. `Codec.ts` encodes them for the network.
  *
- * Every message in an output may be sent at once. The core itself holds back messages that report persistent state
+ * Every message in an output may be sent immediately. The core itself holds back messages that report persistent state
  * until `Persisted` confirms that state (Raft thesis, 10.2.1): `Vote`, `VoteReply`, `PreVoteReply`, `AppendReply`,
  * `HeartbeatReply`, `SnapshotReply`. The others do not depend on the sender's disk. Every message may be lost,
  * duplicated or reordered.
@@ -84,8 +84,8 @@ export interface AppendReply extends Envelope {
 }
 
 /**
- * Tells the commit index at once, because a client waits for it at the receiver, or with `announceCommits`. It has no
- * response. If it is lost, the next append or heartbeat tells the same.
+ * Announces the commit index immediately, because a client waits for it at the receiver, or with `announceCommits`. It
+ * has no response. If it is lost, the next append or heartbeat tells the same.
  */
 export interface Commit extends Envelope {
   readonly _tag: "Commit"
@@ -144,7 +144,7 @@ export interface SnapshotReply extends Envelope {
   readonly sentAt: number
 }
 
-/** Asks the receiver to campaign at once (thesis 3.10). */
+/** Asks the receiver to campaign immediately (thesis 3.10). */
 export interface TimeoutNow extends Envelope {
   readonly _tag: "TimeoutNow"
 }
@@ -218,6 +218,7 @@ export interface EntriesFound extends Envelope {
   readonly commit: Index
 }
 
+/** Any message between two nodes. A transport serializes it with `encodeMessage` and `decodeMessage`. */
 export type Message =
   | PreVote
   | PreVoteReply

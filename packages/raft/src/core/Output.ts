@@ -161,23 +161,37 @@ export interface RaftView {
   readonly id: NodeId
   readonly role: Role
   readonly term: Term
+  /** The candidate that this node voted for in `term`, or the leader that it follows. */
   readonly vote: NodeId | undefined
+  /** The current leader, or `undefined` if this node knows of none. */
   readonly leader: NodeId | undefined
+  /** Highest log index that this node knows to be committed. */
   readonly commit: Index
+  /** Highest log index passed to the state machine. */
   readonly applied: Index
+  /** First index still in the log. Earlier entries have been compacted. */
   readonly firstIndex: Index
+  /** Index of the last log entry, which may not be durable or committed yet. */
   readonly lastIndex: Index
+  /** Term of the entry at `lastIndex`. */
   readonly lastTerm: Term
+  /** Highest log index that is durable on this node. */
   readonly durableIndex: Index
+  /** After losing acknowledged entries, the node does not vote until its log reaches this index. Otherwise 0. */
   readonly recoverTo: Index
+  /** The latest snapshot, if there is one. */
   readonly snapshot: SnapshotMeta | undefined
+  /** Ranges of unreadable log entries that await repair. */
   readonly corrupted: ReadonlyArray<CorruptedRange>
+  /** The membership in force, and the index of its log entry. */
   readonly configuration: ConfigurationAt
   /** The configurations that a truncation or a snapshot may still need, oldest first. The last one is in force. */
   readonly configurations: ReadonlyArray<ConfigurationAt>
   /** Index of the snapshot that is being installed; 0: none. */
   readonly installing: Index
+  /** True while a write has made no progress for `diskHangTicks`. The node then neither leads nor votes. */
   readonly diskHung: boolean
+  /** True if the disk has failed. The node no longer takes part in the cluster. */
   readonly failed: boolean
   /** Leader only: one element per peer. */
   readonly peers: ReadonlyArray<PeerView>
@@ -185,13 +199,19 @@ export interface RaftView {
   readonly logBytes: number
 }
 
+/** The leader's view of replication to one other node. */
 export interface PeerView {
   readonly id: NodeId
+  /** `probe`: finding where the logs match. `replicate`: streaming entries. `snapshot`: sending a snapshot. */
   readonly state: "probe" | "replicate" | "snapshot"
   /** Invariant: match < next. */
   readonly match: Index
+  /** Index of the next entry to send. */
   readonly next: Index
+  /** Appends sent but not yet acknowledged. */
   readonly inflightMessages: number
+  /** Bytes of entries sent but not yet acknowledged. */
   readonly inflightBytes: number
+  /** True if the leader has heard from this peer recently. */
   readonly active: boolean
 }

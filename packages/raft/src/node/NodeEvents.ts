@@ -5,6 +5,7 @@ import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
 import type { RaftEvent } from "../core/Types.ts"
 
+/** An element of `RaftNode.events`, such as a change of role or membership. */
 export type NodeEvent =
   | RaftEvent
   /** Since its start, the node has caught up: its state has everything that had been acknowledged before. */

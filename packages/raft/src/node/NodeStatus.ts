@@ -4,23 +4,25 @@ import type { NodeId, RaftView } from "../core/Types.ts"
 import type { Driver } from "../driver/Driver.ts"
 import type { Connections } from "../Transport.ts"
 
+/** A node's own view of itself and its cluster, as returned by `RaftNode.status`. */
 export interface NodeStatus extends RaftView {
   /**
    * True if this node knows a leader. A leader steps down when it loses its majority, so the cluster can accept
    * commands.
    */
   readonly hasQuorum: boolean
-  /** The random identity that the cluster got at its birth or last recovery. Undefined until this node knows it. */
+  /** The random identity that the cluster got at its creation or last recovery. Undefined until this node knows it. */
   readonly identity: string | undefined
   /**
-   * Nodes of other clusters that were heard from in the last minute, first members that a new cluster waits for, and
-   * replicated objects whose states differ. Each text says what to do.
+   * Nodes of other clusters that were heard from in the last minute, initial members that a new cluster waits for, and
+   * replicated objects whose states differ. Each message says what to do.
    */
   readonly problems: ReadonlyArray<string>
   /** Members that messages of this node can reach at the moment. */
   readonly connected: ReadonlyArray<NodeId>
-  /** Code version of commands that is in force, and the highest one that this node supports. */
+  /** Code version of commands that is in force. */
   readonly codeVersion: number
+  /** Highest code version that this node supports. */
   readonly supports: number
   /** Number of client sessions that are open in the cluster. */
   readonly sessions: number

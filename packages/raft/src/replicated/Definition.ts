@@ -27,6 +27,7 @@ export interface Command {
   readonly since?: number
 }
 
+/** The commands of an object, by name. */
 export type Commands = Readonly<Record<string, Command>>
 
 type TypeOf<S, Default> = S extends Codec ? S["Type"] : Default
@@ -43,9 +44,11 @@ export interface Draft<State, Error = never> {
    * the command before, because clocks differ.
    */
   readonly now: number
-  /** Returns the next random number in [0, 1). Do not make secrets of it, because its seed is in the log. */
+  /** Returns the next random number in [0, 1). Do not use it for secrets, because its seed is in the log. */
   readonly random: () => number
-  /** Number of this command. All later ones have higher numbers, so it makes unique ids and fencing tokens. */
+  /**
+   * Number of this command. All later ones have higher numbers, so you can use it for unique ids and fencing tokens.
+   */
   readonly number: number
   /** The code version in force. A command whose behaviour has changed keeps the old one below that version. */
   readonly version: number
@@ -55,16 +58,17 @@ export interface Draft<State, Error = never> {
 
 /**
  * Encodes a state for snapshots chunk by chunk, so that the node can do other work in between. Use it for states of
- * more than some 100,000 values.
+ * more than about 100,000 values.
  */
 export interface SnapshotCodec<State> {
-  /** Returns chunks of any length, best some 100 KB. */
+  /** Returns chunks of any length, ideally about 100 KB. */
   readonly encode: (state: State) => Iterable<Uint8Array>
   /**
    * Adds the next chunk to a state. The first chunk is added to `empty`, or to the initial state if there is no
    * `empty`.
    */
   readonly decode: (state: State, chunk: Uint8Array) => State
+  /** The state from which a restore starts. Default: the initial state. */
   readonly empty?: State | undefined
   /** Tells whether a state has no elements. If given, Weft checks with it that a restore begins with an empty state. */
   readonly isEmpty?: (state: State) => boolean
@@ -83,11 +87,13 @@ export interface Options<State, C extends Commands> {
    */
   readonly trusted?: boolean | undefined
   /**
-   * The values that the functions in `apply` use besides their arguments, such as a maximum size. A node with other
-   * settings than its cluster does not start.
+   * The values that the functions in `apply` use besides their arguments, such as a maximum size. A node whose settings
+   * differ from its cluster's does not start.
    */
   readonly settings?: Settings | undefined
+  /** The Schemas of each command, by name. The names `read` and `changes` are reserved. */
   readonly commands: C & { readonly read?: never; readonly changes?: never }
+  /** A synchronous, deterministic function for each command. It assigns `draft.state` and returns the result. */
   readonly apply: {
     readonly [Name in keyof C]: (
       draft: Draft<NoInfer<State>, Failure<C[Name]>>,
@@ -96,7 +102,7 @@ export interface Options<State, C extends Commands> {
   }
 }
 
-/** A kind of object. Each node makes its own instance. */
+/** A kind of object. Each node creates its own instance. */
 export interface Definition<out State, out C extends Commands> {
   readonly commands: C
   /** The code version that added the object. Default 0. */
@@ -151,7 +157,7 @@ const encoder = new TextEncoder()
 /** The outcome of a command that did not take place. */
 export const encodeThrown = (text: string): Uint8Array => encodeOutcome(Outcome.thrown, encoder.encode(text))
 
-/** Converts values to bytes and back. Both directions throw if a value does not fit its Schema. */
+/** Converts values to bytes and back. Both directions throw if a value does not match its Schema. */
 export interface ByteCodec<A> {
   readonly encode: (value: A) => Uint8Array
   readonly decode: (bytes: Uint8Array) => A

@@ -60,6 +60,7 @@ export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
     return Option.getOrUndefined(HashMap.get(this.byKey, key))?.value
   }
 
+  /** Returns a map with the key set to the value. An existing key keeps its position. */
   with(key: K, value: V): PersistentMap<K, V> {
     const { first, next, order } = this
     const old = Option.getOrUndefined(HashMap.get(this.byKey, key))
@@ -70,12 +71,14 @@ export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
       : new PersistentMap(byKey, order, first, next)
   }
 
+  /** Returns a map with all entries set, in order, as by `with`. */
   withAll(entries: Iterable<readonly [K, V]>): PersistentMap<K, V> {
     let result: PersistentMap<K, V> = this
     for (const [key, value] of entries) result = result.with(key, value)
     return result
   }
 
+  /** Returns a map without the key, or this map if the key is absent. */
   without(key: K): PersistentMap<K, V> {
     const found = Option.getOrUndefined(HashMap.get(this.byKey, key))
     if (found === undefined) return this

@@ -15,10 +15,10 @@ import { checkReadBack, mayLose } from "./readBack.ts"
 import type { Definitions, Mode } from "./startObjects.ts"
 
 /**
- * How recent a state is that you read.
+ * The consistency level of a read.
  * - `linearizable`: contains every command that had a response before the call. Takes a round trip to the other nodes.
  * - `leased`: the same, but the leader needs no round trip. Set `leaseDriftBound`.
- * - `local`: the state of this node, which may lack the last commands. Always works, even without a leader.
+ * - `local`: the state of this node, which may lack the latest commands. Always works, even without a leader.
  */
 export type Consistency = "linearizable" | "leased" | "local"
 

@@ -22,7 +22,9 @@ export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>
 export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.Options, "machine"> {
   /** The objects of the cluster by name. A release may add to them, change their checks, and leave out unused ones. */
   readonly objects: Objects
-  /** Most commands of this node that wait for a response. Further ones are refused with `Busy`. Default 100,000. */
+  /**
+   * Maximum number of this node's commands awaiting a response. Further ones are refused with `Busy`. Default 100,000.
+   */
   readonly maxOpenCommands?: number
   /**
    * How often the nodes compare their states while these change. A shorter interval costs more CPU, and a longer one

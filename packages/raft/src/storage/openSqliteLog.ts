@@ -20,10 +20,11 @@ import { millisOption } from "../node/durations.ts"
 export interface SqliteLogOptions {
   /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
   readonly path: string
+  /** Maximum sizes of an entry and of a snapshot chunk. Default: 16 MiB each. */
   readonly limits?: Partial<LogStorage.StorageLimits>
   /**
    * How long `layer` waits for the last writes at the end of its scope. If it is too short, the file may still be
-   * locked afterwards. If it is too long, a hung disk delays the stop. Default: 10 seconds.
+   * locked afterwards. If it is too long, a hung disk delays shutdown. Default: 10 seconds.
    */
   readonly closeTimeout?: Duration.Input | undefined
 }

@@ -17,7 +17,9 @@ import { certificatesIn, dropsAuthority } from "../net/pem.ts"
 
 /** Certificates in PEM format. */
 export interface Certificates {
+  /** This node's certificate, as PEM text. */
   readonly certificate: string
+  /** The private key for `certificate`, as PEM text. */
   readonly key: Redacted.Redacted<string>
   /** Certificates of the authorities that have signed those of the other nodes. */
   readonly authority: string
@@ -25,7 +27,7 @@ export interface Certificates {
   readonly serverName?: string
   /**
    * Whether nodes that connect need a certificate, too (mutual TLS). Default true. Without it, connections are
-   * encrypted but everybody can connect.
+   * encrypted but anyone can connect.
    */
   readonly mutual?: boolean
 }

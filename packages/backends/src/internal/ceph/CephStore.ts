@@ -28,7 +28,7 @@ export interface Settings {
   readonly monitors: string
   /** A replicated pool. It must exist. */
   readonly pool: string
-  /** Stores of other names in the same pool do not see each other. "default" by default. */
+  /** Stores with different names in the same pool are independent. "default" by default. */
   readonly name?: string | undefined
   /** The Ceph user, without "client.". "admin" by default. */
   readonly client?: string | undefined
@@ -39,7 +39,7 @@ export interface Settings {
    * their `retries`. If it is too long, callers learn of an outage late. Default: 3 seconds.
    */
   readonly responseTimeout?: Duration.Input | undefined
-  /** How often a call without a response is retried before it fails. 10 by default. */
+  /** How many times a call without a response is retried before it fails. 10 by default. */
   readonly retries?: number | undefined
   /** Memory for cells (keys with their values) that were read, in bytes. 64 MiB by default. */
   readonly cacheBytes?: number | undefined
@@ -53,7 +53,7 @@ export interface Settings {
    * object with the cells of one key range. 1,000 by default.
    */
   readonly flushRows?: number | undefined
-  /** Number of cells at which a shard is split. 100,000 by default. Ceph warns from 200,000 on. */
+  /** Number of cells at which a shard is split. 100,000 by default. Ceph warns at 200,000. */
   readonly shardCells?: number | undefined
 }
 

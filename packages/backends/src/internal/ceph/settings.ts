@@ -1,4 +1,4 @@
-/** Reads the settings of the Ceph store from an address. */
+/** Reads the settings of the Ceph store from a URL. */
 import * as Schema from "effect/Schema"
 import type * as CephBackend from "../../CephBackend.ts"
 import * as Settings from "../../Settings.ts"

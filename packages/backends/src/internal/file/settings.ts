@@ -1,4 +1,4 @@
-/** Reads the settings of the file store from an address. */
+/** Reads the settings of the file store from a URL. */
 import * as Schema from "effect/Schema"
 import type * as FileBackend from "../../FileBackend.ts"
 import * as Settings from "../../Settings.ts"

@@ -1,4 +1,4 @@
-/** The settings of a PostgreSQL store that an address or a configuration can give. */
+/** The settings of a PostgreSQL store that a URL or a configuration can give. */
 import * as Schema from "effect/Schema"
 import * as Settings from "../../Settings.ts"
 

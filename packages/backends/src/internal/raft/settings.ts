@@ -1,4 +1,4 @@
-/** The settings of a Raft store that an address or a configuration can give, and the options that they stand for. */
+/** The settings of a Raft store that a URL or a configuration can give, and the options that they stand for. */
 import { readFileSync, statSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
@@ -131,7 +131,7 @@ export const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Option
   }
 }
 
-/** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
+/** Returns the options of the node that a URL `raft://...` names, for `RaftBackend.recover`. */
 export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError> =>
   address.startsWith("raft:")
     ? decodeUrl(address, RaftSettings, raftFromText(address.slice(5))).pipe(

@@ -15,8 +15,8 @@ import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfU
 export interface Location {
   /**
    * `redis://user:password@host:6379/0`, or `rediss://` for TLS. Separate several nodes of a cluster, or several
-   * Sentinels, by commas. You can add the options below to the address, except `client`:
-   * `?namespace=desk&sentinel=main`. If you give an option in both ways, the one in this object wins.
+   * Sentinels, by commas. You can add the options below to the URL, except `client`: `?namespace=desk&sentinel=main`.
+   * If you give an option in both ways, the one in this object wins.
    */
   readonly url?: string | Redacted.Redacted | undefined
   /**
@@ -34,15 +34,16 @@ export interface Location {
   readonly serverName?: string | undefined
   /** Stores with different names on the same server are independent, but share connections. Default: "default". */
   readonly namespace?: string | undefined
-  /** Text before each Redis key of the store, without braces, such as "shop:". Another prefix is another store. */
+  /** Prefix for each Redis key of the store, without braces, such as "shop:". Each prefix is a separate store. */
   readonly keyPrefix?: string | undefined
   /**
    * The name under which Sentinels monitor the primary. Then the hosts in `url` are the Sentinels (port 26379 by
    * default), and its user, password and database are those of the primary. Name all Sentinels.
    */
   readonly sentinel?: string | undefined
-  /** The user and the password of the Sentinels themselves. */
+  /** The user name for the Sentinels themselves, not for the primary. */
   readonly sentinelUsername?: string | undefined
+  /** The password for the Sentinels themselves, not for the primary. */
   readonly sentinelPassword?: string | undefined
   /** Whether the Sentinels use TLS. Default: whether the primary does. */
   readonly sentinelTls?: boolean | undefined

@@ -1,14 +1,15 @@
-/** The settings of a Redis store that an address or a configuration can give, and how an address is read. */
+/** The settings of a Redis store that a URL or a configuration can give, and how a URL is read. */
 import * as Schema from "effect/Schema"
 import * as Settings from "../../Settings.ts"
 import { encodeCredentials, splitUrl } from "../shared/urlSecrets.ts"
 
 /** Certificates for TLS, as PEM text. */
 export interface Certificates {
-  /** Who signed the server's certificate. By default, those that Node trusts. */
+  /** The CA certificates that verify the server. Default: those that Node trusts. */
   readonly ca?: string | undefined
-  /** The certificate of this client and its key, if the server asks for one. */
+  /** The client certificate, if the server asks for one. */
   readonly cert?: string | undefined
+  /** The private key for `cert`. */
   readonly key?: string | undefined
 }
 
@@ -43,7 +44,9 @@ export const settingsOfUrl = (address: string): unknown => {
   return { ...Settings.fromQuery(query), url: query === undefined ? address : address.slice(0, -query.length - 1) }
 }
 
-/** Splits `redis://user:password@one:6379,two:6379/0` into one URL for each node. `undefined` if it is no Redis URL. */
+/**
+ * Splits `redis://user:password@one:6379,two:6379/0` into one URL for each node. `undefined` if it is not a Redis URL.
+ */
 export const nodeUrls = (url: string): ReadonlyArray<string> | undefined => {
   const { credentials, location, start } = splitUrl(url)
   if (!/^rediss?:/.test(start)) return undefined

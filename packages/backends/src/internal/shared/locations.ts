@@ -1,5 +1,5 @@
 /**
- * Finds the address of the place to which a store has moved. The old store has only the *name* of that place: its address
+ * Finds the URL of the location that a store moved to. The old store has only the *name* of that location: its URL
  * without credentials and tuning. A process opens only what its own configuration lists, so a store can't send its
  * credentials elsewhere.
  */
@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { splitUrl, withoutPassword } from "./urlSecrets.ts"
 
-/** The settings that say which store of a server an address means. */
+/** The settings that say which store of a server a URL means. */
 const locating = /^(?:host|port|sentinel|weftSchema|keyPrefix|name|namespace)=/
 
 const isNamespace = (setting: string): boolean => setting.startsWith("namespace=")
@@ -29,7 +29,7 @@ const partsOf = (url: string) => ({
 const withSettings = (url: string, settings: ReadonlyArray<string>): string =>
   settings.length === 0 ? url : `${url}${splitUrl(url).query === undefined ? "?" : "&"}${settings.join("&")}`
 
-/** Returns the name of the place at an address. It has no secret. */
+/** Returns the name of the location at a URL. It has no secret. */
 export const locationName = (url: string): string => {
   const { server, settings } = partsOf(url)
   return withSettings(server, settings.toSorted())
@@ -45,7 +45,7 @@ const contentsOf = (path: string) =>
       invalidInput(`The file that WEFT_NEXT_STORE_FILE names can't be read (${Object(error).code}). Nothing was opened`)
   })
 
-/** The file is read anew each time, so a running process learns of a new address. */
+/** The file is read again each time, so a running process learns of a new URL. */
 const configured = Effect.gen(function* () {
   const path = yield* variable("WEFT_NEXT_STORE_FILE")
   const lists = [
@@ -57,7 +57,7 @@ const configured = Effect.gen(function* () {
   return lists.flatMap((list) => list.trim().split(/\s+(?=\w+:)/)).filter((url) => url !== "")
 })
 
-/** Returns the configured address of a place, or `undefined`. An address without a namespace serves for every namespace. */
+/** Returns the configured URL of a location, or `undefined`. A URL without a namespace serves every namespace. */
 export const urlOfLocation = Effect.fnUntraced(function* (name: string) {
   const urls = yield* configured
   const namespace = partsOf(name).settings.filter(isNamespace)
@@ -66,7 +66,7 @@ export const urlOfLocation = Effect.fnUntraced(function* (name: string) {
   )
 })
 
-/** Returns the configured address of the same place and user, unless this address has a password or tuning of its own. */
+/** Returns the configured URL of the same location and user, unless this URL has its own password or tuning. */
 export const completeUrl = Effect.fnUntraced(function* (url: string) {
   const user = url.startsWith("file:") ? undefined : splitUrl(url).credentials
   if (user?.includes(":") || !settingsOf(url).every((setting) => locating.test(setting))) return url

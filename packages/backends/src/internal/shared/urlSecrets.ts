@@ -1,9 +1,9 @@
 /**
- * Finds the secrets in the address of a store, so that no message shows them. Pure.
+ * Finds the secrets in the URL of a store, so that no message shows them. Pure.
  *
  * People paste passwords without encoding them. So everything before the last `@` counts as user and password, whatever
- * characters it has. If that `@` could also be part of a setting, nobody can tell where the secret ends. Such an address
- * is refused, and no part of it is shown.
+ * characters it has. If that `@` could also be part of a setting, nobody can tell where the secret ends. Such a URL is
+ * refused, and no part of it is shown.
  */
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
@@ -44,7 +44,7 @@ export const encodeCredentials = (credentials: string): string =>
     .map((part) => encodeURIComponent(decodeText(part).toWellFormed()))
     .join(":")
 
-/** Returns the address of a store for messages: without its user and password, and cut at a setting with a secret. */
+/** Returns the URL of a store for messages: without its user and password, and cut at a setting with a secret. */
 export const withoutPassword = (given: string | Redacted.Redacted): string => {
   const url = reveal(given)
   const { location, query, start } = splitUrl(url)
@@ -60,12 +60,12 @@ export const withoutPassword = (given: string | Redacted.Redacted): string => {
 const howToEncode = "In a password, a token or a setting, write @ as %40, ? as %3F and & as %26"
 
 /**
- * Whether the value of a parameter contains `?name=`. That comes from appending `?namespace=a` to an address that has
- * parameters already. The setting would be lost, and so all such addresses could lead to one store.
+ * Whether the value of a parameter contains `?name=`. That comes from appending `?namespace=a` to a URL that has
+ * parameters already. The setting would be lost, and so all such URLs could lead to one store.
  */
 const hasSecondQuery = (url: string): boolean => /=.*\?[\w.-]+=/s.test(splitUrl(url).query ?? "")
 
-/** Checks the settings that were read from an address. Fails with a message that has no part of a secret. */
+/** Checks the settings that were read from a URL. Fails with a message that has no part of a secret. */
 export const decodeUrl = <A>(
   url: string,
   schema: Schema.Codec<A, unknown>,

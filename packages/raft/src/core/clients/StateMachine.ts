@@ -1,6 +1,4 @@
-/**
- * The state machine that you write, which Raft replicates, and what came of applying one entry of the log to it.
- */
+/** The state machine that you write, which Raft replicates, and the result of applying one entry of the log to it. */
 import type { Index, Term } from "../Entry.ts"
 
 /** The log position and code version with which a command is applied. */
@@ -16,17 +14,19 @@ export interface ApplyContext {
  * unchanged. The caller then gets `Failed`, the same on every replica, and the log continues.
  */
 export interface StateMachine {
+  /** Applies a committed command and returns the response for its proposer. Called in log order on every node. */
   apply(command: Uint8Array, context: ApplyContext): Uint8Array
   /**
-   * Returns the whole state, at once or in chunks. Restoring it gives an equal state. Use chunks for states of more
-   * than some megabytes: each next one is taken when the disk has stored the last ones, and the node works on in
-   * between. A chunk may have any length, best some 100 KB. The result must not change while later commands are
-   * applied, until the next call. If the snapshot is given up, `return` of the iterator is called.
+   * Returns the whole state, in one piece or in chunks. Restoring it gives an equal state. Use chunks for states of
+   * more than a few megabytes: each is requested when the previous ones are on disk, and the node keeps working in
+   * between. A chunk may have any length, ideally about 100 KB. The result must not change while later commands are
+   * applied, until the next call. If the snapshot is abandoned, the iterator's `return` is called.
    */
   snapshot(): Uint8Array | Iterable<Uint8Array>
   /**
-   * Whether the node shall make a snapshot now. `due`: the log is long, or `compact` was called; after `false` the node
-   * asks again while the log is long. `stop`: the node stops in order. By default, it makes only those that are due.
+   * Whether the node should take a snapshot now. `due`: the log is long, or `compact` was called; after `false` the
+   * node asks again while the log is long. `stop`: the node is shutting down gracefully. By default, it takes only
+   * those that are due.
    *
    * A node with this method also drops the entries below its snapshot when it starts. So a follower that lacks them gets
    * the snapshot, and does not apply them with newer code.
@@ -34,7 +34,7 @@ export interface StateMachine {
   wantsSnapshot?(occasion: "due" | "stop"): boolean
   /** Replaces the state. `bytes`: all chunks of a snapshot together. Copy what you keep. */
   restore(bytes: Uint8Array): void
-  /** Begins to replace the state chunk by chunk. If present, used instead of `restore`. */
+  /** Starts replacing the state chunk by chunk. If present, used instead of `restore`. */
   restoreChunks?(): ChunkRestore
 }
 
@@ -42,7 +42,7 @@ export interface StateMachine {
  * Replaces a state chunk by chunk. If a method throws, the node stops. If the node ends early, nothing more is called.
  */
 export interface ChunkRestore {
-  /** Takes the next chunk, as `snapshot` returned it. Copy what you keep. The node works on between the chunks. */
+  /** Takes the next chunk, as `snapshot` returned it. Copy what you keep. The node keeps working between chunks. */
   add(chunk: Uint8Array): void
   /** All chunks were added: replaces the state, in one short step. Until then, reads get the old state. */
   finish(): void

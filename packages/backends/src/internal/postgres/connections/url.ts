@@ -1,9 +1,9 @@
 /**
- * Reads the address of a PostgreSQL server as providers print it, and says how to connect. Pure.
+ * Reads the URL of a PostgreSQL server as providers print it, and says how to connect. Pure.
  *
- * An application has one address for all its tools, so it has their parameters, too. Those that concern the connection
- * mean what they mean in libpq, and the others are ignored. A name that is neither is probably a misspelled setting of
- * Weft. It goes to `PostgresSettings`, which refuses it.
+ * An application has one URL for all its tools, so it has their parameters, too. Those that concern the connection mean
+ * what they mean in libpq, and the others are ignored. A name that is neither is probably a misspelled setting of Weft.
+ * It goes to `PostgresSettings`, which refuses it.
  */
 import type { ConnectionOptions } from "node:tls"
 import * as Settings from "../../../Settings.ts"
@@ -51,7 +51,7 @@ export const postgresFromText = (address: string): object => {
   return { ...Settings.fromQuery(own.join("&")), url }
 }
 
-/** Returns an address as a URL, or `undefined` if it is none of PostgreSQL. */
+/** Parses a URL. Returns `undefined` if it is not a PostgreSQL URL. */
 export const urlOf = (address: string): URL | undefined => {
   const { credentials, location, query, start } = splitUrl(address)
   const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
@@ -67,7 +67,7 @@ type Certificates = Pick<ConnectionOptions, "ca" | "cert" | "key">
 type Way = ConnectionOptions | false
 
 /**
- * Returns the `sslmode` of an address. It also translates the parameters with which other tools say the same. If
+ * Returns the `sslmode` of a URL. It also translates the parameters with which other tools say the same. If
  * certificates are given without a mode, the server's certificate is fully verified.
  */
 const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string => {
@@ -87,7 +87,7 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
 }
 
 /**
- * Returns the ways to connect that an address allows, in the order in which to try them. `undefined` for an unknown
+ * Returns the ways to connect that a URL allows, in the order in which to try them. `undefined` for an unknown
  * `sslmode`.
  */
 export const waysOf = (url: URL, certificates: Certificates | undefined): ReadonlyArray<Way> | undefined => {

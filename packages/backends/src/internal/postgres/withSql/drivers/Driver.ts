@@ -17,8 +17,8 @@ export interface Driver<T> {
   /** Sends SQL without parameters in one message. It may have several statements. Returns the rows of the first. */
   readonly query: (tx: T, sql: string) => PromiseLike<ReadonlyArray<unknown>>
   /**
-   * Only for a client that returns no rows for several statements. Weft then sends those by this function, and gives
-   * `query` one at a time. A commit takes one more round trip.
+   * Only for a client that returns no rows for several statements. Weft then sends those through this function, and
+   * gives `query` one at a time. A commit takes one more round trip.
    */
   readonly execute?: (tx: T, sql: string) => PromiseLike<unknown>
 }
