@@ -16,7 +16,7 @@ const refusalTexts: Record<Because, string> = {
   TooLarge: "the command is longer than maxCommandBytes. Split it",
   Transferring: "the leader is handing over to another node. Retry",
   NotReady: "the leader has only just been elected. Retry",
-  ChangeInProgress: "another change of the members is in progress. Retry when it is finished",
+  ChangeInProgress: "another membership change is in progress. Retry when it is finished",
   BadConfiguration:
     "the members, names or addresses are not valid. A cluster needs a voter and at most maxMembers members",
   NotCaughtUp:
@@ -48,13 +48,13 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", {
   }
 }
 
-/** The payload of a command does not fit its Schema. Nothing was sent. */
+/** The payload of a command does not match its Schema. Nothing was sent. */
 export class InvalidPayload extends Schema.TaggedError<InvalidPayload>()("InvalidPayload", {
   command: Schema.String,
   detail: Schema.String
 }) {
   override get message(): string {
-    return `the payload of ${this.command} does not fit its Schema, and nothing was sent: ${this.detail}`
+    return `the payload of ${this.command} does not match its Schema, and nothing was sent: ${this.detail}`
   }
 }
 
@@ -82,7 +82,7 @@ export class NotApplied extends Schema.TaggedError<NotApplied>()("NotApplied", {
   }
 }
 
-/** No node answered at that address. The transport tries again. */
+/** No node responded at that address. The transport retries. */
 export class Unreachable extends Schema.TaggedError<Unreachable>()("Unreachable", {
   address: Schema.String,
   detail: Schema.String
@@ -108,6 +108,7 @@ const RaftErrorReason = Schema.Union([
   Unreachable,
   Stopped
 ])
+/** The `reason` of a `RaftError`. Its `_tag` tells whether the request may have taken effect. */
 export type RaftErrorReason = typeof RaftErrorReason.Type
 
 /** Every failure of a node. Handle the cases by `reason` (`Effect.catchReason`). */

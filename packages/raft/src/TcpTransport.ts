@@ -43,7 +43,7 @@ export interface Options extends Secrets {
    * machine, a password or certificates are required.
    */
   readonly listen: string
-  /** The address under which the other nodes reach this one, if it is different. */
+  /** The address at which the other nodes reach this one, if it is different. */
   readonly advertise?: string
   /**
    * Replaces the password or the certificates while the node runs. Connections end if their password or authority is
@@ -55,7 +55,7 @@ export interface Options extends Secrets {
    * that know it are found. `{}` takes the defaults. Off if left out.
    */
   readonly multicast?: Multicast | undefined
-  /** Accepts everybody who can reach the port. Whoever can connect can change all data. Default false. */
+  /** Accepts anyone who can reach the port. Whoever can connect can change all data. Default false. */
   readonly allowUnauthenticated?: boolean
   /** Longest message in bytes. Must exceed `maxCommandBytes`, `maxAppendBytes`, `snapshotChunkBytes` and twice
    * `maxEntryBytes`. Default 65 MiB. */
@@ -63,18 +63,20 @@ export interface Options extends Secrets {
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */
   readonly maxQueueBytes?: number
   /**
-   * Most connections that other nodes may open to this one. The same number again may be in their handshake, each for
-   * at most 5 seconds. If one more arrives, the oldest of those in the handshake is closed. Default 1,024.
+   * Maximum number of connections that other nodes may open to this one. The same number again may be in their
+   * handshake, each for at most 5 seconds. If one more arrives, the oldest of those in the handshake is closed. Default
+   * 1,024.
    */
   readonly maxConnections?: number
 }
 
+/** A listening transport for one node, as returned by `make`. */
 export interface TcpTransport extends Transport {
   /** The address of this node, with the real port. Use it in `members`. */
   readonly address: string
 }
 
-const notAnAddress = "this is no address. Write host:port, or [host]:port for IPv6"
+const notAnAddress = "this is not a valid address. Write host:port, or [host]:port for IPv6"
 
 const defaultFrameBytes = 65 * 1024 * 1024
 const defaultQueueBytes = 64 * 1024 * 1024
@@ -92,11 +94,11 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
     return "other nodes cannot connect to this address. Set `advertise` to one that they can reach"
   }
   if (security.authenticates || isLoopback(host) || options.allowUnauthenticated === true) return undefined
-  return "everybody who reaches this port could change all data. Set `password` or `certificates`"
+  return "anyone who can reach this port could change all data. Set `password` or `certificates`"
 }
 
 const describeListenError = ({ code, message }: NodeJS.ErrnoException): string =>
-  code === "EADDRINUSE" ? "another process uses this port. Stop it, or choose another port" : message
+  code === "EADDRINUSE" ? "another process is using this port. Stop it, or choose another port" : message
 
 /** Returns a function that warns of a refused connection, but at most once in `warningIntervalMillis`. */
 const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void) => {
@@ -135,7 +137,7 @@ const connectionLimits = (maxConnections: number, reportRefusal: (why: string) =
   })
   let open = 0
   const admit: Acceptor["admit"] = (socket) => {
-    if (open >= maxConnections) return `the node has ${maxConnections} connections already (maxConnections)`
+    if (open >= maxConnections) return `the node already has ${maxConnections} connections (maxConnections)`
     unauthenticated.authenticated(socket)
     open++
     socket.once("close", () => open--)
@@ -171,8 +173,8 @@ const listen = (server: Server, { host, port }: HostPort): Effect.Effect<string,
 }
 
 /**
- * Begins to accept connections, until the scope ends. For one node. Fails if the address cannot be used. To wait until
- * another process has left the port, add `Effect.retry`.
+ * Accepts connections for one node until the scope ends. Fails with `CannotListen` if the address cannot be used. To
+ * wait until another process has released the port, add `Effect.retry`.
  */
 export const make = Effect.fnUntraced(function* (
   options: Options
@@ -203,7 +205,7 @@ export const make = Effect.fnUntraced(function* (
         socket.once("close", () => accepted.delete(connection))
       }),
     catch: (error) =>
-      new CannotListen({ address: options.listen, detail: `the certificates are wrong: ${String(error)}` })
+      new CannotListen({ address: options.listen, detail: `the certificates are invalid: ${String(error)}` })
   })
   // Connections are closed at once until the node has started. The key that is derived from the password is not known
   // before that, so a handshake would fail as if the password were wrong.
@@ -220,7 +222,7 @@ export const make = Effect.fnUntraced(function* (
   const open = Effect.fnUntraced(function* (endpoint: Endpoint) {
     const fail = (detail: string) =>
       new RaftError({ node: endpoint.id, operation: "start", reason: new Stopped({ detail }) })
-    if (acceptor !== undefined) return yield* fail("this transport already has a node. Make another one")
+    if (acceptor !== undefined) return yield* fail("this transport already has a node. Create another one")
     if (endpoint.maxMessageBytes > maxFrameBytes) {
       return yield* fail(`maxFrameBytes is ${maxFrameBytes}, but messages can have ${endpoint.maxMessageBytes} bytes`)
     }

@@ -17,7 +17,9 @@ import { certificatesIn, dropsAuthority } from "../net/pem.ts"
 
 /** Certificates in PEM format. */
 export interface Certificates {
+  /** This node's certificate, as PEM text. */
   readonly certificate: string
+  /** The private key for `certificate`, as PEM text. */
   readonly key: Redacted.Redacted<string>
   /** Certificates of the authorities that have signed those of the other nodes. */
   readonly authority: string
@@ -25,7 +27,7 @@ export interface Certificates {
   readonly serverName?: string
   /**
    * Whether nodes that connect need a certificate, too (mutual TLS). Default true. Without it, connections are
-   * encrypted but everybody can connect.
+   * encrypted but anyone can connect.
    */
   readonly mutual?: boolean
 }
@@ -58,7 +60,7 @@ export interface Security {
   readonly keys: () => ReadonlyArray<Buffer>
 }
 
-const otherKind = Effect.fail("a node changes between a password, certificates and neither only at its start")
+const otherKind = Effect.fail("a node can switch between a password, certificates and neither only at startup")
 
 const unprotected: Security = {
   authenticates: false,
@@ -193,7 +195,7 @@ const certified = (first: Certificates): Security => {
                 throw new Error("the certificate or its key is empty")
               take(certificates)
             },
-            catch: (error) => `the certificates are wrong: ${String(error)}`
+            catch: (error) => `the certificates are invalid: ${String(error)}`
           }),
     keys: () => []
   }
@@ -224,8 +226,8 @@ export const followSecrets = (
   const take = (secrets: Secrets) => {
     const problem = secretsProblem(secrets)
     return Effect.matchEffect(problem === undefined ? security.use(secrets, cluster) : Effect.fail(problem), {
-      onFailure: (why) => Effect.logError(`raft node "${id}": ${why}. The node goes on with the secrets that it had`),
-      onSuccess: () => Effect.logInfo(`raft node "${id}": took new secrets`)
+      onFailure: (why) => Effect.logError(`raft node "${id}": ${why}. The node continues with its previous secrets`),
+      onSuccess: () => Effect.logInfo(`raft node "${id}": loaded new secrets`)
     })
   }
   return Effect.asVoid(Effect.forkScoped(Stream.runForEach(updates, take)))

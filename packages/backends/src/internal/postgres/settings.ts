@@ -1,4 +1,4 @@
-/** The settings of a PostgreSQL store that an address or a configuration can give. */
+/** The settings of a PostgreSQL store that a URL or a configuration can give. */
 import * as Schema from "effect/Schema"
 import * as Settings from "../../Settings.ts"
 
@@ -14,7 +14,7 @@ const Namespace = Schema.NonEmptyString.check(
   Schema.makeFilter(
     (name) =>
       (name.length <= 512 && name.isWellFormed() && !name.includes("\0")) ||
-      "Expected at most 512 characters of valid Unicode, without a zero character"
+      "Expected at most 512 characters of valid Unicode, without a NUL character"
   )
 )
 

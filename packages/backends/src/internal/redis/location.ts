@@ -15,8 +15,8 @@ import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfU
 export interface Location {
   /**
    * `redis://user:password@host:6379/0`, or `rediss://` for TLS. Separate several nodes of a cluster, or several
-   * Sentinels, by commas. You can add the options below to the address, except `client`:
-   * `?namespace=desk&sentinel=main`. If you give an option in both ways, the one in this object wins.
+   * Sentinels, by commas. You can add the options below to the URL, except `client`: `?namespace=desk&sentinel=main`.
+   * If you give an option in both ways, the one in this object wins.
    */
   readonly url?: string | Redacted.Redacted | undefined
   /**
@@ -34,15 +34,16 @@ export interface Location {
   readonly serverName?: string | undefined
   /** Stores with different names on the same server are independent, but share connections. Default: "default". */
   readonly namespace?: string | undefined
-  /** Text before each Redis key of the store, without braces, such as "shop:". Another prefix is another store. */
+  /** Prefix for each Redis key of the store, without braces, such as "shop:". Each prefix is a separate store. */
   readonly keyPrefix?: string | undefined
   /**
    * The name under which Sentinels monitor the primary. Then the hosts in `url` are the Sentinels (port 26379 by
    * default), and its user, password and database are those of the primary. Name all Sentinels.
    */
   readonly sentinel?: string | undefined
-  /** The user and the password of the Sentinels themselves. */
+  /** The user name for the Sentinels themselves, not for the primary. */
   readonly sentinelUsername?: string | undefined
+  /** The password for the Sentinels themselves, not for the primary. */
   readonly sentinelPassword?: string | undefined
   /** Whether the Sentinels use TLS. Default: whether the primary does. */
   readonly sentinelTls?: boolean | undefined
@@ -59,7 +60,7 @@ export const withUrl = <Options extends Location>(given: Options): Effect.Effect
     Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
     Effect.mapError((why) =>
       invalid(
-        `The options in "${withoutPassword(given.url!)}" are invalid: ${why}. An address takes ${Object.keys(RedisSettings.fields).slice(1).join(", ")}.`
+        `The options in "${withoutPassword(given.url!)}" are invalid: ${why}. A URL accepts ${Object.keys(RedisSettings.fields).slice(1).join(", ")}.`
       )
     )
   )
@@ -70,7 +71,7 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
   const url = reveal(location.url)
   if ((url === undefined) === (client === undefined)) return "A Redis store needs either the option url or client."
   if (url !== undefined && nodeUrls(url) === undefined)
-    return "This is not the address of a Redis server. Use redis://host:port, or redis://user:password@host:port/0."
+    return "This is not the URL of a Redis server. Use redis://host:port, or redis://user:password@host:port/0."
   if (
     url?.startsWith("redis:") === true &&
     location.sentinelTls !== true &&
