@@ -117,7 +117,7 @@ export const rows: ReadonlyArray<Row> = [
   row(["timelines, read by an index", "Redis", "ioredis"], "retwis", "Redis, by an index"),
   row(["timelines, read by an index", "a file", "SQLite"], "retwis", "file, by an index"),
   row(
-    ["[cold start](../operations/deployment.md#a-cold-start) latency to add a job: plain; bundled", "Redis", "BullMQ"],
+    ["[cold start](../operations/deployment.md#cold-starts) latency to add a job: plain; bundled", "Redis", "BullMQ"],
     "cold-start",
     ...["plain", "bundled"].map((form) => `Redis, the guide's imports, ${form}`)
   )

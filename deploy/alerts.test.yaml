@@ -34,7 +34,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: weft, severity: critical }
             exp_annotations:
-              summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the run-books."
+              summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the runbooks."
   - input_series:
       - { series: 'weft_raft_connected{instance="a"}', values: 2 2 1x20 }
       - { series: 'weft_raft_members{instance="a"}', values: 3x22 }

@@ -19,7 +19,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the run-books."
+          summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the runbooks."
       - alert: WeftMemberUnreachable
         expr: weft_raft_connected < weft_raft_members - 1
         for: 5m

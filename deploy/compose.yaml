@@ -4,7 +4,7 @@
 #   docker compose --file deploy/compose.yaml up --wait
 #
 # At the first start, the servers wait until all three have met. Later, two are enough.
-# Clients use weft://127.0.0.1:7411,127.0.0.1:7421,127.0.0.1:7431. The web page is at http://127.0.0.1:7412.
+# Clients use weft://127.0.0.1:7411,127.0.0.1:7421,127.0.0.1:7431. The dashboard is at http://127.0.0.1:7412.
 name: weft
 
 services:

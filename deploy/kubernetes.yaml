@@ -38,7 +38,7 @@ metadata:
   name: weft
 spec:
   serviceName: weft
-  # The members are named in WEFT_STORE. To change them, follow the run-books: scaling alone does not.
+  # The members are named in WEFT_STORE. To change them, follow the runbooks: scaling alone does not.
   replicas: 3
   # A new cluster needs all three servers, so none may wait until another one is ready.
   podManagementPolicy: Parallel

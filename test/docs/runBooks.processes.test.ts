@@ -89,7 +89,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
   it.live("restore", () =>
     Effect.gen(function* () {
       const { follow, local } = yield* site
-      yield* follow("The cluster of the examples")
+      yield* follow("Example cluster")
       const { finish, goesOn, seen } = yield* shop(local("weft://10.0.0.1,10.0.0.2,10.0.0.3"))
       const saved = yield* goesOn
       yield* follow("Backup")
@@ -111,7 +111,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
     it.live("move to another store", () =>
       Effect.gen(function* () {
         const { follow, local } = yield* site
-        yield* follow("The server of the next example")
+        yield* follow("Example server")
         const { finish, goesOn, seen } = yield* shop(local("weft://10.0.0.4"))
         yield* goesOn
         yield* follow("Move to another store")

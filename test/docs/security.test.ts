@@ -1,12 +1,12 @@
-/** Each promise of the security guide names tests that exist. */
+/** Each guarantee of the security guide names tests that exist. */
 import { readFileSync } from "node:fs"
 import { expect, it } from "vitest"
 
 const guide = new URL("../../docs/operations/security.md", import.meta.url)
-const [, section = ""] = readFileSync(guide, "utf8").split(/^## Promises\n/m)
-const rows = section.split("\n").filter((line) => line.startsWith("|") && !/^\| (promise|---) \|/.test(line))
+const [, section = ""] = readFileSync(guide, "utf8").split(/^## Guarantees\n/m)
+const rows = section.split("\n").filter((line) => line.startsWith("|") && !/^\| (guarantee|---) \|/.test(line))
 
-it("the security guide has promises", () => expect(rows.length).toBeGreaterThan(10))
+it("the security guide has guarantees", () => expect(rows.length).toBeGreaterThan(10))
 
 it.each(rows.map((row) => row.split(" | ")))("a test exists for %s", (_, tests = "") => {
   const links = Array.from(tests.matchAll(/\[([^\]]+)\]\(([^)]+\.test\.ts)\)/g))

@@ -38,7 +38,7 @@ const writer = Effect.fnUntraced(function* (url: string) {
 
 const cluster = Effect.fnUntraced(function* (url = "weft://10.0.0.1,10.0.0.2,10.0.0.3") {
   const { follow, local, on } = yield* site
-  yield* follow("The cluster of the examples")
+  yield* follow("Example cluster")
   const program = yield* writer(local(url))
   yield* program.goesOn
   const [a, b, c] = yield* Effect.all([on("a"), on("b"), on("c")])
