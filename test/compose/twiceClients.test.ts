@@ -184,16 +184,16 @@ describe("which client gets a write", () => {
     "a client of some members": [billing, { settings }, shipping, "outer"],
     "declarations of its API": [billing, Api.of(billing), shipping, "outer"],
     "declarations that its API implements": [billing, declared, shipping, "outer"],
-    "only another API that implements its declarations": [billing, undefined, twin, "is of another API"],
+    "only another API that implements its declarations": [billing, undefined, twin, "is for another API"],
     "only an API with the same names": [
       billing,
       undefined,
       { settings: settingsOf(), invoices: DCounter.make("invoices") },
-      "is of another API"
+      "is for another API"
     ],
-    "no client of its API": [billing, undefined, shipping, "is of another API"],
-    "only an API that shares its collection": [billing, undefined, sharing, "is of another API"],
-    "members of two APIs": [{ settings }, billing, sharing, "fits several clients"]
+    "no client of its API": [billing, undefined, shipping, "is for another API"],
+    "only an API that shares its collection": [billing, undefined, sharing, "is for another API"],
+    "members of two APIs": [{ settings }, billing, sharing, "matches several clients"]
   }
 
   it.live("by the APIs of the handle and the clients", () =>

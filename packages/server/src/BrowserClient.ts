@@ -39,7 +39,7 @@ const layerConnection = (
     Effect.flatMap(
       Effect.suspend(() => parseUrl([url].flat().map(revealUrl).map(absolute))),
       ({ isSecure, isWebSocket, servers, token }) => {
-        if (!isWebSocket) return invalidUrl("A browser has no TCP", "Use ws:// or wss://")
+        if (!isWebSocket) return invalidUrl("A browser can't use TCP", "Use ws:// or wss://")
         const transport = webSocketTransport({ ...options, isSecure, token: options.token ?? token })
         return Effect.succeed(layerProtocol(servers, { ...transport, page: globalThis as object }))
       }

@@ -74,7 +74,7 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
 )
 
 const unknown = (loss: string) =>
-  commitUnknown(
-    `The server did not answer: ${loss}. Perhaps it has done what you asked for. List the members to see it`,
-    { client: "", sequence: 0 }
-  )
+  commitUnknown(`The server did not respond: ${loss}. The change may have taken effect. List the members to check`, {
+    client: "",
+    sequence: 0
+  })

@@ -106,7 +106,7 @@ const withUrl = (given: Options): Effect.Effect<Options, StoreError> => {
   return Settings.decodeUrl(whole, UrlSettings, Settings.fromQuery(query)).pipe(
     Effect.mapBoth({
       onFailure: (why) => {
-        const message = `The settings after the address of the server are invalid. Nothing was opened. ${why}`
+        const message = `The settings in the server URL are invalid. Nothing was opened. ${why}`
         return invalidInput(message)
       },
       onSuccess: ({ failoverTimeout, timeout, tls }) => ({

@@ -86,10 +86,10 @@ export class Authenticator {
 
   #byToken(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
     if (knowsToken === undefined && this.#hasLogin)
-      return denied("needs a token over TCP. For the login of an end user, connect by ws:// or wss://")
+      return denied("needs a token over TCP. For the login of an end user, connect over ws:// or wss://")
     if (knowsToken === undefined)
       return denied(
-        "needs a token. Put it into the option `token`, the URL (weft://TOKEN@host), or WEFT_TOKEN for the command line"
+        "needs a token. Set it in the option `token`, the URL (weft://TOKEN@host), or WEFT_TOKEN for the CLI"
       )
     const grant = [...this.#grants.values()].find(({ hash }) => knowsToken(hash))
     if (grant === undefined) return denied("does not know this token: it is wrong, or has been revoked")

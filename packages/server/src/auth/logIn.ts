@@ -40,7 +40,7 @@ const nameOf = (error: unknown): string => {
 }
 
 const refusal = (why: string): Effect.Effect<never, Reason> =>
-  Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in, and connect again` }))
+  Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in and reconnect` }))
 
 const isSame = ({ roles = [], user }: Identity, other: Identity | undefined): boolean =>
   user === other?.user && Equal.equals(new Set(roles), new Set(other.roles))
@@ -58,7 +58,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
       invalid("Unavailable", `\`authenticate\` could not check it: ${String(why)}`),
       Effect.fail(
         new Unavailable({
-          message: "The server could not check the login. Nothing was read or written. Its log has more"
+          message: "The server could not check the login. Nothing was read or written. See the server log"
         })
       )
     )
@@ -66,9 +66,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
   const identityOf = (request: Request): Effect.Effect<Identity | undefined, Reason> =>
     Effect.suspend(() => login.authenticate(request) as Effect.Effect<Identity | undefined, unknown>).pipe(
       Effect.catch((error) =>
-        broken(
-          StoreError.is(error) ? error : `it has failed with ${nameOf(error)}. For an invalid login, return undefined`
-        )
+        broken(StoreError.is(error) ? error : `it failed with ${nameOf(error)}. For an invalid login, return undefined`)
       ),
       Effect.catchDefect(broken),
       Effect.flatMap(
@@ -97,7 +95,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
       return Effect.tap(identityOf(requestOf(request, bearer)), (found) => Effect.sync(() => watchFor(found?.user)))
     })
     const checked = yield* queue.run(address, check)
-    return Option.isSome(checked) ? checked.value : yield* broken("it has taken too long (handshakeTimeout)")
+    return Option.isSome(checked) ? checked.value : yield* broken("it timed out (handshakeTimeout)")
   })
 
   return Effect.fnUntraced(function* (
@@ -110,7 +108,9 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
     const identity = user === "" ? undefined : yield* checkInQueue(request, address, bearer)
     if (user !== undefined && user !== (identity?.user ?? ""))
       return yield* refusal(
-        identity === undefined ? "The login has expired or ended" : "Another user has logged in since this client began"
+        identity === undefined
+          ? "The login has expired or ended"
+          : "Another user has logged in since this client started"
       )
     if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
     if (identity === undefined) return endUserOf(login, identity)

@@ -117,8 +117,8 @@ const describe = (need: Need): readonly [what: string, field: keyof Permissions]
 export const missingPermission = (user: string, need: Need): string => {
   const [what, field] = describe(need)
   if (user === nobody)
-    return `A caller without a login may not ${what}. Nothing was read or written. Log in, and connect again`
-  return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for the right ("${field}")`
+    return `A caller without a login may not ${what}. Nothing was read or written. Log in and reconnect`
+  return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for permission ("${field}")`
 }
 
 /** Whether a user may open sessions. Only writes and locks need one, so a user who may only read gets none. */

@@ -33,7 +33,7 @@ export const maxSessions = 4096
 
 export const tooManySessions = (user: string): Overloaded =>
   new Overloaded({
-    message: `User ${JSON.stringify(user)} has ${maxSessions} sessions open (maxSessions). No further one was opened. Wait until some have ended, or give some clients another user`,
+    message: `User ${JSON.stringify(user)} has ${maxSessions} sessions open (maxSessions). No new session was opened. Wait until some have ended, or give some clients another user`,
     limit: "maxSessions",
     max: maxSessions
   })

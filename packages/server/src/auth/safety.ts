@@ -23,7 +23,7 @@ export interface Problem {
   readonly advice: string
 }
 
-const makeOne = "Make one with `weft token create`"
+const makeOne = "Create one with `weft token create`"
 
 /** Returns why a server must not accept these tokens. */
 export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Problem | undefined => {
@@ -32,10 +32,10 @@ export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Pr
     const subject = `A token of ${nameOf(identity)}`
     if (text === "") return { danger: `A token is empty: that of ${nameOf(identity)}`, advice: makeOne }
     if (!/^sha256:[0-9a-f]{64}$/.test(hash))
-      return { danger: `${subject} begins like a hash, but has not 64 hex digits after that`, advice: makeOne }
+      return { danger: `${subject} starts like a hash, but the rest is not 64 hex digits`, advice: makeOne }
     if (text.length < Tokens.minLength && !isLoopback(host))
       return {
-        danger: `${subject} has fewer than ${Tokens.minLength} characters, so whoever reaches ${host} could guess it`,
+        danger: `${subject} has fewer than ${Tokens.minLength} characters, so anyone who reaches ${host} could guess it`,
         advice: makeOne
       }
   }
@@ -49,7 +49,7 @@ export const duplicateProblem = (identities: Identities): Problem | undefined =>
     const hash = Redacted.value(Tokens.hash(token))
     if (Redacted.value(token) !== "" && hashes.has(hash))
       return {
-        danger: `Two entries have the same token, so ${nameOf(identity)} could get the rights of another`,
+        danger: `Two entries have the same token, so ${nameOf(identity)} could get the permissions of another`,
         advice: "Give each one its own"
       }
     hashes.add(hash)
@@ -78,7 +78,7 @@ const problemOf = (options: Options): Problem | undefined => {
   if (needsToken || isLoopback(host) || allowAnyone === true || tls?.ca !== undefined) return tokenProblem(options)
   return {
     danger: `Anyone who reaches ${host} could read and change the data`,
-    advice: "Set a token (WEFT_TOKEN for `weft serve`), ask for client certificates, or listen on 127.0.0.1"
+    advice: "Set a token (WEFT_TOKEN for `weft serve`), require client certificates, or listen on 127.0.0.1"
   }
 }
 

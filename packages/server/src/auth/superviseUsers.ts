@@ -55,7 +55,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       // The user may have got the right since `all` was read. Then `enforcePermissions` starts over.
       if (!Equal.equals(yield* permissionsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
-        Effect.logWarning(`User ${JSON.stringify(user)} has lost a right, but what it held can't be given back`, cause)
+        Effect.logWarning(`User ${JSON.stringify(user)} lost a permission, but what it held can't be released`, cause)
       )
     }
     if (page.length < pageSize) return

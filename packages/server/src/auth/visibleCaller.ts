@@ -32,7 +32,7 @@ export const withoutIdentity = (abort: Effect.Effect<never>): Context.Context<ne
 export const noUser: Effect.Effect<never, StoreError> = Effect.suspend(() =>
   Effect.fail(
     unauthenticated(
-      "This call needs a user, and its caller is not logged in. Nothing was changed. Log in, and connect again"
+      "This call needs a user, and its caller is not logged in. Nothing was changed. Log in and reconnect"
     )
   )
 )

@@ -286,7 +286,7 @@ const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
       format(key)
     ) ?? []
   return map === undefined || !isReadable
-    ? denied(user, key, isReadable ? "the right to write" : undefined).message
+    ? denied(user, key, isReadable ? "write permission" : undefined).message
     : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a process that declares this index, and may write to ${map}, read it once`
 }
 
@@ -295,15 +295,18 @@ const typedRpcs = "the typed RPCs of the server (Collections.remote)"
 
 /** What a user can do about a cell of Weft's own. */
 const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice: string]> = [
-  [Object.values(SystemKeys.perCollection), `Ask an administrator for the right to this collection ("read", "write")`],
+  [
+    Object.values(SystemKeys.perCollection),
+    `Ask an administrator for permission to use this collection ("read", "write")`
+  ],
   [[barriers, elections], `Users can't reach barriers and elections over the raw store. Use ${typedRpcs}`],
   [
     [locks, modeLocks, latches],
-    `A user changes only its own locks, and needs a right for each. Ask an administrator for it ("locks", "coordination"). For elections, and to list the locks of others, use ${typedRpcs}`
+    `A user changes only its own locks, and needs permission for each. Ask an administrator for it ("locks", "coordination"). For elections, and to list the locks of others, use ${typedRpcs}`
   ],
   [
     [sessions],
-    `A user reaches only its own sessions, and needs a right for all that they hold ("write", "locks", "coordination"). Ask an administrator for it. For barriers, and to list the locks of others, use ${typedRpcs}`
+    `A user reaches only its own sessions, and needs permission for everything they hold ("write", "locks", "coordination"). Ask an administrator for it. For barriers, and to list the locks of others, use ${typedRpcs}`
   ]
 ]
 
@@ -317,7 +320,7 @@ const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
   [SystemKeys.perCollection.inbox, ["the inboxes of all queues at once", "Name a queue that you may read"]]
 ])
 
-const denied = (user: string, key: Key, permission = "the right"): StoreError.Denied => {
+const denied = (user: string, key: Key, permission = "permission"): StoreError.Denied => {
   const [, ofSystem] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
   const [what, advice] = wholeRanges.get(key) ?? [
     formatEntry(key),

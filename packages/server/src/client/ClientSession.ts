@@ -198,13 +198,13 @@ export class ClientSession extends SessionEnd {
       const renewals = new Renewals({ clock: this.connection.clock, leaseMillis, sinceMillis, asksAfterPause: false })
       yield* Effect.forkChild(this.#stopWhenUnused)
       yield* renewals.run(this.#renew, isLate ? sinceMillis : undefined)
-      this.abandon(unavailable(`no server has answered a renewal for ${leaseMillis} ms`))
+      this.abandon(unavailable(`no server responded to a renewal for ${leaseMillis} ms`))
     })
 
   readonly #stopWhenUnused = Effect.gen({ self: this }, function* () {
     // The check and the stop are one synchronous step, so no request comes between them.
     while (this.isInUse()) yield* this.untilUnused(this.leaseMillis)
-    this.stop(unavailable("it has held nothing for a lease"))
+    this.stop(unavailable("it held nothing for a whole lease"))
   })
 
   #confirm(): void {
@@ -235,7 +235,7 @@ export class ClientSession extends SessionEnd {
 
   #endByStore(): void {
     this.isEndedByStore ||= !this.isLost() || this.#isOutdated
-    this.end("the store does not have it any more")
+    this.end("the store no longer has it")
   }
 }
 

@@ -57,10 +57,10 @@ const advice = "Give the Layer the same object as the remote handles"
 
 /** `provided` are the APIs that have a client. */
 export const notInLayer = (tag: string, provided: ReadonlyArray<ApiIdentity>): StoreError =>
-  notSent(tag, `the client's Layer is of another API: ${shown(provided)}. ${advice}`)
+  notSent(tag, `the client's Layer is for another API: ${shown(provided)}. ${advice}`)
 
 export const severalConnections = (tag: string, fitting: ReadonlyArray<ApiIdentity>): StoreError =>
-  notSent(tag, `it fits several clients: ${shown(fitting)}. ${advice}`)
+  notSent(tag, `it matches several clients: ${shown(fitting)}. ${advice}`)
 
 export const ofOtherConnection = (tag: string): StoreError =>
-  notSent(tag, "this live client is of another API. Use Live.clientOf(query)")
+  notSent(tag, "this live client is for another API. Use Live.clientOf(query)")

@@ -38,7 +38,7 @@ const part = { value: Schema.optionalKey(Schema.Json) }
 const misfit =
   (keys: Path) =>
   ({ message }: Schema.SchemaError) =>
-    invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`)
+    invalidInput(`${keys.join(".")} does not match its Schema: ${message}. Nothing was written`)
 
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {

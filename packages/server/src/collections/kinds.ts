@@ -58,9 +58,9 @@ export const memberOf = (tag: string, handle: unknown): Member => {
   }
   if (hasProperty(handle, "takeLeased"))
     throw new TypeError(
-      `"${tag}" is a tuple space without a store, which a server can't offer. Make it with StoreTupleSpace.make. To keep it in memory, give the server InprocBackend.layer()`
+      `"${tag}" is a tuple space without a store, which a server can't offer. Create it with StoreTupleSpace.make. To keep it in memory, give the server InprocBackend.layer()`
     )
-  throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
+  throw new TypeError(`"${tag}" is not a collection: pass handles from DMap.make and the like`)
 }
 
 /** The types of the handle `H` under the first of `Kinds` that accepts it. */
@@ -119,7 +119,7 @@ export type Check<C> = {
   readonly [N in keyof C]: [TypesOf<C[N]>] extends [never]
     ? C[N] extends { readonly takeLeased: unknown }
       ? "A server can't offer a LocalTupleSpace. Use StoreTupleSpace.make, with a store in memory if you like"
-      : "This has no calls over RPC. Give the handles of collections"
+      : "This has no calls over RPC. Pass collection handles"
     : [CodecServices<C[N]>] extends [never]
       ? [Extract<TypesOf<C[N]>["services"], StoreMismatch<unknown>>] extends [never]
         ? C[N]

@@ -50,7 +50,7 @@ export const planOf = (collections: object): Plan => planBy(collections, memberO
 /** The same without the list of all kinds, which a bundler can then leave out. */
 export const planOfDeclarations = (api: Declarations): Plan =>
   planBy(api, (tag, { "~member": member }: Partial<Declarations[string]>) => {
-    if (member === undefined) throw new TypeError(`"${tag}" is no declaration: use Api.map and the like, or Api.of`)
+    if (member === undefined) throw new TypeError(`"${tag}" is not a declaration: use Api.map and the like, or Api.of`)
     return member
   })
 

@@ -70,7 +70,7 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
   const cannotWait = () =>
-    invalidInput(mustBeSynchronous("a live query's payload, result or error", `${tag}.live gives no result`), {
+    invalidInput(mustBeSynchronous("a live query's payload, result or error", `${tag}.live returns no result`), {
       code: "AsynchronousSchema"
     })
   const unreadable = (exit: Exit.Failure<unknown, unknown>) =>

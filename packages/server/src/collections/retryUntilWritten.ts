@@ -75,7 +75,7 @@ export const retryUntilWritten = <A>(
         if (yield* write(seen)) return seen
       }
       return yield* overloaded(
-        `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
+        `${name} changed during each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
         { limit: "maxSwapAttempts", max: maxSwapAttempts }
       )
     })

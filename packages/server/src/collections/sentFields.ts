@@ -103,7 +103,7 @@ export const checkedPayload = (declared: Payload, areArguments: boolean): Schema
 }
 
 const whyDropped = (path: string): string =>
-  `the client has sent the field ${path.slice(1)}, which the server's Schema lacks, so it would be lost`
+  `the client sent the field ${path.slice(1)}, which the server's Schema lacks, so it would be lost`
 
 export const wouldDrop = (collection: string, path: string): StoreError => outdated(collection, whyDropped(path))
 

@@ -35,7 +35,7 @@ const describeError = (error: unknown, issue: string): string => {
       ? error.name
       : typeof error
   const why = issue.includes("ServerDefect") ? "Declare it in the option `error`, or handle it" : issue
-  return `its error ${tag} does not fit its Schema: ${why}`
+  return `its error ${tag} does not match its Schema: ${why}`
 }
 
 /**
@@ -46,7 +46,7 @@ const describeError = (error: unknown, issue: string): string => {
 export const conforming = ({ name, need, store }: Member, { error, mode, success }: Operation): Check => {
   // `need` is the kind of right that a caller needs. It is "function" for both functions and queries.
   if (need !== "function") return identity
-  const checkResult = checkOf(success, (_, issue) => `its result does not fit its Schema: ${issue}`)
+  const checkResult = checkOf(success, (_, issue) => `its result does not match its Schema: ${issue}`)
   const checkError = checkOf(failuresOf(error), describeError)
   const failChecked = (error: unknown, cause: Cause.Cause<unknown>) =>
     Effect.matchCauseEffect(checkError(error), {

@@ -130,7 +130,7 @@ it("through a server, a user with the right interrupts, and resumes all failed e
         "resume Order outage",
         "resume Order --failed"
       ])
-        expect((yield* text(`workflow ${line}`)).errors).toMatch(/User "ada" may not .* right to write/)
+        expect((yield* text(`workflow ${line}`)).errors).toMatch(/User "ada" may not .* write permission/)
 
       yield* call(permissions.set("ada", { write: ["workflow/*"] }))
       expect(yield* json("workflow interrupt Order declined small")).toEqual([

@@ -86,7 +86,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         yield* until(Effect.isSuccess(version({ url, token })))
         yield* until(Effect.flatMap(login(token), isIn))
         const [client, cookie] = [yield* busyClient("calls", { url, token }), yield* login(token)]
-        yield* afterChange(weft({}, "token", "revoke", "ops", "--old", "--file", file), "Took new")
+        yield* afterChange(weft({}, "token", "revoke", "ops", "--old", "--file", file), "Loaded new")
         yield* until(Effect.map(isIn(oldCookie), (yes) => !yes))
         yield* until(Effect.isFailure(version({ url, token: old })))
         expect(yield* isIn(cookie)).toBe(true)
@@ -103,9 +103,9 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const client = yield* busyClient("calls", { url, tls: { ca: authority } })
         const replace = (name: string, text: string | Redacted.Redacted) => Effect.sync(() => write(name, text))
         // The certificate does not fit the key yet.
-        yield* afterChange(replace("cert", next.server.cert), "goes on with the credentials that it had")
+        yield* afterChange(replace("cert", next.server.cert), "keeps its previous credentials")
         yield* version({ url, tls: { ca: authority } })
-        yield* afterChange(replace("key", next.server.key), "Took new")
+        yield* afterChange(replace("key", next.server.key), "Loaded new")
         yield* version({ url, tls: { ca: next.authority } })
         // It trusts only the old authority, so it must have kept its connection.
         yield* client.stop
@@ -122,7 +122,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const trust = (text: string) =>
           afterChange(
             Effect.sync(() => write("ca", text)),
-            "Took new"
+            "Loaded new"
           )
         const first = yield* busyClient("first", { url, tls: { ca: authority, ...ada } })
         yield* trust(authority + next.authority)
@@ -143,7 +143,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const token = Redacted.make("t".repeat(32))
         const file = write("admins", `# since Monday\nops:${Redacted.value(token)}\r\n`)
         const { afterChange, get, logs, url } = yield* serveHere({}, "--admin-tokens", file)
-        expect(logs.join()).toContain("Replace them by hashes")
+        expect(logs.join()).toContain("Replace them with hashes")
         yield* afterChange(
           Effect.sync(() => write("admins", "TopSecret\n")),
           "Line 1 of"

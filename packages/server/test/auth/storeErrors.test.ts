@@ -88,7 +88,7 @@ const calls: Readonly<Record<string, Effect.Effect<unknown, unknown, Collections
 const expectHidden = (error: unknown, name?: string) => {
   const text = inspect(error, { depth: null })
   expect(text, name).not.toContain(secret)
-  expect(text, name).toContain("only the log of the server")
+  expect(text, name).toContain("only in the server log")
 }
 
 it.each([

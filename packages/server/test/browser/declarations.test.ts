@@ -79,7 +79,7 @@ it("the compiler refuses a server that differs from the declarations, and a clie
   // @ts-expect-error: it has other values
   Api.implement({ set: api.set }, { set: Domain.DSet.make("set", { value: Schema.String }) })
   // @ts-expect-error: it has no `~member`
-  assert.throws(() => Api.remote({ set: collections.set }), '"set" is no declaration')
+  assert.throws(() => Api.remote({ set: collections.set }), '"set" is not a declaration')
 })
 
 it.live("handles from declarations have the types and errors of the real ones", () =>

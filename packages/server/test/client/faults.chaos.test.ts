@@ -157,7 +157,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         const writing = yield* Effect.forkChild(write(patient))
         expect((yield* Effect.flip(write(hasty))).reason).toMatchObject({
           _tag: "Unavailable",
-          message: expect.stringContaining("The store of the server has not answered")
+          message: expect.stringContaining("The server's store has not responded")
         })
         reads.openUnsafe()
         commits.openUnsafe()

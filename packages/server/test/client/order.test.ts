@@ -255,7 +255,7 @@ it("on a store in memory, a late copy does nothing, and a copy of a call that ha
       ]
       for (const write of writes) {
         yield* Effect.andThen(write(current, 1), write(current, 3))
-        expect(String(yield* Effect.flip(write(old, 2)))).toContain("a later call of this client has taken effect")
+        expect(String(yield* Effect.flip(write(old, 2)))).toContain("a later call of this client took effect")
         yield* write(old, 1)
       }
       expect(yield* current["log.values"]({})).toEqual([1, 3])

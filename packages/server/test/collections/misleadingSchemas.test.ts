@@ -63,7 +63,7 @@ withClient("an update of a document ends, and loses no write that came in betwee
 withClient("an idempotency key recognizes its payload, and refuses another", function* () {
   const pay = (card: string) => remote.pay({ owner: entity(card) }, { idempotencyKey: "order" })
   expect([yield* pay("a"), yield* pay("a")]).toEqual([1, 1])
-  expect(String(yield* Effect.flip(pay("b")))).toContain("another payload")
+  expect(String(yield* Effect.flip(pay("b")))).toContain("a different payload")
 })
 
 withClient("the error names the rule if neither JSON nor content can be compared", function* () {

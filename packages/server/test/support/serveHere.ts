@@ -40,7 +40,7 @@ export const serveStoreHere = Effect.fnUntraced(function* (
   const get = (path: string) => Effect.promise(async () => (await fetch(urls.httpUrl + path)).text())
   const count = (text: string) => logs.filter((line) => line.includes(text)).length
   /** Changes files, and waits until the server has logged `text` once more. */
-  const afterChange = <E>(change: Effect.Effect<unknown, E>, text = "Took new credentials (token, ") =>
+  const afterChange = <E>(change: Effect.Effect<unknown, E>, text = "Loaded new credentials (token, ") =>
     Effect.suspend(() => {
       const before = count(text)
       return Effect.andThen(change, until(Effect.sync(() => count(text) > before)))

@@ -34,7 +34,7 @@ export const isInMutation = (fiber: Fiber.Fiber<unknown, unknown>): boolean => f
 
 const tooManyMutations = (max: number): StoreError =>
   overloaded(
-    `The mutation was not sent: ${max} others have not ended yet (maxPendingMutations). Nothing was changed. Wait until the server has taken them, or raise the limit`,
+    `The mutation was not sent: ${max} others are still pending (maxPendingMutations). Nothing was changed. Wait until the server has processed them, or raise the limit`,
     { limit: "maxPendingMutations", max }
   )
 
@@ -161,7 +161,7 @@ export class LiveQueries implements LiveClient {
       return this.untilArrived(feed, feed.begin())
     })
     const pull = Effect.flatMap(Effect.andThen(subscribed, caughtUp), (isInTime) =>
-      isInTime ? Effect.succeed(next) : Effect.fail(notAnswered(`${tag}.live`, "its time was over"))
+      isInTime ? Effect.succeed(next) : Effect.fail(notAnswered(`${tag}.live`, "it timed out"))
     )
     return Stream.scoped(Stream.fromPull(pull))
   }
@@ -285,7 +285,7 @@ export class LiveQueries implements LiveClient {
     try {
       listener?.()
     } catch (defect) {
-      this.client.fork(Effect.logError("A listener of live queries has thrown an error", defect))
+      this.client.fork(Effect.logError("A live query listener threw an error", defect))
     }
   }
 }

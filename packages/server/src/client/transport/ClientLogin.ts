@@ -36,7 +36,7 @@ export class ClientLogin {
 
   constructor({ credentials }: LoginOptions) {
     const failed = (cause: unknown) =>
-      Effect.fail(new Unavailable({ message: "the option `credentials` has failed", cause }))
+      Effect.fail(new Unavailable({ message: "the option `credentials` failed", cause }))
     this.prepare = credentials?.pipe(
       Effect.map((given) => {
         const text = Redacted.isRedacted(given) ? Redacted.value(given) : given
@@ -82,7 +82,7 @@ const within = <A>(max: number, line: A): A => {
   const actual = typeof line === "string" && line.length * 3 > max ? new TextEncoder().encode(line).length : 0
   if (actual <= max) return line
   throw limitExceeded(
-    `The call has ${actual} bytes (maxRequestBytes is ${max}). It was not sent. Send less at once, or raise maxRequestBytes of the server`,
+    `The call has ${actual} bytes (maxRequestBytes is ${max}). It was not sent. Send less at a time, or raise maxRequestBytes on the server`,
     { limit: "maxRequestBytes", max, actual }
   )
 }

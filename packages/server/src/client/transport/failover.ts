@@ -151,7 +151,7 @@ class Failover<L extends Link> {
     const timeouts = this.#timeouts
     const order = [present.server, ...this.#order.slice(0, -1)]
     const next = renewed(present, dial(order, this.#transport, timeouts, timeouts.silenceMillis), this.unresumable)
-    return Effect.map(next, (found) => this.#moveTo(found, present.socket, "the client has renewed its login"))
+    return Effect.map(next, (found) => this.#moveTo(found, present.socket, "the client renewed its login"))
   }
 
   #moveTo(better: Connection<L>, present: L, why: string): void {
@@ -230,7 +230,7 @@ class Failover<L extends Link> {
       if (wasSilent && mayBeBlocked) this.#departures++
       // The end of the old connection interrupts this fiber, so the log comes first.
       const log = wasSilent ? logSilence(server, silentChecks * checkMillis) : Effect.void
-      const why = wasSilent ? "the server was silent" : "its store does not answer"
+      const why = wasSilent ? "the server was silent" : "its store is not responding"
       yield* Effect.ensuring(
         log,
         Effect.sync(() => this.#moveTo(found.value, socket, why))

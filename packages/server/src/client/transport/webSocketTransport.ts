@@ -55,7 +55,7 @@ export class WebSocketLink implements Link {
       this.#changed.openUnsafe()
     })
     // Browsers don't tell why a WebSocket has failed.
-    const unknown = "the WebSocket failed. Check the address, the certificate, and the origins that the server allows"
+    const unknown = "the WebSocket failed. Check the URL, the certificate, and the origins that the server allows"
     webSocket.addEventListener("error", ({ error, message }) =>
       this.destroy(certificateError(error) ?? new Error(message || unknown))
     )

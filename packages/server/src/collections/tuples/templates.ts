@@ -117,7 +117,7 @@ export const templatesOf = (
     method:
       <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
       (template: unknown): Effect.Effect<any, StoreError, R> => {
-        if (!Array.isArray(template)) return Effect.fail(invalid(name, "it is no array"))
+        if (!Array.isArray(template)) return Effect.fail(invalid(name, "it is not an array"))
         return Effect.flatMap(Effect.all(Array.from(template, fieldToData)), (data) => {
           const wrong = data.indexOf(undefined)
           if (wrong < 0) return call({ template: JSON.stringify(data) })

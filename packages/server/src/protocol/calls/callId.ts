@@ -70,7 +70,7 @@ export const shownId = ({ sequence, series }: CallId) => ({ client: series.slice
 export const late = (id: CallId): Effect.Effect<never, StoreError> =>
   Effect.fail(
     commitUnknown(
-      `Call ${id.sequence} came after its client had its response or had given it up. This copy did nothing`,
+      `Call ${id.sequence} arrived after its client had received the response or given up. This copy did nothing`,
       shownId(id)
     )
   )
@@ -81,7 +81,7 @@ export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
   const ago = atMillis === longAgoMillis ? "too long ago" : `${minutes} minutes ago`
   const when = atMillis < nowMillis ? ago : `${minutes} minutes in the future`
   return new ClockSkew({
-    message: `By the server's clock the call began ${when}, so the server can't tell whether it has run before`,
+    message: `By the server's clock the call started ${when}, so the server can't tell whether it has run before`,
     serverMillis: Math.floor(nowMillis)
   })
 }

@@ -80,6 +80,6 @@ export class Open {
 /** The error of a call beyond a limit. `side`: who has this option. */
 export const tooManyCalls = (name: string, limit: string, max: number, side: string): StoreError =>
   overloaded(
-    `${name} was not started: this connection has ${max} calls or streams in flight already (${limit}). Nothing was read or written. Wait until some have ended, or raise ${limit} of the ${side}`,
+    `${name} was not started: this connection has ${max} calls or streams in flight already (${limit}). Nothing was read or written. Wait until some have ended, or raise ${limit} on the ${side}`,
     { limit, max }
   )

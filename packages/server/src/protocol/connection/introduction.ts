@@ -101,7 +101,7 @@ export const introduceOver = (
 const plainRpc = (): StoreError.Reason =>
   new StoreError.Denied({
     message:
-      "The server speaks only Effect's RPC, without Weft's handshake. Nothing was read or written. Serve the API by StoreServer.layerRoute or layerMount, or connect by Collections.layerRemote"
+      "The server speaks only Effect's RPC, without Weft's handshake. Nothing was read or written. Serve the API with StoreServer.layerRoute or layerMount, or connect with Collections.layerRemote"
   })
 
 const bytesOf = (text: string) => new TextEncoder().encode(text)
@@ -123,7 +123,7 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
     catch: () =>
       new StoreError.Denied({
         message: Redacted.isRedacted(token)
-          ? "A token needs Web Crypto, which this page lacks. Nothing was sent. Serve the page by HTTPS"
+          ? "A token needs Web Crypto, which this page lacks. Nothing was sent. Serve the page over HTTPS"
           : "The token is not a Redacted. Nothing was sent. Pass Redacted.make(token)"
       })
   })
@@ -135,10 +135,10 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
 export const endedEarly = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({
     code: "HandshakeEnded",
-    message: `The connection ended during the handshake: ${why}. Nothing was read or written. If that repeats, check the address, and whether both sides use TLS`
+    message: `The connection ended during the handshake: ${why}. Nothing was read or written. If that repeats, check the URL, and whether both sides use TLS`
   })
 
 export const noWeft = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({
-    message: `The other side does not speak Weft's protocol: ${why}. Nothing was read or written. Check the address, and whether both sides use TLS`
+    message: `The other side does not speak Weft's protocol: ${why}. Nothing was read or written. Check the URL, and whether both sides use TLS`
   })

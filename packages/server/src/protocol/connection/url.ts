@@ -67,11 +67,11 @@ export const parseUrl = (url: ServerUrls): Effect.Effect<Addresses, StoreError> 
   const [first] = all
   if (first === undefined || !all.every((each) => each !== undefined))
     return invalidUrl(
-      "This is not the address of a Weft server",
+      "This is not the URL of a Weft server",
       `Use weft://host:${defaultPort}, or wefts://, ws:// or wss://`
     )
   if (all.some(({ isSecure, isWebSocket }) => isSecure !== first.isSecure || isWebSocket !== first.isWebSocket))
-    return invalidUrl("The addresses have different schemes", "Use the same one for all servers")
+    return invalidUrl("The URLs have different schemes", "Use the same one for all servers")
   const token = all.find((each) => each.token !== undefined)?.token
   return Effect.succeed({ ...first, token, servers: all.flatMap(({ servers }) => servers) })
 }

@@ -21,7 +21,7 @@ export class MemberRpcs extends RpcGroup.make(
 export const refuse = (reason: StoreError.Reason) => Effect.fail(storeError(reason))
 
 const noMember = (id: string, members: Cluster["members"]): string =>
-  `${JSON.stringify(id)} is no member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`
+  `${JSON.stringify(id)} is not a member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`
 
 /**
  * Fails unless `id` is a member, and with `mustRun`, one that is connected. A transfer of the lead needs that: while a
@@ -36,6 +36,6 @@ export const checkMember = (
     const member = members.find((each) => each.id === id)
     if (member === undefined) return refuse(new StoreError.InvalidInput({ message: noMember(id, members) }))
     if (member.isConnected || !mustRun) return Effect.void
-    const message = `This server can't reach ${JSON.stringify(id)}, so that one can't lead. Nothing was changed`
+    const message = `This server can't reach ${JSON.stringify(id)}, so that member can't lead. Nothing was changed`
     return refuse(new StoreError.InvalidInput({ message }))
   })

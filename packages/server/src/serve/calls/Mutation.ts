@@ -108,7 +108,7 @@ export class Mutation {
 
 const tooManyWait = () =>
   limitExceeded(
-    `The mutation would wait for data, and ${maxWaitingMutations} others of this page do already (maxWaitingMutations). Nothing was changed. Give the function a timeout, or let it fail`,
+    `The mutation would wait for data, and ${maxWaitingMutations} others from this client are already waiting (maxWaitingMutations). Nothing was changed. Give the function a timeout, or let it fail`,
     { limit: "maxWaitingMutations", max: maxWaitingMutations, actual: maxWaitingMutations + 1 }
   )
 

@@ -47,8 +47,8 @@ const [failed, encrypted] = ["!", "*"]
 const unreadable = (id: CallId, text: string, why: string): StoreError =>
   commitUnknown(
     text.startsWith(failed)
-      ? `Call ${id.sequence} has failed, but its error does not fit this server's Schema: ${why}`
-      : `Call ${id.sequence} has taken effect, but its response does not fit this server's Schema: ${why}. Do not repeat it`,
+      ? `Call ${id.sequence} failed, but its error does not match this server's Schema: ${why}`
+      : `Call ${id.sequence} took effect, but its response does not match this server's Schema: ${why}. Do not repeat it`,
     shownId(id)
   )
 

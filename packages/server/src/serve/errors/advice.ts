@@ -14,9 +14,9 @@ const advising = (text: string) => {
 }
 
 export const asFunction = advising(
-  "A server's function is one transaction as a whole. For work that must happen, add a job with a result to a queue of the same store, and let the client wait for it. For a lock, let the client take it around its call. To run in a partition, give the function the option `partition`. For anything else, write an RPC of your own, which can call the function."
+  "A server function is a single transaction. For work that must happen, add a job with a result to a queue of the same store, and let the client wait for it. For a lock, let the client take it around its call. To run in a partition, give the function the option `partition`. For anything else, write an RPC of your own, which can call the function."
 )
 
 export const asQuery = advising(
-  "A server's query is one transaction as a whole, and only reads. Let the client make the other call itself, or write an RPC of your own, which can call the query."
+  "A server query is a single read-only transaction. Let the client make the other call itself, or write an RPC of your own, which can call the query."
 )

@@ -15,7 +15,7 @@ import { seesDefects } from "./visibility.ts"
 const reasonOf = (what: string, commit: CommitId | undefined) =>
   commit === undefined
     ? new Unavailable({
-        message: `${what}. Nothing was changed. The log of the server has more`,
+        message: `${what}. Nothing was changed. See the server log`,
         code: "ServerFault"
       })
     : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
@@ -37,7 +37,7 @@ const report = Effect.fnUntraced(function* (name: string, died: Cause.Die) {
   const sees = yield* seesDefects
   const shown = sees ? died.defect : hidden
   return {
-    what: `The server has failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`,
+    what: `The server failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`,
     frames: sees ? formatFrames(cause) : ""
   }
 })
@@ -49,8 +49,7 @@ const failed = (name: string, died: Cause.Die, commit?: CommitId): Effect.Effect
 const failedAsDefect = (name: string, died: Cause.Die): Effect.Effect<never, ServerDefect> =>
   Effect.flatMap(
     report(name, died),
-    ({ frames, what }) =>
-      new ServerDefect({ message: `${what}. Nothing was changed. The log of the server has more${frames}` })
+    ({ frames, what }) => new ServerDefect({ message: `${what}. Nothing was changed. See the server log${frames}` })
   )
 
 /** `Closed` would tell a client to give up. But this server may start again, and another one may have the store. */
@@ -80,7 +79,7 @@ export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E
  * retry the mutation for ever. If the server interrupts the call, its fiber skips this handler.
  */
 export const ownInterruptionAsDefect = <A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.catchCauseIf(call, Cause.hasInterruptsOnly, () => Effect.die(new Error("it has interrupted itself")))
+  Effect.catchCauseIf(call, Cause.hasInterruptsOnly, () => Effect.die(new Error("it interrupted itself")))
 
 const catchingDefects =
   <F>(fail: (name: string, died: Cause.Die) => Effect.Effect<never, F>) =>

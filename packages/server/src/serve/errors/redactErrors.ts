@@ -31,9 +31,9 @@ const codeOf = <Code>({ code }: { readonly code?: Code }) => (code === undefined
  * may then see all of it.
  */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
-  const outcome = reason.mayHaveTakenEffect ? "It has taken effect once or not at all" : "Nothing was changed"
+  const outcome = reason.mayHaveTakenEffect ? "It took effect once or not at all" : "Nothing was changed"
   const limit = "limit" in reason ? ` (${reason.limit} is ${reason.max})` : ""
-  const message = `${label} has failed${limit}. ${outcome}. The details may be about the store or other users, so only the log of the server has them`
+  const message = `${label} failed${limit}. ${outcome}. The details may be about the store or other users, so they are only in the server log`
   switch (reason._tag) {
     case "NotUnique":
       return notUnique(message, { index: reason.index, key: "" })

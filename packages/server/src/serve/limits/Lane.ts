@@ -23,7 +23,7 @@ const spareCalls = 8
  */
 const sliceMillis = 10
 
-const queuedCalls = Metric.gauge("weft_server_queued_calls", { description: "Calls that wait for a permit" })
+const queuedCalls = Metric.gauge("weft_server_queued_calls", { description: "Calls waiting for a permit" })
 
 /** One call in a lane. */
 export interface Permit {

@@ -190,7 +190,7 @@ export class Account {
     const { limits, total } = this.memory
     while (total.bytes > limits.maxClientBytes) {
       const { largest } = total
-      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most has lost a connection of ${largest.share!.bytes} bytes`
+      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most lost a connection of ${largest.share!.bytes} bytes`
       largest.close()
       largest.onEviction(why)
     }

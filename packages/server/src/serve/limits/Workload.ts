@@ -264,6 +264,6 @@ const callsBeside = ({ lane }: Work, { calls }: Usage): number =>
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
   overloaded(
-    `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} of the server`,
+    `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} on the server`,
     { limit, max }
   )

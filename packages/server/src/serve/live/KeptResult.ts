@@ -68,6 +68,6 @@ export class KeptResult {
 /** The error hides the actual size, which could reveal data that the query has read but does not return. */
 const tooLarge = (max: number): StoreError =>
   limitExceeded(
-    `With this query, the live results of the connection would take more than ${max} bytes on the server (maxLiveBytes). Only this query has ended. Follow fewer queries, read with a limit, or raise maxLiveBytes`,
+    `With this query, the live results of the connection would take more than ${max} bytes on the server (maxLiveBytes). Only this query has ended. Subscribe to fewer queries, read with a limit, or raise maxLiveBytes`,
     { limit: "maxLiveBytes", max, actual: max + 1 }
   )

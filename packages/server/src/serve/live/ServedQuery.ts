@@ -136,7 +136,7 @@ export class ServedQuery {
 
   /** As a defect, a fault in the option `partition` would end all queries of the client, again and again. */
   private readonly noPartition = (defect: unknown): Effect.Effect<never, StoreError> => {
-    const message = `${this.label} can't find its partition because of a defect. It gives no result. The log of the server has more`
+    const message = `${this.label} can't find its partition because of a defect. No result was returned. See the server log`
     return Effect.andThen(Effect.logError(message, Cause.die(defect)), invalidInput(message))
   }
 

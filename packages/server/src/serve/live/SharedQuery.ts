@@ -325,7 +325,7 @@ export class SharedQuery {
     if (this.nowMillis() < (quietUntilMillis.get(served) ?? -Infinity)) return Effect.void
     quietUntilMillis.set(served, this.nowMillis() + warningPauseMillis)
     return Effect.logWarning(
-      `The live query "${served.name}" has had no result for ${lateMillis} ms, and starts again. Its subscribers get no update meanwhile. If the store is up, give what its authorize and run wait for an Effect.timeout`
+      `The live query "${served.name}" has had no result for ${lateMillis} ms, and is restarting. Its subscribers get no update meanwhile. If the store is up, add an Effect.timeout to whatever its authorize and run wait for`
     )
   }
 }

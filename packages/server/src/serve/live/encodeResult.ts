@@ -43,7 +43,7 @@ export const encoderOf = (what: string, statusPrefix: string, schema: Schema.Con
   const whole: Encoder = (value) =>
     Effect.matchEffect(encode(value), {
       onSuccess: (json) => Effect.succeed(new ResultText(statusPrefix, json)),
-      onFailure: ({ message }) => Effect.die(new TypeError(`its ${what} does not fit its Schema: ${message}`))
+      onFailure: ({ message }) => Effect.die(new TypeError(`its ${what} does not match its Schema: ${message}`))
     })
   if (!isPlainList(schema.ast)) return whole
   return (list, earlier) => {

@@ -41,7 +41,7 @@ const callsOf =
       given.name === name && kinds.some((kind) => kind === given.kind)
     const call = Effect.suspend((): Effect.Effect<A, E | StoreError, any> => {
       if (tool !== undefined && !isOwn(tool)) {
-        const message = `The server has another tool under this member than the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same API on both sides`
+        const message = `On the server, this member is a different primitive from the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same API on both sides`
         return Effect.fail(invalidInput(message))
       }
       try {

@@ -35,7 +35,7 @@ const tooDeep = (actual: number): StoreError =>
 
 const partsOf = (key: Key): ReadonlyArray<Part> => {
   const path = decode(key)
-  if (encode(path) !== key) throw new KeyError("BadPart", "it is no key")
+  if (encode(path) !== key) throw new KeyError("BadPart", "it is not a key")
   return path
 }
 

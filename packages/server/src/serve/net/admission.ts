@@ -64,7 +64,7 @@ export interface Options {
   readonly withKeepAlive: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
 }
 
-const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
+const connections = Metric.gauge("weft_server_connections", { description: "Open connections" })
 
 /** Returns a function that gives an authenticated connection a permit until it closes, or fails if there is none. */
 const entrance = ({ maxConnections, refused, unauthenticated, watch }: Options) => {
@@ -223,7 +223,7 @@ const full = (max: number): StoreError.Reason =>
 
 const late = (millis: number): StoreError.Reason =>
   new StoreError.LimitExceeded({
-    message: `The client did not say who it is within ${millis} ms (handshakeTimeout). Nothing was read or written`,
+    message: `The client did not authenticate within ${millis} ms (handshakeTimeout). Nothing was read or written`,
     limit: "handshakeTimeout",
     max: millis,
     actual: millis

@@ -40,7 +40,9 @@ const warnOfPlainTokens = (path: string | undefined, contents: Contents): Effect
   const lines = path === undefined ? [] : Result.getOrElse(parseTokenFile(path, contents.get(path) ?? ""), () => [])
   return lines.every(({ token }) => Tokens.isHash(token))
     ? Effect.void
-    : Effect.logWarning(`Whoever reads ${path} gets tokens. Replace them by hashes: weft token hash --file ${path}`)
+    : Effect.logWarning(
+        `Anyone who reads ${path} gets tokens. Replace them with hashes: weft token hash --file ${path}`
+      )
 }
 
 /**

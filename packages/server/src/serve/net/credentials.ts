@@ -43,7 +43,7 @@ const reloads = Metric.counter("weft_server_credential_updates_total", {
 export const reportUnusable = (why: string): Effect.Effect<void> =>
   Effect.andThen(
     Metric.update(Metric.withAttributes(reloads, { outcome: "failed" }), 1),
-    Effect.logError(`${why}. The server goes on with the credentials that it had, so nothing was revoked`)
+    Effect.logError(`${why}. The server keeps its previous credentials, so nothing was revoked`)
   )
 
 const names = ["token", "users", "tls"] as const
@@ -63,9 +63,9 @@ export const openCredentials = Effect.fnUntraced(function* (options: CredentialO
     const { tls, token = current.token, users = current.users } = update
     // The server has decided at its start whether it encrypts, and whether it checks rights.
     const added = given.find((name) => options[name] === undefined)
-    if (added !== undefined) return reportUnusable(`\`${added}\` can be added only at the start`)
+    if (added !== undefined) return reportUnusable(`\`${added}\` can be added only at startup`)
     if (tls !== undefined && (tls.ca === undefined) !== (options.tls?.ca === undefined))
-      return reportUnusable("`tls.ca` can be added or left out only at the start")
+      return reportUnusable("`tls.ca` can be added or removed only at startup")
     const problem = tokenProblem({ ...current, token, users })
     if (problem !== undefined) return reportUnusable(problem.danger)
     const distrusted = Result.try(() => (tls && terminator?.replace(tls)) ?? 0)
@@ -74,7 +74,7 @@ export const openCredentials = Effect.fnUntraced(function* (options: CredentialO
     const closed = distrusted.success + authenticator.replace(current)
     return Effect.andThen(
       Metric.update(Metric.withAttributes(reloads, { outcome: "applied" }), 1),
-      Effect.logInfo(`Took new credentials (${given.join(", ")}). Connections that were closed: ${closed}`)
+      Effect.logInfo(`Loaded new credentials (${given.join(", ")}). Connections closed: ${closed}`)
     )
   }
   if (options.updates !== undefined)

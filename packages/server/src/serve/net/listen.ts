@@ -151,7 +151,7 @@ export const listen = Effect.fnUntraced(function* (
 /** Fails with `InvalidInput` if there is no such port. */
 export const checkPort = (port: number): Effect.Effect<void, StoreError> => {
   if (Number.isInteger(port) && port >= 0 && port <= 65_535) return Effect.void
-  const message = `A port is a whole number from 0 to 65535, not ${port}. The server was not started`
+  const message = `A port must be an integer from 0 to 65535, not ${port}. The server was not started`
   return Effect.fail(invalidInput(message))
 }
 

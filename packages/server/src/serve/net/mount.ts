@@ -50,7 +50,7 @@ export const makeMount = (path: string): { server: SocketServer["Service"]; acce
             Effect.provideService(NodeSocket.NetSocket, socket),
             Effect.provideService(PendingUpgrade, { request, head, refusal }),
             Effect.catchCause((cause) =>
-              Cause.hasInterruptsOnly(cause) ? Effect.void : Effect.logError("A connection has failed", cause)
+              Cause.hasInterruptsOnly(cause) ? Effect.void : Effect.logError("A connection failed", cause)
             )
           )
           // The HTTP server can't close while one of its sockets is open.
@@ -118,7 +118,7 @@ export const onUpgrades = (
   )
 }
 
-const notUpgraded = HttpServerResponse.text("This path takes only WebSockets, on NodeHttpServer with HTTP/1.1\n", {
+const notUpgraded = HttpServerResponse.text("This path accepts only WebSockets, on NodeHttpServer with HTTP/1.1\n", {
   status: 426
 })
 
@@ -134,7 +134,7 @@ export const refusalOfStores = (stores: ReadonlyArray<StoreKey<any>>, served: Co
     })
     if (other === undefined) return undefined
     return new Denied({
-      message: `The request for ${path} carries another ${other.key} than the one that StoreServer.layerRoute was given. A server serves one store, so nothing was read or written. For tenants, build a server on each tenant's store, with the option layer of Tenants. If this route has a store of its own, write route.pipe(HttpRouter.provideRequest(store), Layer.provide(store))`
+      message: `The request for ${path} carries a different ${other.key} from the one that StoreServer.layerRoute was given. A server serves one store, so nothing was read or written. For tenants, build a server on each tenant's store, with the option layer of Tenants. If this route has a store of its own, write route.pipe(HttpRouter.provideRequest(store), Layer.provide(store))`
     })
   })
 

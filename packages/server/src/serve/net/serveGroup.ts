@@ -53,7 +53,7 @@ const closeInTime = (calls: Scope.Closeable, exit: Exit.Exit<unknown, unknown>) 
         duration: shutdownGraceMillis,
         orElse: () =>
           Effect.logWarning(
-            `The server shuts down although a call has not ended within ${shutdownGraceMillis} ms. Its commit remains, but its effects of Tx.onCommit and its finalizers may not finish. Give these an Effect.timeout`
+            `The server is shutting down although a call did not end within ${shutdownGraceMillis} ms. Its commit remains, but its Tx.onCommit effects and finalizers may not finish. Give these an Effect.timeout`
           )
       })
   )

@@ -77,7 +77,7 @@ export class TlsTerminator {
   refusalOf(socket: net.Socket): Denied | undefined {
     if (this.#trusted.has(socket)) return undefined
     const why = String((socket as tls.TLSSocket).authorizationError)
-    const message = `The client's certificate is missing, or the server does not trust it (${why}). Nothing was read or written. Set tls.cert and tls.key to a valid certificate of the server's authority`
+    const message = `The client's certificate is missing, or the server does not trust it (${why}). Nothing was read or written. Set tls.cert and tls.key to a valid certificate from the server's CA`
     return new Denied({ message, code: "Certificate" })
   }
 

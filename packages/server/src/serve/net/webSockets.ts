@@ -183,7 +183,7 @@ const accountOf = (socket: net.Socket, { memory, refused }: Options) =>
     return account
   })
 
-const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
+const notUpgraded = "This is the port of a Weft server. It accepts WebSockets, but no other HTTP requests\n"
 
 /**
  * Returns a function that waits for the WebSocket of a connection, or for the reason why it is refused. The result is

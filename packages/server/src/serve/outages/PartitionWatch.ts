@@ -26,7 +26,7 @@ const isSuspect = (error: unknown): error is StoreError =>
 
 /** The caller's right may not be checked yet, so this names neither the partition nor the cause. */
 const refusal = unavailable(
-  "The partition of this call does not answer. Nothing was changed. Try again later, and check that its store runs, and that the server reaches it",
+  "The partition of this call is not responding. Nothing was changed. Try again later, and check that its store is running and reachable from the server",
   { code: "PartitionDown" }
 )
 

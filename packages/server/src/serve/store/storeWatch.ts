@@ -106,6 +106,6 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
 const lostStore = (isRaft: boolean, millis: number): StoreError => {
   const message = isRaft
     ? `The server has had no leader for more than ${millis} ms. Nothing was read or written. Check that it reaches a majority of its cluster`
-    : `The store of the server has not answered for more than ${millis} ms. Nothing was read or written. Check that the store runs, and that the server reaches it`
+    : `The server's store has not responded for more than ${millis} ms. Nothing was read or written. Check that the store is running and reachable from the server`
   return unavailable(message, { code: "StoreLost" })
 }
