@@ -22,7 +22,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
-              summary: "No Weft server answers. Clients can neither read nor write."
+              summary: "No Weft server is responding. Clients can neither read nor write."
   - input_series:
       - { series: 'weft_raft_is_leader{job="weft",instance="a"}', values: 1 1 0x20 }
       - { series: 'weft_raft_is_leader{job="weft",instance="b"}', values: 0x22 }
@@ -34,7 +34,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: weft, severity: critical }
             exp_annotations:
-              summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the run-books."
+              summary: "The Raft cluster has no leader, so it accepts no commits. Start the missing servers, or see Lost majority in the run-books."
   - input_series:
       - { series: 'weft_raft_connected{instance="a"}', values: 2 2 1x20 }
       - { series: 'weft_raft_members{instance="a"}', values: 3x22 }
@@ -57,7 +57,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: weft, severity: warning }
             exp_annotations:
-              summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy processor or a bad network."
+              summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy CPU or a bad network."
   - input_series:
       - { series: 'weft_server_last_refusal_seconds{instance="a"}', values: 0 0 120+60x20 }
     interval: 1m
@@ -79,7 +79,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, reason: Unavailable, severity: warning }
             exp_annotations:
-              summary: "Calls to the store of a fail with Unavailable. Read the log of the server."
+              summary: "Calls to the store of a fail with Unavailable. Read the server log."
   - input_series:
       - { series: 'weft_server_queued_calls{instance="a"}', values: 0 0 40x20 }
     interval: 1m
@@ -103,7 +103,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, severity: warning }
             exp_annotations:
-              summary: "The p99 of commits at a is above 500 ms. Look at the disk and the network."
+              summary: "The p99 commit latency at a is above 500 ms. Look at the disk and the network."
   - input_series:
       - { series: 'weft_server_credential_updates_total{instance="a",outcome="failed"}', values: _ _ 1x20 }
     interval: 1m
@@ -138,13 +138,13 @@ tests:
         exp_alerts:
           - exp_labels: { kind: failing, subject: job, collection: refunds, severity: critical }
             exp_annotations:
-              summary: "failing job in refunds. Open the web page, or run weft problems."
+              summary: "failing job in refunds. Open the dashboard, or run weft problems."
       - alertname: WeftWarning
         eval_time: 20m
         exp_alerts:
           - exp_labels: { kind: overdue, subject: lock, severity: warning }
             exp_annotations:
-              summary: "overdue lock. Open the web page, or run weft problems."
+              summary: "overdue lock. Open the dashboard, or run weft problems."
   - input_series:
       - { series: 'weft_problems_measured{job="weft",instance="a"}', values: 1 1 0x20 }
     interval: 1m

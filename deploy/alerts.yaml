@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. They expect that a job named `weft` scrapes /metrics of each server (--http-port).
+# Alert rules for Prometheus. They expect a job named `weft` to scrape /metrics on each server (--http-port).
 groups:
   - name: weft
     rules:
@@ -13,13 +13,13 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "No Weft server answers. Clients can neither read nor write."
+          summary: "No Weft server is responding. Clients can neither read nor write."
       - alert: WeftNoLeader
         expr: max by (job) (weft_raft_is_leader) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the run-books."
+          summary: "The Raft cluster has no leader, so it accepts no commits. Start the missing servers, or see Lost majority in the run-books."
       - alert: WeftMemberUnreachable
         expr: weft_raft_connected < weft_raft_members - 1
         for: 5m
@@ -30,7 +30,7 @@ groups:
         expr: max by (job) (delta(weft_raft_term[15m])) > 5
         labels: { severity: warning }
         annotations:
-          summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy processor or a bad network."
+          summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy CPU or a bad network."
       - alert: WeftCommitsRefused
         expr: time() - weft_server_last_refusal_seconds < 300 and weft_server_last_refusal_seconds > 0
         for: 1m
@@ -42,7 +42,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Calls to the store of {{ $labels.instance }} fail with {{ $labels.reason }}. Read the log of the server."
+          summary: "Calls to the store of {{ $labels.instance }} fail with {{ $labels.reason }}. Read the server log."
       - alert: WeftOverloaded
         expr: weft_server_queued_calls > 0
         for: 10m
@@ -54,25 +54,25 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The p99 of commits at {{ $labels.instance }} is above 500 ms. Look at the disk and the network."
+          summary: "The p99 commit latency at {{ $labels.instance }} is above 500 ms. Look at the disk and the network."
       - alert: WeftCredentialsNotUpdated
         expr: weft_server_credential_updates_total{outcome="failed"} > 0 unless weft_server_credential_updates_total{outcome="failed"} == weft_server_credential_updates_total{outcome="failed"} offset 1h
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} could not use new tokens or certificates, and keeps the old ones. Read its log."
-      # These have all that the dashboard and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
+      # These cover everything that the dashboard and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
       - alert: WeftProblem
         expr: max by (job, kind, subject, collection) (weft_problems{level="error"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
+          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the dashboard, or run weft problems."
       - alert: WeftWarning
         expr: max by (job, kind, subject, collection) (weft_problems{level="warning", kind!="paused"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
+          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the dashboard, or run weft problems."
       - alert: WeftProblemsNotMeasured
         expr: max by (job) (weft_problems_measured) == 0
         for: 10m

@@ -1,10 +1,10 @@
-# Three servers on a Raft cluster, from the image of Dockerfile. They share one machine, so this is for trying failovers.
+# Three servers on a Raft cluster, using the image built from Dockerfile. They share one machine, so this is for trying failovers.
 #
 #   export WEFT_TOKEN=$(npx weft token create) RAFT_PASSWORD=$(npx weft token create)
 #   docker compose --file deploy/compose.yaml up --wait
 #
 # At the first start, the servers wait until all three have met. Later, two are enough.
-# Clients use weft://127.0.0.1:7411,127.0.0.1:7421,127.0.0.1:7431. The web page is at http://127.0.0.1:7412.
+# Clients use weft://127.0.0.1:7411,127.0.0.1:7421,127.0.0.1:7431. The dashboard is at http://127.0.0.1:7412.
 name: weft
 
 services:

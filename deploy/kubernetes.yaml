@@ -1,9 +1,9 @@
-# Three servers on a Raft cluster, from the image of Dockerfile. Put your registry before the name of the image.
+# Three servers on a Raft cluster, using the image built from Dockerfile. Prefix the image name with your registry.
 #
 #   kubectl create secret generic weft --from-literal=token=$(npx weft token create) --from-literal=raft-password=$(npx weft token create)
 #   kubectl apply --filename deploy/kubernetes.yaml
 #
-# At the first start, no pod is ready until all three run, so you need three nodes. Later, two are enough.
+# At the first start, no pod is ready until all three are running, so you need three nodes. Later, two are enough.
 # Clients use weft://weft-0.weft,weft-1.weft,weft-2.weft.
 apiVersion: v1
 kind: Service
@@ -13,7 +13,7 @@ metadata:
     app.kubernetes.io/name: weft
 spec:
   clusterIP: None
-  # No server is ready before it has found the others by their names.
+  # No server is ready until it has found the others by name.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: weft
@@ -42,7 +42,7 @@ spec:
   replicas: 3
   # A new cluster needs all three servers, so none may wait until another one is ready.
   podManagementPolicy: Parallel
-  # In an update, a server gets time to catch up before the next one stops.
+  # In a rolling update, a server gets time to catch up before the next one stops.
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -53,7 +53,7 @@ spec:
         app.kubernetes.io/name: weft
     spec:
       automountServiceAccountToken: false
-      # Otherwise the service `weft` would set variables that begin with WEFT_.
+      # Otherwise the service `weft` would set variables that start with WEFT_.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -88,12 +88,12 @@ spec:
             - { name: clients, containerPort: 7411 }
             - { name: http, containerPort: 7412 }
             - { name: raft, containerPort: 7000 }
-          # There is no liveness probe. A server ends when its store fails, and a restart brings no majority back.
+          # There is no liveness probe. A server exits when its store fails, and a restart does not restore a majority.
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
-          # Each server has all data in memory. A limit on CPU would delay heartbeats.
+          # Each server keeps all data in memory. A CPU limit would delay heartbeats.
           resources:
             requests: { cpu: "1", memory: 2Gi }
             limits: { memory: 2Gi }

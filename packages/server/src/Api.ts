@@ -74,14 +74,14 @@ export const implement = <A extends Declarations, C>(
   return collections
 }
 
-/** Makes the handles of a client. Every operation is a call over `Remote`, which `BrowserClient.layer` provides. Pure. */
+/** Creates a client's handles. Every operation is a call over `Remote`, which `BrowserClient.layer` provides. Pure. */
 export const remote = <const A extends Declarations>(api: A): Client<A> =>
   // The cast is right, because each kind of collection makes the handle that its type in `Client` describes.
   handlesOf(planOfDeclarations(api)) as Client<A>
 
 /**
- * Makes the declarations for an object of real collections. That works for every kind, but a browser bundle that
- * imports real collections contains the whole engine.
+ * Creates declarations for an object of real collections. That works for every kind, but a browser bundle that imports
+ * real collections contains the whole engine.
  */
 export const of = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>
@@ -94,29 +94,39 @@ export const of = <const C extends Readonly<Record<string, unknown>>>(
     ])
   ) as { readonly [N in keyof C]: Declaration<C[N], undefined> }
 
-/** What all declarations take. */
+/** Options common to all declarations. */
 export interface InStore {
-  /** The name that the server's store has from `Store.named`. Default: that of `Store`. */
+  /** The name of the server's store, as given to `Store.named`. Default: that of `Store`. */
   readonly storeName?: string | undefined
 }
 
+/** Options for declaring a collection of values. The types must be those of the server's collection. */
 export interface OfValues extends InStore {
+  /** Schema of one value, item or message. */
   readonly value: Schema.Constraint & SchemaHint
 }
 
 type KeysOfIndex = { readonly key: Schema.Constraint & TupleHint } | { readonly fields: ReadonlyArray<string> }
 
+/** Options for `Api.map`. */
 export interface OfMap extends OfValues {
+  /** Schema of the keys, as in `DMap.make`. */
   readonly key: Schema.Constraint & TupleHint
+  /** The indexes that the client reads through `by`, under their names on the server. */
   readonly indexes?:
     | Readonly<Record<string, KeysOfIndex & { readonly unique?: boolean | "perPartition" | undefined }>>
     | undefined
+  /** The aggregates that the client reads, under their names on the server. */
   readonly totals?: Readonly<Record<string, KeysOfIndex>> | undefined
 }
 
+/** Options for `Api.query` and `Api.fn`. */
 export interface OfCalls extends InStore {
+  /** The input: its fields, a `Schema.Struct` or a `Schema.Class`. Default: none. */
   readonly payload?: PayloadOption | undefined
+  /** Schema of the result. Default: `Void`. */
   readonly success?: (Schema.Constraint & SchemaHint) | undefined
+  /** Schema of the errors other than `StoreError`. Default: none. */
   readonly error?: (Schema.Constraint & SchemaHint) | undefined
 }
 
@@ -167,7 +177,9 @@ const collection = <H, O extends InStore>(
   schemas: CollectionSchemas
 ): Declaration<H, O> => declaration(kind.declare(name, storeOf(options), schemas), options)
 
-/** Declares a `DMap`. Of an index or a total, it needs only the `fields` or the `key`, and `unique`. */
+/**
+ * Declares a `DMap`. For an index or an aggregate (`totals`), it needs only the `fields` or the `key`, and `unique`.
+ */
 export const map = <const O extends OfMap>(
   name: string,
   options: O
@@ -244,9 +256,11 @@ export const jobs = <
   return collection(jobsKind, name, options, { value, result, error, checkpoint })
 }
 
+/** Options for `Api.tupleSpace`. */
 export interface OfTuples extends InStore {
+  /** Schema of the tuples, as in `StoreTupleSpace.make`. */
   readonly tuple: Schema.Constraint & TupleHint
-  /** A client uses only their names and types. */
+  /** The space's named predicates. A client uses only their names and types. */
   readonly predicates?: Predicates | undefined
 }
 
@@ -261,7 +275,7 @@ export const tupleSpace = <const O extends OfTuples>(
 ): Declaration<TupleSpace<Extract<TypeAt<O, "tuple">, ReadonlyArray<unknown>>, PredicatesOf<O>, any>, O> =>
   declaration(storedTuplesMember(name, { store: storeOf(options), tuple: options.tuple }), options)
 
-/** Declares a tree of locks (`Lock.make`). */
+/** Declares a lock tree (`Lock.make`). */
 export const locks = <P = Lock.Path>(
   name: string,
   options: InStore & { readonly path?: Lock.PathSchema<P> | undefined } = {}
@@ -271,7 +285,7 @@ export const locks = <P = Lock.Path>(
 const tool = <H, O extends InStore>(tool: Tool | undefined, options: O): Declaration<H, O> =>
   declaration(coordinationMember({ kind: "coordination", tool, store: storeOf(options) }), options)
 
-/** Declares `Coordination.make()`, with which a client makes any tool by its name. */
+/** Declares `Coordination.make()`, which lets a client create any primitive by name. */
 export const coordination = (options: InStore = {}): Declaration<Coordination.Coordination<any>, InStore> =>
   tool(undefined, options)
 

@@ -1,6 +1,6 @@
 /**
- * Gives a page its live queries and functions as atoms of `effect/reactivity`. React reads them with the hooks of
- * `@effect/atom-react`. This module imports no React, so the bindings of other frameworks work, too.
+ * Exposes a browser client's live queries and functions as `effect/reactivity` atoms. React reads them with the hooks
+ * of `@effect/atom-react`. This module imports no React, so the bindings of other frameworks work, too.
  *
  * ```ts
  * const client = Atoms.make(api, "/weft")
@@ -55,10 +55,10 @@ type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
 type Names<A extends Declarations, Kind> = { [N in keyof A]: Of<A, N>["kind"] extends Kind ? N : never }[keyof A]
 
 /**
- * Says what a call will probably do to the results of queries, so that the page can show that at once. It has a
- * function for each affected query, under the query's name. That function is called for each open query of this name,
- * with its result and its payload, and returns the result to show. For a query with pages, it gets all loaded entries.
- * It must be pure, because it runs again for each new result.
+ * Predicts a call's effect on query results, so that the UI can show it immediately. It has a function for each
+ * affected query, under the query's name. That function is called for each open query of this name, with its result and
+ * its payload, and returns the result to show. For a paginated query, it gets all loaded entries. It must be pure,
+ * because it runs again for each new result.
  */
 export type Optimistic<A extends Declarations> = {
   readonly [N in Names<A, "query" | "pages">]?: (
@@ -69,7 +69,9 @@ export type Optimistic<A extends Declarations> = {
 
 /** The pages that have loaded, as one list. */
 export interface Pages<Entries> {
+  /** The entries of all loaded pages, in order. */
   readonly entries: Entries
+  /** Whether more entries may follow. Write to the atom to load them. */
   readonly hasMore: boolean
 }
 
@@ -95,7 +97,7 @@ export interface Atoms<A extends Declarations> {
    * queries show one version of the store, and change together. Only a result that is `waiting` may be older: its query
    * is blocked or slow.
    *
-   * - Errors: a `Failure` has no previous value, so a user who has lost a right no longer sees the data.
+   * - Errors: a `Failure` has no previous value, so a user who has lost a permission no longer sees the data.
    * - Cost: one subscription while the atom is in use.
    */
   readonly query: <N extends Names<A, "query">>(
@@ -103,8 +105,8 @@ export interface Atoms<A extends Declarations> {
     ...payload: Arguments<Of<A, N>["payload"]>
   ) => Atom.Atom<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>>
   /**
-   * Like `query`, for a query that is declared with `Paging`. A write to the atom loads one more page, and the result is
-   * `waiting` until that page has arrived. All loaded pages stay live, without a gap or a double entry.
+   * Like `query`, for a query that is declared with `Paging`. A write to the atom loads one more page, and the result
+   * is `waiting` until that page has arrived. All loaded pages stay live, without gaps or duplicates.
    *
    * - Cost: one subscription for each page.
    */
@@ -113,42 +115,43 @@ export interface Atoms<A extends Declarations> {
     payload: Of<A, N>["payload"]
   ) => Atom.Writable<AsyncResult<Pages<Of<A, N>["success"]>, Of<A, N>["error"]>, void>
   /**
-   * Makes an atom that calls a function with each payload that you write to it. Make it once, outside of components.
+   * Creates an atom that calls a function with each payload that you write to it. Create it once, outside of
+   * components.
    *
-   * The queries show the `optimistic` update at once. The update is removed in the same step in which they get the real
-   * change, or when the call fails. Neither a later call nor an unmount interrupts a call. The calls of all mutations
-   * take effect in the order in which the page has made them, and wait out outages and overload.
+   * The queries show the `optimistic` update immediately. The update is removed in the same step in which they get the
+   * real change, or when the call fails. Neither a later call nor an unmount interrupts a call. The calls of all
+   * mutations take effect in the order in which the client made them, and wait out outages and overload.
    *
-   * - Errors: those of the function. `Overloaded` beyond `maxPendingMutations`. `CommitUnknown` if a call was sent, and no
-   *   response has come for a day.
+   * - Errors: those of the function. `Overloaded` beyond `maxPendingMutations`. `CommitUnknown` if a call was sent, and
+   *   no response arrived for a day.
    */
   readonly mutation: <N extends Names<A, "mutation">>(
     name: N,
     options?: {
       readonly optimistic?: ((payload: Of<A, N>["payload"]) => Optimistic<A>) | undefined
       /**
-       * Returns the idempotency key of a call, such as the random id of an order. All calls of one user with that key have
-       * the outcome of the first one, also after a reload of the page (`ServerFunction.CallOptions`).
+       * Returns the idempotency key of a call, such as the random id of an order. All calls of one user with that key
+       * have the outcome of the first one, even after a page reload (`ServerFunction.CallOptions`).
        */
       readonly idempotencyKey?: ((payload: Of<A, N>["payload"]) => string | undefined) | undefined
     }
   ) => Mutation<Of<A, N>["payload"], Of<A, N>["success"], Of<A, N>["error"]>
-  /** How many calls of mutations have not ended. A reload of the page would lose those that were not sent. */
+  /** The number of pending mutation calls. A page reload would lose those that were not sent. */
   readonly pendingMutations: Atom.Atom<number>
   /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */
   readonly connection: Atom.Atom<Snapshot["connection"]>
   /**
-   * Runs the handles of `Api.remote` on the same connection. Refresh this atom after a login or a logout: the client then
-   * connects again, forgets all results, and ends the pending mutations.
+   * Runs the handles of `Api.remote` on the same connection. Refresh this atom after a login or a logout: the client
+   * then reconnects, forgets all results, and ends the pending mutations.
    */
   readonly runtime: Atom.AtomRuntime<Remote, StoreError>
 }
 
 /**
- * Makes the atoms for declarations. The address and the options are those of `BrowserClient.layer`. It opens nothing yet.
- * In a render on the server, queries are loading, and nothing connects.
+ * Creates the atoms for declarations. The URL and the options are those of `BrowserClient.layer`. It opens nothing yet.
+ * During server-side rendering, queries are loading, and nothing connects.
  *
- * - Errors: if the address is wrong, queries and mutations fail with `InvalidInput`.
+ * - Errors: if the URL is invalid, queries and mutations fail with `InvalidInput`.
  * - Cost: one WebSocket for all atoms.
  */
 export const make = <const A extends Declarations>(

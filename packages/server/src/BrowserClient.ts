@@ -1,6 +1,6 @@
 /**
- * Connects remote handles (`Api.remote`) to servers, by the WebSockets of a browser or of another runtime. It takes
- * declarations (`Api`), so that the bundle of a page stays small.
+ * Connects remote handles (`Api.remote`) to servers, over WebSockets, in a browser or another runtime. It takes
+ * declarations (`Api`), so that the browser bundle stays small.
  *
  * ```ts
  * const client = BrowserClient.layer(api, "wss://shop.example/weft", { token })
@@ -20,12 +20,16 @@ import { planOfDeclarations } from "./collections/plan.ts"
 import { layerRemoteOf } from "./collections/stubs.ts"
 import { invalidUrl, parseUrl, revealUrl, type ServerUrls } from "./protocol/connection/url.ts"
 
+/** Authentication, retries and limits of a browser client. */
 export interface Options extends RemoteOptions, LoginOptions {
-  /** A token of the server's `users`. It is never sent. Browsers can prove it only on pages from HTTPS or their machine. */
+  /**
+   * A token of the server's `users`. It is never sent. Browsers can prove it only on pages served over HTTPS or from
+   * localhost.
+   */
   readonly token?: Redacted.Redacted | undefined
 }
 
-/** A path stands for that path at the host of the page. */
+/** A path stands for that path on the page's host. */
 const absolute = (url: string): string => {
   const { location } = globalThis as { readonly location?: { readonly origin: string } }
   return url.startsWith("/") && location !== undefined ? location.origin.replace(/^http/, "ws") + url : url
@@ -47,10 +51,11 @@ const layerConnection = (
   )
 
 /**
- * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `ws://` or `wss://`,
- * or is a path at the host of the page. Separate servers by commas, or give a list of addresses. Fails with `InvalidInput` if an address is wrong. It does not
- * wait for the connection: a server's refusal is the error of the first call.
+ * Connects to one of the servers of a store, and to the next one if it fails. `url` starts with `ws://` or `wss://`, or
+ * is a path on the page's host. Separate servers with commas, or pass a list of URLs. It does not wait for the
+ * connection: a server's refusal is the error of the first call.
  *
+ * - Errors: `InvalidInput` if a URL is invalid.
  * - Cost: one WebSocket for all handles. An operation runs on the server, and costs a round trip.
  */
 export const layer = (api: Declarations, url: ServerUrls, options: Options = {}): Layer.Layer<Remote, StoreError> =>

@@ -14,16 +14,18 @@ import type { Check } from "./collections/kinds.ts"
 import * as RemoteStore from "./RemoteStore.ts"
 import type { ServerUrls } from "./protocol/connection/url.ts"
 
+/** Authentication, TLS, retries and limits of a client. */
 export interface Options
   extends RemoteOptions, LoginOptions, Pick<RemoteStore.Options, "failoverTimeout" | "tls" | "token"> {}
 
 /**
- * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `weft://` or `ws://`, or
- * with `wefts://` or `wss://` for TLS. Separate servers by commas, or give a list of addresses. Fails with `InvalidInput`
- * if an address is wrong. It does not wait for the connection: a server's refusal is the error of the first call.
+ * Connects to one of the servers of a store, and to the next one if it fails. `url` starts with `weft://` or `ws://`,
+ * or with `wefts://` or `wss://` for TLS. Separate servers with commas, or pass a list of URLs. It does not wait for
+ * the connection: a server's refusal is the error of the first call.
  *
- * The connection serves the handles of `collections`. Clients of other APIs can be provided beside it.
+ * The connection serves the handles of `collections`. Clients of other APIs can be provided alongside it.
  *
+ * - Errors: `InvalidInput` if a URL is invalid.
  * - Cost: one connection for all handles. An operation runs on the server, and costs a round trip.
  *
  * @example

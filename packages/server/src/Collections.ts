@@ -1,7 +1,7 @@
 /**
- * Makes collections of a store available to clients over RPC. Pass an object of the collections that your
- * application has: `rpcs` makes a typed group, `layerHandlers` serves it from their stores, and `remote` makes the same
- * handles for a client without a store.
+ * Makes collections of a store available to clients over RPC. Pass an object of your application's collections: `rpcs`
+ * creates a typed group, `layerHandlers` serves it from their stores, and `remote` creates the same handles for a
+ * client without a store.
  *
  * ```ts
  * const collections = { users, inbox }
@@ -9,7 +9,7 @@
  * // client: Collections.remote(collections).users.get("ada") with Collections.layerRemote(collections)
  * ```
  *
- * A call that writes takes effect once. If its result is lost, the client asks again, on another connection or another
+ * A call that writes takes effect once. If its result is lost, the client retries, on another connection or another
  * server of the same store. Each remote operation is a transaction of its own. Compose transactions on the server.
  */
 import type * as Layer from "effect/Layer"
@@ -36,8 +36,8 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
 ): RpcGroup.RpcGroup<Rpcs<C>> => planOf(collections).group as RpcGroup.RpcGroup<any> // the tables are the run-time side of `Rpcs`
 
 /**
- * Makes the same handles for a client. Every operation is a call over the client of this API, so give the same
- * constant to its Layer. If only clients of other APIs are provided, or several fit, a call fails with
+ * Creates the same handles for a client. Every operation is a call over the client of this API, so pass the same
+ * constant to its Layer. If only clients of other APIs are provided, or several match, a call fails with
  * `InvalidInput`. Pure.
  *
  * @example
@@ -67,7 +67,8 @@ export const remote = <const C extends Readonly<Record<string, unknown>>>(collec
   handlesOf(planOf(collections)) as Client<C> // each kind makes the handle that its types name
 
 /**
- * Makes the connection for remote handles, over any protocol of `effect/rpc`, such as `RpcClient.layerProtocolSocket`.
+ * Creates the connection for remote handles, over any protocol of `effect/rpc`, such as
+ * `RpcClient.layerProtocolSocket`.
  *
  * - Cost: an operation of a handle runs on the server, and costs a round trip.
  */

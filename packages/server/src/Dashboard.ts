@@ -1,12 +1,12 @@
 /**
- * Serves the web page for the person on call: what is wrong, jobs, data, locks, clients and the load of a store.
+ * Serves the dashboard for operators: problems, jobs, data, locks, clients and the load of a store.
  *
  * ```ts
  * const dashboard = Dashboard.routes({ path: "/weft", token, collections: [customers] }) // needs the store's `Backend`
  * ```
  *
- * With tokens, the page first asks for one, and a user sees and changes only what `Permissions.permissions` allows. Otherwise,
- * whoever connects from this machine can use the page. Requests that other web sites make in somebody's browser are refused.
+ * With tokens, the dashboard first asks for one, and a user sees and changes only what `Permissions.permissions`
+ * allows. Otherwise, anyone who connects from this machine can use the dashboard. Cross-site requests are refused.
  */
 import * as ByteSize from "effect/ByteSize"
 import * as Context from "effect/Context"
@@ -40,23 +40,24 @@ import { AdminRpcs } from "./protocol/operators/AdminRpcs.ts"
 import { openCredentials } from "./serve/net/credentials.ts"
 import { keepOpen } from "./serve/net/httpLimits.ts"
 
+/** Where the dashboard is served, who may use it, and what they may change. */
 export interface Options extends LoginOptions {
-  /** Where the page is, such as `/weft`. Default: `/`. */
+  /** The dashboard's path, such as `/weft`. Default: `/`. */
   readonly path?: `/${string}` | undefined
   /** The tokens of administrators, who may do everything. An empty token lets nobody in. */
   readonly token?: Tokens.Accepted | undefined
-  /** The tokens of each user. Users may do what `Permissions.permissions` says, at first nothing. */
+  /** The tokens of each user. Users may do what `Permissions.permissions` allows, which is initially nothing. */
   readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
-  /** Replaces `token` and `users` while the server runs. Logins with a token that is gone end. */
+  /** Replaces `token` and `users` while the server runs. Removing a token ends its logins. */
   readonly updates?: Stream.Stream<Pick<Options, "token" | "users">> | undefined
-  /** Lets nobody change anything here, not even an administrator. */
+  /** Makes the dashboard read-only, even for administrators. */
   readonly readOnly?: boolean | undefined
   /**
-   * Handles of this store's collections, as your application has made them. If the page has your handle of a map, an
-   * edit runs your checks, indexes and migrations. Without the handle, the page refuses edits that need them.
+   * Handles of this store's collections, as your application created them. If the dashboard has your handle of a map,
+   * an edit runs your checks, indexes and migrations. Without the handle, the dashboard refuses edits that need them.
    */
   readonly collections?: Iterable<object> | undefined
-  /** The file of the store, if it is on this machine. Then the page warns when its disk is nearly full. */
+  /** The file of the store, if it is on this machine. Then the dashboard warns when its disk is nearly full. */
   readonly file?: string | undefined
   /** Records what people change here in `Permissions.audit`, as a server with `audit` does for its clients. */
   readonly audit?: boolean | undefined
@@ -65,11 +66,11 @@ export interface Options extends LoginOptions {
 /** Longest call, which is an edit of a large value. */
 const maxCallBytes = ByteSize.mebibytes(8)
 
-/** Opens a `Store` that writes no reports, so that the page shows the work of the application, and not its own. */
+/** Opens a `Store` that writes no reports, so that the dashboard shows the work of the application, and not its own. */
 const storeOn = (backend: Backend["Service"]) =>
   Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend), { reportInterval: 0 })), Context.get(Store))
 
-/** Returns the RPC servers of each user. Each has a store with only that user's rights. */
+/** Returns the RPC servers of each user. Each has a store with only that user's permissions. */
 const serversOf = Effect.fnUntraced(function* (
   { audit, collections = [], file, readOnly = false }: Options,
   hasLogin: boolean
@@ -113,11 +114,11 @@ const serversOf = Effect.fnUntraced(function* (
 })
 
 /**
- * Adds the page to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve it,
- * too. Programs may also call `AdminRpcs` over a WebSocket at `rpc`.
+ * Adds the dashboard to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve
+ * it, too. Programs may also call `AdminRpcs` over a WebSocket at `rpc`.
  *
- * - Errors: `Denied` if two users have the same token. With `audit`, `Unavailable` if the store does not answer.
- * - Cost: an open page reads what it shows from the store.
+ * - Errors: `Denied` if two users have the same token. With `audit`, `Unavailable` if the store does not respond.
+ * - Cost: an open dashboard reads what it shows from the store.
  */
 export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> =>
   HttpRouter.use(
@@ -157,7 +158,9 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
     })
   )
 
-/** The page's links are relative, so that they also work behind a proxy. They need an address that ends with a slash. */
+/**
+ * The dashboard's links are relative, so that they also work behind a proxy. They need a URL that ends with a slash.
+ */
 const lacksSlash = ({ originalUrl }: HttpServerRequest): boolean => !/^[^?]*\/(\?|$)/.test(originalUrl)
 
 const toFolder = (folder: string) => HttpServerResponse.redirect(`./${folder.split("/").at(-1)}/`)

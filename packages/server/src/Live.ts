@@ -1,6 +1,6 @@
 /**
- * The snapshot of a client's live queries, from which a page renders. All its results are of one version of the store.
- * When a call that writes returns, the snapshot has its change.
+ * The snapshot of a client's live queries, from which a UI renders. All its results come from one version of the store.
+ * When a call that writes returns, the snapshot includes its change.
  *
  * ```ts
  * const live = yield* Live.client
@@ -21,10 +21,10 @@ import type { RemoteQuery } from "./collections/query.ts"
 export type { LiveClient, LiveQuery, Snapshot } from "./client/live/LiveTypes.ts"
 
 /**
- * The live queries of the present connection. The streams of `query.live` come from the same snapshots.
+ * The live queries of the current connection. The streams of `query.live` come from the same snapshots.
  *
  * - Errors: `InvalidInput` if clients of several APIs are provided. Use `clientOf` then. Also if another version of
- *   Weft has made the connection.
+ *   Weft created the connection.
  * - Cost: one stream for each store in which the client has queries.
  */
 export const client: Effect.Effect<LiveClient, StoreError, Remote> = Effect.flatMap(currentRemote, (current) =>
@@ -40,7 +40,7 @@ export const client: Effect.Effect<LiveClient, StoreError, Remote> = Effect.flat
  * Like `client`, in a program with several clients. Returns the live queries of the connection that a query uses:
  * `Live.clientOf(remote.leaders)`.
  *
- * - Errors: `InvalidInput` if no client is provided for the API of the query, or several fit it.
+ * - Errors: `InvalidInput` if no client is provided for the API of the query, or several match it.
  * - Cost: as `client`.
  */
 export const clientOf = (query: RemoteQuery<never, unknown, unknown>): Effect.Effect<LiveClient, StoreError, Remote> =>

@@ -1,6 +1,6 @@
 /**
- * Lets the end users of your application use a server, by the login that you have anyway. Give the result of `make` to
- * the server as its option `login`.
+ * Lets the end users of your application use a server, through your existing authentication. Pass the result of `make`
+ * to the server as its option `login`.
  *
  * ```ts
  * const login = Login.make({
@@ -22,19 +22,20 @@ import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export type { Identity, Request } from "./auth/identity.ts"
 
+/** How end users are authenticated and authorized. `R`: the services that `authenticate` needs. */
 export interface Options<I extends Identity, R> {
   /**
-   * Returns the user who opens a connection, or `undefined` if the login is missing or invalid. Any failure means that it
-   * could not check: the client then tries again. It runs for each connection and each renewal, not for each call.
+   * Returns the user who opens a connection, or `undefined` if the login is missing or invalid. Any failure means that
+   * it could not check: the client then retries. It runs for each connection and each renewal, not for each call.
    */
   readonly authenticate: (request: Request) => Effect.Effect<I | undefined, unknown, R>
-  /** A user has all rights that apply to it. Nothing is stored for each user. */
+  /** A user has all permissions that apply to it. Nothing is stored per user. */
   readonly permissions: {
-    /** The rights of every caller, also without a login. If you leave this out, such callers can't connect. */
+    /** The permissions of every caller, even without a login. If you leave this out, such callers can't connect. */
     readonly nobody?: Permissions | undefined
-    /** The rights of every user who has logged in. */
+    /** The permissions of every user who has logged in. */
     readonly default?: Permissions | undefined
-    /** The rights of users who have a role. They last until the user's connection ends. */
+    /** The permissions of users who have a role. They last until the user's connection ends. */
     readonly roles?: Readonly<Record<string, Permissions>> | undefined
   }
 }
@@ -42,8 +43,9 @@ export interface Options<I extends Identity, R> {
 /** The login of an application, whose users are of type `I`. */
 export interface Login<in out I extends Identity, out R = never> extends AnyLogin<R> {
   /**
-   * What `authenticate` has returned for the caller of a function or a query. Fails with `Unauthenticated` for any other caller.
+   * What `authenticate` returned for the caller of a function or a query.
    *
+   * - Errors: `Unauthenticated` if the caller is not logged in through this login.
    * - Cost: no read. But a live query whose `run` uses it runs once for each client, instead of once for all. To avoid
    *   that, use it in the query's `authorize`.
    */
@@ -56,8 +58,8 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
    */
   readonly as: (identity: I) => <A, E, Services>(call: Effect.Effect<A, E, Services>) => Effect.Effect<A, E, Services>
   /**
-   * Ends the connections of a user on all servers of `Store`, as soon as each hears of the commit. The clients connect
-   * again, and `authenticate` decides anew. So first end the session or change the roles, or do both in one transaction.
+   * Ends the connections of a user on all servers of `Store`, as soon as each sees the commit. The clients reconnect,
+   * and `authenticate` runs again. So first end the session or change the roles, or do both in one transaction.
    *
    * - Errors: those of the store.
    * - Conflicts: with other calls of `disconnect`.
@@ -67,9 +69,9 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
 }
 
 /**
- * Makes a login. Pure.
+ * Creates a login. Pure.
  *
- * - Cost: one run of `authenticate` for each connection. The rights that it gives cost no read of the store.
+ * - Cost: one run of `authenticate` for each connection. The permissions that it grants cost no read of the store.
  */
 export const make = <I extends Identity, R = never>({ authenticate, permissions }: Options<I, R>): Login<I, R> => {
   // A `Map` is used because role names come from the login. In a plain object, a role named `constructor` would find an

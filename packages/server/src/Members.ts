@@ -1,6 +1,6 @@
 /**
- * The members of a served Raft cluster, for its administrators: who they are, removing one, and letting another one
- * lead. A new member joins by itself when it starts (`join`).
+ * Lets administrators list and remove the members of a served Raft cluster, and transfer its leadership. A new member
+ * joins by itself when it starts (`join`).
  *
  * ```ts
  * const members = yield* Members.make.pipe(Effect.provide(RemoteStore.layerConnection({ url, token })))
@@ -21,13 +21,14 @@ export type { Cluster }
 /**
  * Changes the members of the cluster behind a server. Every call is idempotent.
  *
- * - Errors: `Unavailable` if the server does not answer within 20 seconds, or the cluster can't do it now. The change
- *   may have happened then, so list the members. `Denied` if the server refuses the caller.
+ * - Errors: `Unavailable` if the server does not respond within 20 seconds, or the cluster can't do it now. The change
+ *   may still have taken effect, so list the members. `Denied` if the server refuses the caller.
  */
 export interface Members {
   /**
    * Returns the members of the cluster, as the server sees them.
    *
+   * - Errors: `Unavailable` or `Denied`, as described at `Members`.
    * - Cost: 1 call.
    */
   readonly list: Effect.Effect<Cluster, StoreError>
@@ -39,22 +40,23 @@ export interface Members {
    */
   readonly remove: (id: string) => Effect.Effect<void, StoreError>
   /**
-   * Lets that server lead, or the most up-to-date one. Returns the new leader.
+   * Transfers leadership to that server, or by default to the most up-to-date one. Returns the new leader.
    *
    * - Errors: `InvalidInput` if there is no such member, or it can't lead.
    * - Cost: 1 call, and an election during which commits wait.
    */
   readonly transfer: (to?: string) => Effect.Effect<string | undefined, StoreError>
   /**
-   * Lets the server make a snapshot, and shorten its log. Does not wait for the end.
+   * Tells the server to take a snapshot and compact its log. Does not wait for it to finish.
    *
+   * - Errors: `Unavailable` or `Denied`, as described at `Members`.
    * - Cost: 1 call. The server then writes all its data.
    */
   readonly snapshot: Effect.Effect<void, StoreError>
 }
 
 /**
- * Makes a client for the members, over a connection such as `RemoteStore.layerConnection`.
+ * Creates a client for the members, over a connection such as `RemoteStore.layerConnection`.
  *
  * - Cost: sends nothing before the first call.
  */

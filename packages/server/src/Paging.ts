@@ -1,7 +1,7 @@
 /**
- * Keeps a list with "load more" live, without a gap or a double entry between its pages. Each page is a live query. A
- * page first asks for a number of entries. As soon as it has loaded, the list asks for the same page by its start and
- * end cursors instead, its *span*. So a new entry makes a page longer, and can't push an old entry out of it.
+ * Keeps a list with "load more" live, without gaps or duplicates between its pages. Each page is a live query. A page
+ * first asks for a number of entries. As soon as it has loaded, the list asks for the same page by its start and end
+ * cursors instead, its *span*. So a new entry makes a page longer, and can't push an old entry out of it.
  *
  * ```ts
  * const feed = ServerQuery.make("feed", {
@@ -17,16 +17,21 @@
 import * as Schema from "effect/Schema"
 import { withUnchangedRows } from "./client/live/unchanged.ts"
 
-/** The part of a range that one page has. Pass it to `page` of a map or an index. */
+/** The part of a range that one page covers. Pass it to `page` of a map or an index. */
 export interface Span {
+  /** Where the page starts. Absent for the first page. */
   readonly cursor?: string | undefined
+  /** Where the page ends, or `"end"` for the end of the range. Absent until the page has loaded. */
   readonly untilCursor?: string | undefined
 }
 
 /** What a list needs of a `DMap.Page`. A query may change or filter the entries, but must pass on the cursors. */
 export interface Page<out A> {
+  /** The page's entries, in display order. */
   readonly entries: ReadonlyArray<A>
+  /** The cursor of the next page. Absent at the end of the range. */
   readonly next?: string | undefined
+  /** A cursor in the middle of a page that has grown to more than twice its `limit`. The list splits the page there. */
   readonly splitAt?: string | undefined
 }
 
@@ -38,7 +43,7 @@ export const payload: { readonly cursor: typeof Cursor; readonly untilCursor: ty
   untilCursor: Cursor
 }
 
-/** Makes the Schema of a `Page`, for the result of a query. */
+/** Creates the Schema of a `Page`, for the result of a query. */
 export const page = <S extends Schema.Constraint>(entry: S) =>
   Schema.Struct({ entries: Schema.Array(entry), next: Cursor, splitAt: Cursor })
 
@@ -46,9 +51,9 @@ export const page = <S extends Schema.Constraint>(entry: S) =>
 export interface List<out A> {
   /** The beginning of the range, without a gap. An unchanged entry stays the same object. */
   readonly entries: ReadonlyArray<A>
-  /** Whether there may be more behind `entries`. */
+  /** Whether more entries may follow `entries`. */
   readonly hasMore: boolean
-  /** Whether `entries` waits for a page. It may be of an earlier version until then. */
+  /** Whether `entries` is waiting for a page. It may be from an earlier version until then. */
   readonly isLoading: boolean
   /** The pages whose results `update` needs. A span stays the same object while it is needed. */
   readonly spans: ReadonlyArray<Span>
@@ -72,8 +77,8 @@ interface State {
 }
 
 /**
- * Pages that grow are split, so a list that stays open on a busy feed would get more pages for ever. It may have at
- * most this many pages more than the user has asked for. Beyond that, it drops its last ones.
+ * Pages that grow are split, so a list that stays open on a busy feed would get more pages forever. It may have at most
+ * this many pages more than the user has asked for. Beyond that, it drops its last ones.
  */
 const maxExtraPages = 50
 
@@ -85,7 +90,7 @@ const endOfRange = "end"
 
 const firstSpans: ReadonlyArray<Span> = [{}]
 
-/** A list that waits for its first page. Begin with it again if a page fails with `InvalidInput`, as after a new index. */
+/** A list waiting for its first page. Start over with it if a page fails with `InvalidInput`, as after a new index. */
 export const initial: List<never> = {
   entries: [],
   hasMore: false,
@@ -135,8 +140,9 @@ const isSame = <A>(a: ReadonlyArray<A>, b: ReadonlyArray<A>): boolean =>
   a.length === b.length && a.every((each, i) => each === b[i])
 
 /**
- * Returns the list for the present results of its `spans`. `resultOf` returns `undefined` for a page that has not loaded
- * yet. All results must be of one version of the store, or an entry that moves may be in two pages for a moment.
+ * Returns the list for the current results of its `spans`. `resultOf` returns `undefined` for a page that has not
+ * loaded yet. All results must come from one version of the store, or an entry that moves may be in two pages for a
+ * moment.
  *
  * It splits pages that have grown, and joins those that have shrunk. A page stays until its replacements have
  * loaded. If a page grows so fast that it loses entries before that, the list keeps its earlier `entries` meanwhile.

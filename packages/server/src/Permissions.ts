@@ -1,13 +1,13 @@
 /**
- * The rights of a server's users, and the log of what they have changed. Both are ordinary collections of the served
+ * The permissions of a server's users, and the audit log of their changes. Both are ordinary collections of the served
  * store, which only administrators can use.
  *
  * ```ts
  * yield* Permissions.permissions.set("shop", { read: ["prices"], write: ["orders", "stock*"] })
  * ```
  *
- * The server checks the rights within each commit. So a right that was taken away ends with the next commit. The end
- * users of an application get their rights from `Login`.
+ * The server checks the permissions within each commit. So a revocation takes effect with the next commit. The end
+ * users of an application get their permissions from `Login`.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -18,9 +18,9 @@ export { Entry } from "./auth/needs.ts"
 export { audit, Commit, permissions } from "./auth/Permissions.ts"
 
 /**
- * The name of the user who calls a function or a query, as in `permissions`. That of an end user begins with `login:`. Fails
- * with `Unauthenticated` if no user calls: a visitor without a login, a client of a server without users, or an administrator.
+ * The name of the user who calls a function or a query, as in `permissions`. An end user's name starts with `login:`.
  *
+ * - Errors: `Unauthenticated` for a visitor without a login, a client of a server without users, or an administrator.
  * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
  */
 export const User: Effect.Effect<string, StoreError> = Effect.flatMap(visibleCaller, ({ user }) =>

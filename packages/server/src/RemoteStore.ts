@@ -1,6 +1,5 @@
 /**
- * Uses a store that another process serves, by the address of that server. The command `weft serve` starts such a
- * server.
+ * Uses a store that another process serves, given that server's URL. The command `weft serve` starts such a server.
  *
  * ```ts
  * const store = Store.layer(RemoteStore.layer({ url: "weft://desk.example:7411", token }))
@@ -26,14 +25,15 @@ import {
 import { invalidUrl, parseUrl, revealUrl, type ServerUrls } from "./protocol/connection/url.ts"
 import { checkFailover } from "./protocol/connection/pings.ts"
 
+/** The servers to connect to, with credentials, retries and timeouts. */
 export interface Options extends RemoteBackend.Options {
   /**
-   * `weft://host:7411`, or `wefts://` for TLS. Separate several servers of one store by commas. The client uses one,
-   * and the next one if the connection breaks, or the server is silent or can't reach the store. Settings may
-   * follow, such as `?failoverTimeout=5s&tls.ca=ca.pem`. An option beside the address overrides them.
+   * `weft://host:7411`, or `wefts://` for TLS. Separate several servers of one store with commas. The client uses one,
+   * and the next one if the connection breaks, or the server is silent or can't reach the store. Settings may follow,
+   * such as `?failoverTimeout=5s&tls.ca=ca.pem`. Explicit options override them.
    */
   readonly url: string | Redacted.Redacted
-  /** The token of the server. It can also be in the address: `weft://token@host`. */
+  /** The token of the server. It can also be in the URL: `weft://token@host`. */
   readonly token?: Redacted.Redacted | undefined
   /**
    * PEM strings. Set `ca` if Node does not trust the issuer of the server's certificate, and `cert` and `key` if the
@@ -45,9 +45,9 @@ export interface Options extends RemoteBackend.Options {
 /**
  * Opens the store of a server. Transactions run in this process.
  *
- * - Errors: `InvalidInput` if the address is wrong. `Unavailable` if no server answers. `Denied` if it refuses the
- *   token or the protocol.
- * - Cost: one connection. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
+ * - Errors: `InvalidInput` if the URL is invalid. `Unavailable` if no server responds. `Denied` if it refuses the token
+ *   or the protocol.
+ * - Cost: one connection. A batch of commits is 1 round trip, and so is a read that the cache can't serve.
  *
  * @example
  * ```ts run
@@ -75,14 +75,14 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(withUrl(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
 interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverTimeout"> {
-  /** Settings may follow only a single address. */
+  /** Settings may follow only a single URL. */
   readonly url: ServerUrls
 }
 
 /**
  * Provides only the connection of `layer`, for other calls to the server.
  *
- * - Errors: `InvalidInput` if the address is wrong.
+ * - Errors: `InvalidInput` if the URL is invalid.
  * - Cost: one connection.
  */
 export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
@@ -90,14 +90,14 @@ export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClie
     ? Layer.unwrap(Effect.map(withUrl({ ...options, url: options.url }), connect))
     : connect(options)
 
-/** The settings that may follow the address of a server. */
+/** The settings that may follow the URL of a server. */
 export const UrlSettings = Settings.group({
   failoverTimeout: Settings.Duration,
   timeout: Settings.Duration,
   tls: Settings.ClientTls
 } satisfies Settings.FieldsFor<Options, "url" | "token" | "retry" | "headers">)
 
-/** Returns the options with the settings of their address. */
+/** Returns the options with the settings of their URL. */
 const withUrl = (given: Options): Effect.Effect<Options, StoreError> => {
   const whole = revealUrl(given.url)
   const { query } = Settings.splitUrl(whole)

@@ -1,6 +1,6 @@
 /**
- * A transaction that clients call by its name, and that runs on the server. So several steps cost one round trip, and
- * a user can have the right to the function without any right to the collections that it uses.
+ * A transaction that clients call by name, and that runs on the server. So several steps cost one round trip, and a
+ * user can have permission to call the function without any permission on the collections that it uses.
  *
  * ```ts
  * export const withdraw = ServerFunction.make("withdraw", {
@@ -45,20 +45,20 @@ type BoundErrors<Retry, Timeout> =
   | (Timeout extends {} ? Tx.TransactionTimeout : never)
 
 /**
- * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
- * directly, also within a transaction.
+ * Creates a server function. Users need `name` among the `functions` of their permissions. In a process that has the
+ * store, you can call the result directly, also within a transaction.
  *
- * `run` commits once for each call, even if the client retries the call at another server. If `run` waits by
- * `Tx.retry`, give the function a `timeout` that is shorter than the client's. If the client's timeout ends first, the
- * caller gets `CommitUnknown`. A caller that has given an `idempotencyKey` can then safely call again.
+ * `run` commits once for each call, even if the client retries the call at another server. If `run` waits with
+ * `Tx.retry`, give the function a `timeout` that is shorter than the client's. If the client's timeout expires first,
+ * the caller gets `CommitUnknown`. A caller that passed an `idempotencyKey` can then safely call again.
  *
  * All of `run` is one transaction. So it can't take a lock, use another store, or wait for a job or a workflow that it
  * has started. Let the client take the lock or wait for the job, or call the function from an RPC of your own.
  *
- * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
- *   right. If `run` has a defect, or its result does not fit `success`, the client's call dies with `ServerDefect`.
- *   `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Without `timeout`, `LimitExceeded` if
- *   one run of the body takes 20 seconds (`maxBodyMillis`). Nothing was written then.
+ * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without
+ *   permission. If `run` has a defect, or its result does not match `success`, the client's call dies with
+ *   `ServerDefect`. `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Without `timeout`,
+ *   `LimitExceeded` if one run of the body takes 20 seconds (`maxBodyMillis`). In that case, nothing was written.
  * - Conflicts: writers of what `run` reads. Then it runs again on the server.
  * - Cost: 1 round trip for a client, and the transaction on the server.
  */
@@ -89,8 +89,8 @@ export const make = <
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
     readonly retry?: (Retry & Policy) | undefined
     /**
-     * Time limit for all attempts and waits on the server. Adds the error `TransactionTimeout`. Without it, each run of the
-     * body may take 20 seconds, and waits for data have no limit.
+     * Timeout for all attempts and waits on the server. Adds the error `TransactionTimeout`. Without it, each run of
+     * the body may take 20 seconds, and waits for data have no limit.
      */
     readonly timeout?: (Timeout & Duration.Input) | undefined
     /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
@@ -124,8 +124,9 @@ export const make = <
 /**
  * Completes a job whose handler runs in the calling client, as `Run.complete` does. The handler sends its `run.lease`.
  * Call this in the function that stores what the job has done. Then both take effect, or neither does, and nothing is
- * stored twice. Fails with `JobLost` if the job does not belong to that run any more.
+ * stored twice.
  *
+ * - Errors: `JobLost` if the job no longer belongs to that run.
  * - Conflicts: as `Run.complete`.
  * - Cost: as `Run.complete`, and the reads that find the run.
  */
@@ -136,10 +137,10 @@ export const completeJob = <A, B, R>(
 ): Effect.Effect<void, JobLost | StoreError, R> => withRun(jobs, lease, (run) => completeRun(run, result))
 
 /**
- * Calls `step` with the `Run` of a job whose handler runs in the calling client. The handler sends its `run.lease`. So a
- * function can save a checkpoint, or check the run, in the transaction that stores the work. Fails with `JobLost` if the
- * job does not belong to that run any more.
+ * Calls `step` with the `Run` of a job whose handler runs in the calling client. The handler sends its `run.lease`. So
+ * a function can save a checkpoint, or check the run, in the transaction that stores the work.
  *
+ * - Errors: `JobLost` if the job no longer belongs to that run.
  * - Conflicts: as the methods of `Run`.
  * - Cost: that of `step`, and the reads that find the run.
  */

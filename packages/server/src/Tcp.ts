@@ -1,6 +1,6 @@
 /**
- * TCP connections for RPC groups, such as those of `Collections`. They send all messages of one iteration of the event loop
- * together. With many calls at once this is several times as fast as a system call for each message.
+ * TCP connections for RPC groups, such as those of `Collections`. They send all messages of one iteration of the event
+ * loop together. With many concurrent calls, this is several times as fast as a system call for each message.
  *
  * ```ts
  * const server = RpcServer.layer(group).pipe(Layer.provide(Tcp.layerServer({ port: 7412 })))
@@ -24,15 +24,16 @@ import { type Certificates, tcpTransport } from "./client/transport/nodeTranspor
 import { layerSerialization } from "./protocol/store/StoreRpcs.ts"
 import { listen, type ListenOptions } from "./serve/net/listen.ts"
 
+/** Where `layerServer` listens, and who may connect. */
 export interface ServerOptions extends ListenOptions {
   /** 0: any free port. */
   readonly port: number
 }
 
 /**
- * Serves the RPC groups of the application. Fails with `Denied` if anyone on a network could use them, and with
- * `Unavailable` if the port is taken.
+ * Serves the RPC groups of the application.
  *
+ * - Errors: `Denied` if anyone on a network could use them. `Unavailable` if the port is taken.
  * - Cost: one port.
  */
 export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> =>
@@ -41,6 +42,7 @@ export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Proto
     Layer.provideMerge(Layer.effect(SocketServer, Effect.andThen(checkSafety(options), listen(options, Context.empty))))
   )
 
+/** The server that `layerClient` connects to, and the client's credentials. */
 export interface ClientOptions {
   /** Default `127.0.0.1`. */
   readonly host?: string | undefined
@@ -52,7 +54,7 @@ export interface ClientOptions {
 }
 
 /**
- * Connects to `layerServer`, and again when the connection breaks.
+ * Connects to `layerServer`, and reconnects when the connection breaks.
  *
  * - Cost: one connection.
  */

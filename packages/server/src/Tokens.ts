@@ -1,5 +1,5 @@
 /**
- * Makes tokens for the clients of a server, and the hashes that the server keeps instead of them.
+ * Generates tokens for the clients of a server, and the hashes that the server stores in their place.
  *
  * ```ts
  * const token = yield* Tokens.generate // for the client

@@ -1,6 +1,6 @@
 /**
  * The main entry of `@weft/server`: collections over RPC, for servers and clients. `Client` needs Node, so the field
- * `browser` of package.json leaves it out of a bundle for browsers. A page connects by `BrowserClient`.
+ * `browser` of package.json leaves it out of a bundle for browsers. Browser clients use `BrowserClient`.
  */
 export * as Api from "./Api.ts"
 export * as Client from "./Client.ts"

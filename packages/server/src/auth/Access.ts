@@ -15,9 +15,9 @@
  * | pauses of arrivals in a partition | all | deletes them, if it may write or lock anything |
  * | barriers, elections | none | none: their parties write each other's cells |
  *
- * When a session ends, another process may run its cleanup actions, with that process's rights. So a user's cleanup
- * action must not change a cell that others trust, such as another cleanup action. Otherwise it could move a value
- * there that the server has never checked.
+ * When a session ends, another process may run its cleanup actions, with that process's permissions. So a user's
+ * cleanup action must not change a cell that others trust, such as another cleanup action. Otherwise it could move a
+ * value there that the server has never checked.
  */
 import type { CommitRequest, ReadRequest, TurnRequest, Write } from "@weft/domain/core/commits/Commit"
 import { priorityPrefixOf } from "@weft/domain/core/commits/Footprint"
@@ -131,7 +131,7 @@ export class Access {
   }
 
   /**
-   * Whether the user may ask for a turn on these keys. It must have the right to write them. Weft's own cells are
+   * Whether the user may ask for a turn on these keys. It must have the permission to write them. Weft's own cells are
    * excluded, so that no turn can delay a heartbeat or a lock.
    */
   mayTakeTurn({ keys }: TurnRequest): boolean {
@@ -144,8 +144,8 @@ export class Access {
   }
 
   /**
-   * Returns the first key that a commit reads or writes without the right, or `undefined`. It checks each write on its
-   * own. `ownCells.ts` must also check that the writes fit together.
+   * Returns the first key that a commit reads or writes without the permission, or `undefined`. It checks each write on
+   * its own. `ownCells.ts` must also check that the writes fit together.
    */
   forbiddenKey({ ranges, reads, writes }: Pick<CommitRequest, "reads" | "ranges" | "writes">): Key | undefined {
     const unreadable = this.unreadableKey({ keys: reads.map(({ key }) => key), ranges })
@@ -178,7 +178,7 @@ export class Access {
       case "Delete":
         // A relay deletes a backup's pause when that has expired. Deleting it earlier only makes the backup fail.
         if (write.key.startsWith(SystemKeys.arrivalPauses)) return this.mayOpenSessions
-        // A user may give up what it holds, even without the right to take it again.
+        // A user may give up what it holds, even without the permission to take it again.
         return isTicket(write.key) || isCovered([...this.sessions, ...this.latches], onlyKey(write.key))
       default:
         return false
@@ -201,7 +201,7 @@ export class Access {
 
   /**
    * Whether the user may set this reminder. The server reads many reminders at once, so each must be small. It sweeps
-   * the named collection with its own rights, so the user must have the right to write that collection.
+   * the named collection with its own permissions, so the user must have the permission to write that collection.
    */
   private mayRemind(key: Key, value: Value): boolean {
     const [, , millis, name, ...rest] = partsOf(key) ?? []

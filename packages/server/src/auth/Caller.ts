@@ -1,6 +1,6 @@
 /**
  * For whom a server runs a call. Each connection provides its caller. There is no default: a fiber that has lost its
- * context dies at the first check of a right, instead of passing it.
+ * context dies at the first check of a permission, instead of passing it.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -9,13 +9,13 @@ import { invariant } from "@weft/domain/core/invariant"
 import type { Identity, Implementation } from "./identity.ts"
 import { covers, nameOfEndUser, type Need, nobody, type Permissions } from "./needs.ts"
 
-/** Needs no right. It has the administrator's token or certificate, or the server has no users. */
+/** Needs no permission. It has the administrator's token or certificate, or the server has no users. */
 interface Administrator {
   readonly _tag: "Administrator"
   readonly user: undefined
 }
 
-/** Has the token or the certificate of a user. Its rights are in the store. */
+/** Has the token or the certificate of a user. Its permissions are in the store. */
 interface User {
   readonly _tag: "User"
   readonly user: string
@@ -37,7 +37,7 @@ interface EndUser {
 /** `user` is the name under which the caller has its limits, sessions and stored calls. */
 export type Caller = Administrator | User | EndUser
 
-/** A caller whose rights the server checks. */
+/** A caller whose permissions the server checks. */
 export type Restricted = User | EndUser
 
 export const Caller = Context.Service<Caller>("@weft/server/Caller")
@@ -46,7 +46,9 @@ export const administrator: Caller = { _tag: "Administrator", user: undefined }
 
 export const userNamed = (user: string): Caller => ({ _tag: "User", user })
 
-/** End users may choose their own names. Without a prefix, they could get the rights and the sessions of a user. */
+/**
+ * End users may choose their own names. Without a prefix, they could get the permissions and the sessions of a user.
+ */
 export const endUserOf = (
   login: Implementation<unknown>,
   identity: Identity | undefined,
@@ -70,6 +72,9 @@ export const callerOf = ({ context }: Pick<Fiber.Fiber<unknown, unknown>, "conte
 /** Dies if there is no caller. */
 export const currentCaller: Effect.Effect<Caller> = Effect.withFiber((fiber) => Effect.succeed(callerOf(fiber)))
 
-/** Whether the caller's login covers all needs. Such rights last as long as the connection, so nothing watches them. */
+/**
+ * Whether the caller's login covers all needs. Such permissions last as long as the connection, so nothing watches
+ * them.
+ */
 export const isGranted = (caller: Restricted, needs: ReadonlyArray<Need>): boolean =>
   caller._tag === "EndUser" && needs.every((need) => covers(caller.permissions, need))

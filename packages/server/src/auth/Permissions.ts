@@ -1,6 +1,6 @@
 /**
- * Defines the two collections in which a server keeps the rights of its users and its audit log. `../Permissions.ts` exports
- * the public part.
+ * Defines the two collections in which a server keeps the permissions of its users and its audit log.
+ * `../Permissions.ts` exports the public part.
  */
 import * as Schema from "effect/Schema"
 import { auditLog } from "@weft/domain/core/SystemKeys"
@@ -8,28 +8,29 @@ import * as DMap from "@weft/domain/DMap"
 import * as DTopic from "@weft/domain/DTopic"
 import { Entry, reserved } from "./needs.ts"
 
-/** The rights of each user, by name. A user without an entry may do nothing. */
+/** The permissions of each user, by name. A user without an entry may do nothing. */
 export const permissions: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
   partitionBy: "local",
   key: Schema.String,
   value: Entry
 })
 
+/** An entry of the audit log: who changed which collections, and when. */
 export const Commit = Schema.Struct({
   /** `undefined`: an administrator, or the server itself. */
   user: Schema.optionalKey(Schema.String),
   /** The client id and the number of the transaction, as in `Store.changes`. Only for a commit to the raw store. */
   client: Schema.optionalKey(Schema.String),
   sequence: Schema.optionalKey(Schema.Int),
-  /** When the server got the commit, by its own clock, in milliseconds since 1970. */
+  /** When the server received the commit, by its own clock, in milliseconds since 1970. */
   atMillis: Schema.Finite,
-  /** Names of all collections whose data or Schemas it has written. `*`: it has deleted a range of keys of several. */
+  /** Names of all collections whose data or Schemas it wrote. `*`: it deleted a key range that spans several. */
   collections: Schema.Array(Schema.String),
-  /** The users after whose ended sessions it has cleaned up, for example by requeuing their items. */
+  /** The users whose ended sessions it cleaned up, for example by requeuing their items. */
   cleanupOf: Schema.optionalKey(Schema.Array(Schema.String))
 })
 
-/** Every commit of a client that has changed a collection, if the server has `audit`. Kept for 90 days. */
+/** The audit log: every client commit that changed a collection, if the server has `audit`. Kept for 90 days. */
 export const audit: DTopic.DTopic<typeof Commit.Type> = DTopic.make(auditLog, {
   value: Commit,
   partitionBy: "local",

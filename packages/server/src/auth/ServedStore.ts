@@ -1,5 +1,6 @@
 /**
- * The type of a store that a server hands from one wrapper to the next, such as those for rights and for the audit log.
+ * The type of a store that a server hands from one wrapper to the next, such as those for permissions and for the audit
+ * log.
  *
  * A wrapper must not pass on the backend's `sync` or `readCache`, because a caller would get around the wrapper through
  * them. But clients need one thing from these two for their own caches: the keys of recent commits. So a wrapper passes

@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import { hashOf } from "../protocol/connection/tokenProof.ts"
 
-/** The tokens that a server accepts of one client: one or several, each as it is or as its {@link hash}. */
+/** The tokens that a server accepts from one client: one or several, each in plain text or as its {@link hash}. */
 export type Accepted = Redacted.Redacted | ReadonlyArray<Redacted.Redacted>
 
 /** Characters that a token needs if the server listens beyond its own machine. */
@@ -12,7 +12,7 @@ export const minLength = 32
 
 const hashPrefix = "sha256:"
 
-/** Makes a token of 256 random bits. It needs no quotes in a shell or an address. */
+/** Generates a token of 256 random bits. It needs no quotes in a shell or a URL. */
 export const generate: Effect.Effect<Redacted.Redacted> = Effect.sync(() =>
   Redacted.make(`weft_${randomBytes(32).toString("base64url")}`)
 )

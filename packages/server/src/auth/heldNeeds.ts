@@ -1,7 +1,7 @@
 /**
- * Checks whether a user still has the rights for what its session holds, such as a lock or a leased item. Each such
- * thing has a cleanup action, and the action shows which right it needs. A server ends a session that fails this check.
- * Pure.
+ * Checks whether a user still has the permissions for what its session holds, such as a lock or a leased item. Each
+ * such thing has a cleanup action, and the action shows which right it needs. A server ends a session that fails this
+ * check. Pure.
  */
 import { decode, decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
@@ -27,7 +27,7 @@ const needsOfNode = (tree: string, node: string): ReadonlyArray<Need> => {
   return [{ kind: "lock", tree, path }, ...(isTool ? [{ kind: "coordination", name: String(path[0]) } as const] : [])]
 }
 
-/** Whether the rights cover what an action gives back. A server must have written the action. */
+/** Whether the permissions cover what an action gives back. A server must have written the action. */
 export const mayHold = (permissions: Permissions, value: Value): boolean => {
   const checked = checkAction(value)
   if (checked === undefined) return true

@@ -1,26 +1,27 @@
 /**
  * The types of an application's own login. It turns the request of a WebSocket into the `Identity` of an end user, and
- * that into rights. `logIn.ts` runs it.
+ * that into permissions. `logIn.ts` runs it.
  */
 import type * as Effect from "effect/Effect"
 import type { Permissions } from "./needs.ts"
 
-/** What a server needs to know of an end user. Add any fields of your own. */
+/** What a server needs to know about an end user. Add any fields of your own. */
 export interface Identity {
-  /** Names the user for good, such as the `sub` of a token. From 1 to 256 characters. */
+  /** Identifies the user permanently, such as the `sub` of a token. From 1 to 256 characters. */
   readonly user: string
   /** When the server closes the connection, in milliseconds since 1970. `Infinity`: never. */
   readonly expiresAtMillis: number
-  /** Names in `permissions.roles`. Other names give no right. */
+  /** Names in `permissions.roles`. Other names grant no permission. */
   readonly roles?: ReadonlyArray<string> | undefined
 }
 
-/** The request by which a client opens its WebSocket. The server has checked its origin. */
+/** The request with which a client opens its WebSocket. The server has checked its origin. */
 export interface Request {
+  /** The cookies of the `Cookie` header, by name. */
   readonly cookies: Readonly<Record<string, string | undefined>>
-  /** Their names are in lower case. Trust a header only if your proxy sets it, and replaces that of the client. */
+  /** Header names are lowercase. Trust a header only if your proxy sets it, and replaces that of the client. */
   readonly headers: Readonly<Record<string, string | undefined>>
-  /** What the client's `credentials` have returned, or else the token of the header `Authorization: Bearer`. */
+  /** What the client's `credentials` returned, or else the token of the header `Authorization: Bearer`. */
   readonly token: string | undefined
   /** The path and the query. */
   readonly url: string

@@ -1,5 +1,5 @@
 /**
- * Turns the names and paths in a user's rights into ranges of keys. Pure.
+ * Turns the names and paths in a user's permissions into ranges of keys. Pure.
  *
  * `Access.ts` checks the reads and writes of a user against these ranges.
  */
@@ -26,8 +26,8 @@ export const partsWithin = <R extends KeySpan>(ranges: ReadonlyArray<KeySpan>, r
     .filter(({ end, start }) => start < end)
 
 /**
- * Returns the encoded key prefix for each name in a right. For `shop*`, it is the prefix that all names beginning with
- * `shop` share. A name that is not well-formed Unicode is left out.
+ * Returns the encoded key prefix for each name in a permission. For `shop*`, it is the prefix that all names beginning
+ * with `shop` share. A name that is not well-formed Unicode is left out.
  */
 const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
   names
@@ -83,7 +83,7 @@ export const ticketRanges = ({ coordination = [], locks = [] }: Permissions): Ti
   const ofPaths = locks.flatMap(({ path, tree = defaultTree }) => {
     const steps = stepsOf(path)
     if (steps.length === 0) return prefixesOf([tree]).map((prefix) => whole(LockCells.root + prefix))
-    // A right to one path in many trees (`tree*`) can't be expressed as a range of keys, so it gives no tickets.
+    // A permission to one path in many trees (`tree*`) can't be expressed as a range of keys, so it gives no tickets.
     if (tree.endsWith("*") || !tree.isWellFormed() || !path.isWellFormed()) return []
     const above = steps.map((_, depth) => encode(steps.slice(0, depth)))
     return subtree(tree, above, encode(steps))

@@ -1,6 +1,6 @@
 /**
- * Defines the rights of a user, and the *needs* of a call: the rights that it requires. Decides whether rights cover a
- * need, and words the error if not. Pure: `permitted.ts` reads the rights from the store.
+ * Defines the permissions of a user, and the *needs* of a call: the permissions that it requires. Decides whether
+ * permissions cover a need, and words the error if not. Pure: `permitted.ts` reads the permissions from the store.
  */
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
@@ -8,31 +8,31 @@ import type { Part } from "@weft/domain/core/keys/Key"
 /** Collections whose names begin with this belong to the server. No right covers them. */
 export const reserved = "weft."
 
-/** `shop*` stands for all names that begin with `shop`, and `*` for all. */
+/** `shop*` stands for all names that start with `shop`, and `*` for all. */
 const Names = Schema.Array(Schema.String)
 
-/** What a user may do. In each name, `shop*` stands for all names that begin with `shop`, and `*` for all. */
+/** What a user may do. In each name, `shop*` stands for all names that start with `shop`, and `*` for all. */
 export const Entry = Schema.Struct({
   /** Names of collections. */
   read: Schema.optionalKey(Names),
   /** Names of collections. Users may also read what they may write. */
   write: Schema.optionalKey(Names),
   /**
-   * Paths that the user may lock in every mode, with all below them, such as `/shop`. `tree` is a name. Default: the tree
-   * of `Lock.read` and `Lock.write`.
+   * Paths that the user may lock in every mode, with everything below them, such as `/shop`. `tree` is a name. Default:
+   * the tree of `Lock.read` and `Lock.write`.
    */
   locks: Schema.optionalKey(
     Schema.Array(Schema.Struct({ tree: Schema.optionalKey(Schema.String), path: Schema.String }))
   ),
   /** Names of mutexes, semaphores, locks with modes, latches, barriers and elections. */
   coordination: Schema.optionalKey(Names),
-  /** Names of the functions and live queries of a server. These run with the server's rights. */
+  /** Names of the functions and live queries of a server. These run with the server's permissions. */
   functions: Schema.optionalKey(Names)
 })
 
 export type Permissions = typeof Entry.Type
 
-/** A right that a call needs. */
+/** A permission that a call needs. */
 export type Need =
   /**
    * `call` is the tag of the RPC that uses the collection. If it is set, an error names the RPC instead of the
@@ -50,7 +50,7 @@ export type Need =
 
 export const noPermissions: Permissions = {}
 
-/** Returns the sum of some rights. */
+/** Returns the sum of some permissions. */
 export const allOf = (permissions: ReadonlyArray<Permissions | undefined>): Permissions => ({
   read: permissions.flatMap((each) => each?.read ?? []),
   write: permissions.flatMap((each) => each?.write ?? []),
@@ -75,12 +75,12 @@ const matches = (permission: string, name: string): boolean =>
   permission.endsWith("*") ? name.startsWith(permission.slice(0, -1)) : name === permission
 
 /**
- * Splits the path of a right. An application may build that path from a name that a user has chosen. So `.` and `..`
- * are not resolved, and a right with them covers no lock.
+ * Splits the path of a permission. An application may build that path from a name that a user has chosen. So `.` and
+ * `..` are not resolved, and a right with them covers no lock.
  */
 export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
 
-/** Whether the rights cover what a call needs. */
+/** Whether the permissions cover what a call needs. */
 export const covers = (permissions: Permissions, need: Need): boolean => {
   const { coordination = [], functions = [], locks = [], read = [], write = [] } = permissions
   if (need.kind === "lock") {
@@ -113,7 +113,7 @@ const describe = (need: Need): readonly [what: string, field: keyof Permissions]
   ]
 }
 
-/** Tells a user which right is missing. */
+/** Tells a user which permission is missing. */
 export const missingPermission = (user: string, need: Need): string => {
   const [what, field] = describe(need)
   if (user === nobody)

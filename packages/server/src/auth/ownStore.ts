@@ -25,7 +25,10 @@ export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
 
 const { items } = Description.of(permissions)!.base
 
-/** Ends the body of a function in a partition. Servers read no rights there, so a change of them would have no effect. */
+/**
+ * Ends the body of a function in a partition. Servers read no permissions there, so a change of them would have no
+ * effect.
+ */
 export const refusePermissions: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
   attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items))
     ? onlyOnOwnStore("Permissions.permissions")

@@ -12,7 +12,7 @@ import { refusals } from "./refusals.ts"
 import type { Identities, Identity } from "./Authenticator.ts"
 import { reportDenial } from "./withRefusals.ts"
 
-/** Whether the caller may use more of the store than the server's API. A user still needs its rights. */
+/** Whether the caller may use more of the store than the server's API. A user still needs its permissions. */
 export const ReachesRawStore = Context.Reference<boolean>("@weft/server/ReachesRawStore", { defaultValue: () => false })
 
 /**

@@ -3,8 +3,8 @@
  *
  * - The server is on call (`SessionWatch.ts`). So it notices the death of every process, and gives back what that held.
  * - It sets the origin of fencing tokens in each epoch.
- * - It ends each session that holds something to which its user has lost the right. So a user keeps no lock, and no
- *   cleanup action of its runs at a later time of its choice.
+ * - It ends each session that holds something to which its user has lost the permission. So a user keeps no lock, and
+ *   no cleanup action of its runs at a later time of its choice.
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"

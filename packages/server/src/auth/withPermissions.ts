@@ -1,15 +1,15 @@
 /**
  * Restricts a store to what one user may read and write. A server wraps the raw store in this for each user.
- * `Access.ts` decides on single keys. This file keeps those decisions right while the user's rights change.
+ * `Access.ts` decides on single keys. This file keeps those decisions right while the user's permissions change.
  *
- * - **A commit** also checks that the user's rights are unchanged since the server looked. So a right that was taken
- *   away ends with the next commit, whatever runs at the same time.
+ * - **A commit** also checks that the user's permissions are unchanged since the server looked. So a permission that
+ *   was taken away ends with the next commit, whatever runs at the same time.
  * - **A read** is answered only if the user had the right at the version that it shows.
  * - **A turn** is only for a user who may write all its keys.
- * - **The keys of recent commits** are only those that the user may read, and none if the rights have changed. The client
- *   then drops its read cache.
- * - **A stream of changes** has only what the user may read. When the rights change, the server restarts it with the
- *   new ones.
+ * - **The keys of recent commits** are only those that the user may read, and none if the permissions have changed. The
+ *   client then drops its read cache.
+ * - **A stream of changes** has only what the user may read. When the permissions change, the server restarts it with
+ *   the new ones.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -34,13 +34,13 @@ import { permissions } from "./Permissions.ts"
 import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
 /**
- * The rights of a user, as the server has last read them. `version` is that of the cell with the rights: 0 if there is
- * no such cell, and -1 if the server has yet to read it.
+ * The permissions of a user, as the server has last read them. `version` is that of the cell with the permissions: 0 if
+ * there is no such cell, and -1 if the server has yet to read it.
  */
 interface KnownPermissions {
   readonly version: Version
   readonly access: Access
-  /** The rights are known to be the same up to this version of the store. */
+  /** The permissions are known to be the same up to this version of the store. */
   sameUpTo: Version
 }
 
@@ -51,14 +51,15 @@ const unknownPermissions = (user: string): KnownPermissions => ({
 })
 
 /**
- * Returns `backend` as `user` may use it. `store` is opened on the same backend, and is used to read the user's rights.
+ * Returns `backend` as `user` may use it. `store` is opened on the same backend, and is used to read the user's
+ * permissions.
  */
 export const withPermissions = (backend: Backend["Service"], store: Store.Shape, user: string): ServedWrapper => {
-  /** The key of the user's rights in the store. */
+  /** The key of the user's permissions in the store. */
   const permissionsKey = encode([permissions.name, true, user])
   let known = unknownPermissions(user)
 
-  // Reads the present rights. The web page calls this store from within transactions, which this read must not join.
+  // Reads the present permissions. The web page calls this store from within transactions, which this read must not join.
   const latest = Effect.map(permissions.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
@@ -77,13 +78,13 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
       const deniedKey =
         known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(storeError(denied(user, deniedKey)))
-      // A turn makes other writers wait, so check it against the present rights. A user without the right gets no turn,
+      // A turn makes other writers wait, so check it against the present permissions. A user without the right gets no turn,
       // but still gets its read.
       const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, permissionsKey] })
       const cells = reply.cells.slice(0, -1)
-      // The read has also fetched the cell with the rights. If that is unchanged, `known` is still right. A read of an
-      // older version (`at`) proves nothing about the present rights, so then they are always read again.
+      // The read has also fetched the cell with the permissions. If that is unchanged, `known` is still right. A read of an
+      // older version (`at`) proves nothing about the present permissions, so then they are always read again.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
       const { access } = isSame ? known : yield* latest
       if ((reply.cells.at(-1)?.version ?? 0) === known.version) known.sameUpTo = Math.max(known.sameUpTo, reply.version)
@@ -112,13 +113,13 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
     })
 
   /**
-   * Returns the reply that the user gets for a commit. If the commit has conflicted on the cell with the rights,
+   * Returns the reply that the user gets for a commit. If the commit has conflicted on the cell with the permissions,
    * `known` is outdated and is dropped. The user's reply does not name that key, because only the server has read it.
    */
   const answer = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
     if (verdict._tag !== "Allowed") {
       // The store got a seal in place of this request (`withoutEffect`). If its reply is no conflict, an earlier copy
-      // of the commit may have taken effect while the user still had the right. So the user gets that reply.
+      // of the commit may have taken effect while the user still had the permission. So the user gets that reply.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
       if (verdict._tag === "TooManySessions") return beyondLimit(tooManySessions(user))
       const { key } = verdict
@@ -180,7 +181,7 @@ const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => (
 
 /**
  * Returns the keys that the commits between `from` and `to` have changed, as far as the user may read them. Returns an
- * empty list if the rights may have changed, so that the client drops its read cache.
+ * empty list if the permissions may have changed, so that the client drops its read cache.
  */
 const readableKeys = (
   backend: Backend["Service"],
@@ -193,7 +194,7 @@ const readableKeys = (
   const { access, sameUpTo, version } = known
   if (version < 0 || version > from) return []
   // `known` is only certain up to `sameUpTo`, and the client may ask for a later `from`. So also look at the commits in
-  // between, for a change of the rights.
+  // between, for a change of the permissions.
   const first = Math.min(from, sameUpTo)
   const commits = recentKeysOf(backend)(first, to, channels && [...channels, prefixOf(permissionsKey)])
   if (commits.length === 0 || commits.some((keys) => keys.includes(permissionsKey))) return []
@@ -202,8 +203,8 @@ const readableKeys = (
 }
 
 /**
- * Returns the method `changes` of the user's store. Each stream also watches the cell with the user's rights. When that
- * changes, the stream subscribes again with the new rights, from the version that it has reached.
+ * Returns the method `changes` of the user's store. Each stream also watches the cell with the user's permissions. When
+ * that changes, the stream subscribes again with the new permissions, from the version that it has reached.
  */
 const readableChanges = (
   backend: Backend["Service"],
@@ -212,8 +213,8 @@ const readableChanges = (
   latest: Effect.Effect<KnownPermissions, StoreError.StoreError>
 ): Backend["Service"]["changes"] => {
   /**
-   * `changedAt` is the version of the last change of the rights that this stream has seen. It is needed if the rights
-   * were removed, because a cell that is absent has version 0.
+   * `changedAt` is the version of the last change of the permissions that this stream has seen. It is needed if the
+   * permissions were removed, because a cell that is absent has version 0.
    */
   const changes = (request: ChangesRequest, changedAt: Version = 0): Stream.Stream<Change, StoreError.StoreError> =>
     Stream.unwrap(
@@ -233,14 +234,14 @@ const readableChanges = (
           if (isOfPermissions) met = change.version
           return !isOfPermissions || change.version <= version
         }
-        // Earlier rights may have hidden changes since `from`. A client that keeps a snapshot or follows the queue of a
+        // Earlier permissions may have hidden changes since `from`. A client that keeps a snapshot or follows the queue of a
         // lock by this stream would conclude that nothing has changed. So the stream begins with a gap.
         const isIncomplete =
           request.onlyReadable === true && ((request.values !== false && stored === 0) || version > from)
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []
         return backend.changes({ ...request, ranges }).pipe(
           Stream.takeWhile(isUpToDate),
-          // The rights may have changed during a gap, so subscribe again after one.
+          // The permissions may have changed during a gap, so subscribe again after one.
           Stream.takeUntil((change) => change._tag === "Gap"),
           Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
           Stream.map((change) => withoutKey(change, permissionsKey)),
@@ -266,9 +267,9 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
   ...(request.id !== undefined && { seal: true as const })
 })
 
-/** Hides the changes of `cell`, which has the user's rights, from the user. */
+/** Hides the changes of `cell`, which has the user's permissions, from the user. */
 const withoutKey = (change: Change, cell: Key): Change => {
-  // The rights may have changed in this gap, so nothing tells what the user has missed.
+  // The permissions may have changed in this gap, so nothing tells what the user has missed.
   if (change._tag === "Gap" && change.collections?.some((prefix) => cell.startsWith(prefix)) === true)
     return { ...change, collections: undefined }
   if (change._tag !== "Commit") return change
@@ -312,7 +313,7 @@ const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice
 
 /**
  * The wording for reads of very wide ranges, by the first key of the range. A backup, a restore or an export of
- * everything reads such a range, and no right of a user covers it.
+ * everything reads such a range, and no permission of a user covers it.
  */
 const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
   ["", ["the whole store", "Only an administrator may"]],

@@ -1,5 +1,6 @@
 /**
- * Wraps the raw store of a user, and reports each read and commit that the user's rights do not allow (`refusals.ts`).
+ * Wraps the raw store of a user, and reports each read and commit that the user's permissions do not allow
+ * (`refusals.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -14,7 +15,7 @@ type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
 /**
  * Whether a commit was denied, and is worth a report. Each process writes its statistics to the store, and does not
- * know if its user may only read. That is no attempt to get past the rights, so it is left out.
+ * know if its user may only read. That is no attempt to get past the permissions, so it is left out.
  */
 const isDeniedCommit = (reply: Reply): reply is Denial =>
   reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true

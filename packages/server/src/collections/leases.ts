@@ -60,8 +60,8 @@ export const Dropped = Schema.Null.pipe(
 export const leasing = { runs: "standalone", permission: "write" } as const
 
 /**
- * The call that ends a lease. Giving an item back needs no right. Reporting a success or a failure does. Its mode is
- * `read` although it writes, because it is idempotent and needs no stored result.
+ * The call that ends a lease. Giving an item back needs no permission. Reporting a success or a failure does. Its mode
+ * is `read` although it writes, because it is idempotent and needs no stored result.
  */
 export const endCall = <B>(
   end: (id: CallId, exit: Exit.Exit<B, unknown> | undefined) => Effect.Effect<boolean, StoreError, any>,

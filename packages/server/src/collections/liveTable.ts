@@ -10,7 +10,7 @@ import { upkeep } from "./locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 
-/** The server checks the right to each query, and counts each like a call that waits. */
+/** The server checks the permission to each query, and counts each like a call that waits. */
 const liveTable = () => ({
   open: feed(Opening.fields, Frame, (opening, server) => server.openLive(opening), { permission: "own" }),
   change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), upkeep)

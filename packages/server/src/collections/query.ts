@@ -28,22 +28,27 @@ import { argumentsOf } from "../protocol/calls/payloads.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
 export interface Query<in P, out A, out E, out R> {
+  /**
+   * Runs the query once.
+   *
+   * - Errors: the declared `error`, or `StoreError`. `Denied` without permission, or if `authorize` returns `false`.
+   */
   (payload: P): Effect.Effect<A, E | StoreError, R>
   /**
-   * Streams the result, and each later one that differs, as `Tx.live` does. A client's stream goes on after a lost
-   * connection, on any server, and never gives a result that is older than the one before.
+   * Streams the result, and each later one that differs, as `Tx.live` does. A client's stream continues after a lost
+   * connection, on any server, and never emits a result older than the previous one.
    */
   readonly live: (payload: P) => Stream.Stream<A, E | StoreError, R>
 }
 
 /** A query on a client. */
 export interface RemoteQuery<in P, out A, out E> extends Query<P, A, E, Remote> {
-  /** Returns a description of the query with this payload, by which `Live.client` subscribes to it. Pure. */
+  /** Returns a description of the query with this payload, for `Live.client` to subscribe to. Pure. */
   readonly with: (payload: P) => LiveQuery<A, E>
   readonly "~connection": OwnConnection
 }
 
-/** A query as the server has it, which runs directly on its store. */
+/** A query on the server, which runs directly on its store. */
 export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R> {
   readonly "~serverQuery": Declaration & QueryBody<any, A, E>
 }

@@ -29,15 +29,15 @@ import {
 type KeyOfUser = Effect.Effect<PartitionKey, StoreError>
 
 /**
- * Says in which partition a call with the payload `P` runs. `Set` is the service of the partitions, and `Provided` what
- * their option `layer` provides.
+ * Specifies in which partition a call with the payload `P` runs. `Set` is the service of the partitions, and `Provided`
+ * what their option `layer` provides.
  */
 export interface Partition<P, Set = any, Provided = any> {
-  /** The class that `Partitions.Service` has made. The server requires it. */
+  /** The class that `Partitions.Service` created. The server requires it. */
   readonly of: Context.Key<Set, Partitions<any, Provided>> & { readonly count: number }
   /**
    * The partition key: a function of the payload, or an Effect if the key follows from the user alone. Only then can a
-   * function be a page's mutation. Both may use `login.identity` and `Permissions.User`. A retried call must get the same key,
+   * function be a mutation. Both may use `login.identity` and `Permissions.User`. A retried call must get the same key,
    * on each server, or it could take effect in two partitions.
    */
   readonly by: KeyOfUser | ((payload: P) => PartitionKey | KeyOfUser)
@@ -63,8 +63,8 @@ export interface Options<
   /** The store of the transaction. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
   /**
-   * Runs the transaction in a partition, with the services of that partition's `layer`. Clients need not know of it. Such
-   * calls keep no order among each other, unless they are mutations.
+   * Runs the transaction in a partition, with the services of that partition's `layer`. Clients need not know about it.
+   * Such calls are not ordered relative to each other, unless they are mutations.
    */
   readonly partition?: Partition<NoInfer<PayloadType<F>>, Set, Provided> | undefined
   /** The body of the transaction. It may run several times. `login.identity` and `Permissions.User` name the caller. */
@@ -92,6 +92,11 @@ export interface Declaration {
 
 /** A transaction with the input `P`, the result `A`, and the errors `E` and `StoreError`. */
 export interface ServerFunction<in out P, out A, out E, out R> {
+  /**
+   * Runs the function directly on the store. Inside a transaction, it joins that transaction.
+   *
+   * - Errors: the declared `error`, or `StoreError` as for a transaction.
+   */
   (payload: P): Effect.Effect<A, E | StoreError, R>
   readonly "~serverFunction": Declaration & {
     readonly keyMillis: number
@@ -102,9 +107,10 @@ export interface ServerFunction<in out P, out A, out E, out R> {
 /** Options of one call of a function by a client. */
 export interface CallOptions {
   /**
-   * Makes it safe to repeat the call, for example after `CommitUnknown` or a reload of the page. All calls of one user
-   * with this key have the outcome of the first one, as long as the server remembers the key (`rememberKeysFor`, a day).
-   * With another payload, they fail with `InvalidInput`. Use a random string of up to 256 characters, such as a UUID.
+   * Makes it safe to retry the call, for example after `CommitUnknown` or a page reload. All calls of one user with
+   * this key have the outcome of the first one, as long as the server remembers the key (`rememberKeysFor`, a day).
+   * With a different payload, they fail with `InvalidInput`. Use a random string of up to 256 characters, such as a
+   * UUID.
    */
   readonly idempotencyKey?: string | undefined
 }

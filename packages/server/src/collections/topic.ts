@@ -82,7 +82,9 @@ type TopicTable<A> = ReturnType<typeof topicTable<A>>
 /** A subscription on a client. It has no `take`, which is meant for transactions, and a client can't run those. */
 export type RemoteSubscription<A> = Omit<Subscription<A, Remote>, "take">
 
+/** A topic on a client. Its subscriptions have no `take`. */
 export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscribe"> {
+  /** Like `DTopic.subscribe`, but returns a `RemoteSubscription`. */
   readonly subscribe: (
     ...args: Parameters<DTopic<A, Remote>["subscribe"]>
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>

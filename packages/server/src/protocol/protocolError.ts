@@ -12,8 +12,8 @@ import { StoreError } from "@weft/domain/StoreError"
 import { wire } from "./Wire.ts"
 
 /**
- * A bug on the server: a function has thrown, or its result does not fit its Schema. The call has changed nothing, and
- * the server's log has the details. A remote handle dies with it, as a local one would die of the bug.
+ * A bug on the server: a function threw, or its result does not match its Schema. The call changed nothing, and the
+ * server's log has the details. A remote handle dies with it, as a local one would die of the bug.
  */
 export class ServerDefect extends Schema.TaggedError<ServerDefect>()("ServerDefect", { message: Schema.String }) {}
 

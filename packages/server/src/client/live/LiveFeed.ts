@@ -45,7 +45,7 @@ const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: b
 
 /**
  * Whether the text is an error of the application. If the client can't read such an error, it still drops the last
- * result, because the error may say that the user has lost the right to it.
+ * result, because the error may say that the user has lost the permission to it.
  */
 const isOfApplication = (text: string): boolean =>
   !text.startsWith(valuePrefix) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"

@@ -14,6 +14,7 @@ import { introduceOver, type Lines, type ServerState } from "../../protocol/conn
 import { steadyMillis } from "../callTimeouts.ts"
 import type { Connection, Link } from "./dial.ts"
 
+/** How a client authenticates as an end user. */
 export interface LoginOptions {
   /**
    * Runs before each attempt to connect, and so before the client renews its login. Return the token for the server's

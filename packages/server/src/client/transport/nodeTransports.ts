@@ -17,8 +17,11 @@ import { webSocketTransport } from "./webSocketTransport.ts"
 
 /** PEM strings for TLS. */
 export interface Certificates {
+  /** The CAs to trust for the server's certificate. Default: those that Node trusts. */
   readonly ca?: string | undefined
+  /** The client certificate, if the server requires one. */
   readonly cert?: string | undefined
+  /** The private key of `cert`. */
   readonly key?: Redacted.Redacted | undefined
 }
 

@@ -1,8 +1,8 @@
 /**
  * Implements `cancelAll`, `removeAll` and `retryAll` of a remote job queue: the server's RPC and the client's methods.
  *
- * The client asks for one step after the other. So no call lasts long, the right is checked for each step, and another
- * server can go on after a lost connection.
+ * The client asks for one step after the other. So no call lasts long, the permission is checked for each step, and
+ * another server can go on after a lost connection.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -15,8 +15,8 @@ import type { Remote } from "../../client/Remote.ts"
 import { type Stub, rpc, type ServerCall } from "../Kind.ts"
 
 /**
- * A job's parent or children may be in other queues, so the caller needs the right to write those, too. The error names
- * no queue, because the caller may have no right to know of it.
+ * A job's parent or children may be in other queues, so the caller needs the permission to write those, too. The error
+ * names no queue, because the caller may have no permission to know of it.
  */
 const requireFlow = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
   Effect.flatMap(server.offersQueue, (offers) =>

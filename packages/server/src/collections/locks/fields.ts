@@ -23,7 +23,7 @@ export type LockRequest = Schema.Struct.Type<typeof requestFields>
 export const Grant = Schema.Struct({ stamp: RequestStamp, token: Schema.Int })
 export type Grant = typeof Grant.Type
 
-/** The options of a call that checks rights by itself, because they depend on its payload. */
+/** The options of a call that checks permissions by itself, because they depend on its payload. */
 export const withOwnPermissions = { runs: "standalone", permission: "own" } as const
 
 /** The options of a request. */

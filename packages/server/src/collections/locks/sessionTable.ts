@@ -6,7 +6,7 @@ import { omittable } from "../../protocol/Wire.ts"
 import { type Member, rpc, type ServerCall } from "../Kind.ts"
 import { RequestId } from "./fields.ts"
 
-/** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
+/** These calls and releases are idempotent, check permissions by themselves, and are not refused under overload. */
 export const upkeep = { runs: "standalone", permission: "own", isUpkeep: true } as const
 
 const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite })

@@ -129,7 +129,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
   }
 }
 
-/** Checks the right to write the space that `collect` or `copyCollect` fills, and returns that space. */
+/** Checks the permission to write the space that `collect` or `copyCollect` fills, and returns that space. */
 const target = (name: string, server: ServerCall) =>
   Effect.flatMap(server.requireWrite([name]), () => {
     const found = server

@@ -3,7 +3,7 @@
  * page uses them. `AdminAnswers.ts` has the responses about the contents of a store.
  *
  * Values are shown as JSON. The store has a description of their Schemas, so the server can decode them without the
- * code of the applications that wrote them. A call that the caller's rights don't allow fails with `Denied`.
+ * code of the applications that wrote them. A call that the caller's permissions don't allow fails with `Denied`.
  */
 import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
@@ -33,16 +33,21 @@ export type Member = typeof Member.Type
 /** The state of a Raft node. */
 export const Cluster = Schema.Struct({
   name: Schema.optionalKey(Schema.String),
-  /** Tells this cluster from all others. It changes with each recovery. */
+  /** Distinguishes this cluster from all others. It changes with each recovery. */
   identity: Schema.optionalKey(Schema.String),
   /** What is wrong, as far as this node knows, in words. */
   problems: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** The node's current Raft term. */
   term: Schema.Number,
+  /** Whether the node knows of a leader. */
   hasLeader: Schema.Boolean,
+  /** The index of the last log entry that the node knows to be committed. */
   commitIndex: Schema.Number,
+  /** The index of the last log entry that the node has applied. */
   appliedIndex: Schema.Number,
   members: Schema.Array(Member)
 })
+/** The state of a Raft cluster, as one node sees it. */
 export type Cluster = typeof Cluster.Type
 
 /** What this process measures. All counts begin at 0 when it starts. Times are in milliseconds. */

@@ -62,7 +62,7 @@ export class Mutation {
 
   /**
    * Runs the step that makes and stores the outcome, if it is this mutation's turn, and records its number. `isDenied`
-   * says that the user lacks the right. Such a user gets no new entry, so that it can't fill the store.
+   * says that the user lacks the permission. Such a user gets no new entry, so that it can't fill the store.
    */
   inOrder<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
     return Effect.flatMap(this.entry, (entry) => {

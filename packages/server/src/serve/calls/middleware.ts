@@ -1,6 +1,6 @@
 /**
- * What a server does around each call of a collection: it refuses overload (`Workload.ts`), checks the rights of users,
- * and turns defects into typed errors.
+ * What a server does around each call of a collection: it refuses overload (`Workload.ts`), checks the permissions of
+ * users, and turns defects into typed errors.
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -49,10 +49,10 @@ interface GuardedTarget extends Target {
 }
 
 /**
- * Wraps the handler of an operation. `target` is `undefined` if its calls need no right.
+ * Wraps the handler of an operation. `target` is `undefined` if its calls need no permission.
  *
  * The guard does not check the right by itself. The handler must wrap its work in `permit`, which does. So a retried
- * call can get its stored result without the right.
+ * call can get its stored result without the permission.
  */
 type Guard<S> = (
   name: string,

@@ -63,8 +63,8 @@ export const verdictOn = ({ signature }: Signed, text: string): Verdict => {
 }
 
 /**
- * Fails if no call of a client with this signature can work. Run it only for a caller with the right to the function or
- * query, because the error shows its Schemas.
+ * Fails if no call of a client with this signature can work. Run it only for a caller with the permission to the
+ * function or query, because the error shows its Schemas.
  */
 export const requireFit = (member: Signed, text: string | undefined): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {

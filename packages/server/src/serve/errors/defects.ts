@@ -20,7 +20,9 @@ const reasonOf = (what: string, commit: CommitId | undefined) =>
       })
     : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
 
-/** What users see in place of a defect. A function runs with the server's rights, so its defect may quote anything. */
+/**
+ * What users see in place of a defect. A function runs with the server's permissions, so its defect may quote anything.
+ */
 const hidden = "it has a defect, which only administrators see"
 
 /** `weft serve` can't see which services the code of a module needs, so a missing one shows only in a call. */

@@ -1,7 +1,7 @@
 /**
- * Decides who may see the details of a failure. A function or a query runs with the server's rights, so its errors may
- * quote keys and values that its caller can't read: in a message of a Schema or a migration, or as the other entry of a
- * unique index. No text shows where it came from, so only the tag, the code and the collection of an error decide.
+ * Decides who may see the details of a failure. A function or a query runs with the server's permissions, so its errors
+ * may quote keys and values that its caller can't read: in a message of a Schema or a migration, or as the other entry
+ * of a unique index. No text shows where it came from, so only the tag, the code and the collection of an error decide.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -18,7 +18,7 @@ export const seesDefects: Effect.Effect<boolean> = Effect.map(
   ([caller, reaches]) => reaches && Option.exists(caller, ({ _tag }) => _tag === "Administrator")
 )
 
-/** Tells whether the current caller may see all of an error. Fails if the caller's rights can't be read. */
+/** Tells whether the current caller may see all of an error. Fails if the caller's permissions can't be read. */
 export type MaySee = (error: unknown) => Effect.Effect<boolean, StoreError>
 
 /** For errors that quote no data of others. They may still name the hosts, paths and roles of the store. */
@@ -50,7 +50,7 @@ const mayQuoteData = (error: unknown): boolean => {
 
 /**
  * For the errors of a function or a query. `offers` tells whether the server lets the current caller reach a collection
- * of that function's store, if the caller has the right.
+ * of that function's store, if the caller has the permission.
  */
 export const ifReadable = (offers: (collection: string) => Effect.Effect<boolean>): MaySee =>
   Effect.fnUntraced(function* (error) {

@@ -13,6 +13,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { wholeOption } from "@weft/domain/unstable"
 
+/** Limits on the memory that a server uses for its clients. */
 export interface MemoryLimits {
   /**
    * Bytes of memory for all WebSockets together, with their calls, messages and live results. Beyond it, the user with the

@@ -23,6 +23,7 @@ import { defaultMaxCalls, tooManyCalls } from "../../protocol/calls/callLimits.t
 import { Lane, type Policy, type Permit } from "./Lane.ts"
 import { CurrentAccount } from "./Memory.ts"
 
+/** Limits on calls in flight, which protect a server from overload. */
 export interface WorkLimits {
   /** Calls, waits and streams that each connection may have in flight. The next one fails with `Overloaded`. Default 10,000. */
   readonly maxCalls?: number | undefined

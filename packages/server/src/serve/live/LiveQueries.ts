@@ -99,8 +99,8 @@ export class LiveQueries {
   private readonly context: Context.Context<never>
   private readonly served = new Map<string, Served>()
   /**
-   * The built-in queries by which a page follows its mutations (`progressQuery`). They need no right, because each user
-   * reads only its own entries.
+   * The built-in queries by which a page follows its mutations (`progressQuery`). They need no permission, because each
+   * user reads only its own entries.
    */
   private readonly ofProgress = new Set<ServedQuery>()
   private readonly subscribers = new Map<string, Subscriber>()
@@ -112,7 +112,7 @@ export class LiveQueries {
    */
   private readonly memory: Memory
   /**
-   * Redacts the error if reading a right has failed. Such an error is sent inside a frame, so the redaction of the
+   * Redacts the error if reading a permission has failed. Such an error is sent inside a frame, so the redaction of the
    * stream's own error does not see it.
    */
   private readonly failForCaller = failForCaller("live queries")
@@ -227,7 +227,7 @@ export class LiveQueries {
       watch,
       runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries", queries[0]!.setting)),
       checkOf: (served) => this.checkOf(served, own, this.isApart(store.key), watch),
-      // Only the answer for a user needs the store with the rights.
+      // Only the answer for a user needs the store with the permissions.
       maySee: ({ maySee }, error) => (caller._tag === "User" && watch ? watch.read(maySee(error)) : maySee(error)),
       admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
@@ -274,7 +274,7 @@ export class LiveQueries {
     return this.watches !== undefined || store !== Store.key
   }
 
-  /** See `Surroundings`. `watch` is that of the store with the rights. */
+  /** See `Surroundings`. `watch` is that of the store with the permissions. */
   private checkOf(served: ServedQuery, own: Context.Context<never>, isApart: boolean, watch?: PartitionWatch) {
     const caller = callerOf({ context: own })
     if (caller._tag === "Administrator" || this.ofProgress.has(served)) return undefined
@@ -286,8 +286,8 @@ export class LiveQueries {
   }
 
   /**
-   * Checks the right, the signature and the payload of a query, and then follows it. This counts as a call that waits,
-   * and ends only by a failure, such as the loss of the right.
+   * Checks the permission, the signature and the payload of a query, and then follows it. This counts as a call that
+   * waits, and ends only by a failure, such as the loss of the permission.
    */
   private admitted(
     { query: served, signature: own, store }: Served,
@@ -324,8 +324,8 @@ export class LiveQueries {
 }
 
 /**
- * Repeats the admission of a query after an outage of its partition, or of the store with the rights. To end the stream
- * instead would stop the client's queries in all other partitions.
+ * Repeats the admission of a query after an outage of its partition, or of the store with the permissions. To end the
+ * stream instead would stop the client's queries in all other partitions.
  */
 const despiteOutages = (
   admitted: Effect.Effect<never, StoreError, any>,

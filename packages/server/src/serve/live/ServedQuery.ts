@@ -61,7 +61,7 @@ const decoderOf = memoize((payload: Payload) =>
 export class ServedQuery {
   /** For logs and errors. */
   readonly label: string
-  /** The name by which users have the right. */
+  /** The name by which users have the permission. */
   readonly name: string
   readonly lifetimeMillis: number | undefined
   /**

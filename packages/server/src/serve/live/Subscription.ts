@@ -20,7 +20,7 @@ type Way = "shared" | "personal" | "withAuthorize"
 /** What the admission of a subscription tells its subscriber. */
 export interface Admission {
   readonly subscription: Subscription
-  /** Runs for as long as the user has the right. */
+  /** Runs for as long as the user has the permission. */
   readonly follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
   /** Called after an outage. Frames go without the subscription until `follow` runs again. */
   readonly postpone: () => void
@@ -105,7 +105,7 @@ export class Subscription implements Follower {
 
   /**
    * Whether the result of the query is from before the versions at which `authorization` is known to hold. That can
-   * happen with a late run, and the subscriber may not have had the right to that data.
+   * happen with a late run, and the subscriber may not have had the permission to that data.
    */
   private isTooOld({ results }: Agreement): boolean {
     if (this.way === "withAuthorize") return false

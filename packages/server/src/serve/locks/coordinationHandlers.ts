@@ -26,8 +26,8 @@ interface Described extends CoordinationDescription {
 }
 
 /**
- * Runs a call of a tool, if the user has the right. `use` gets the server's definition of the tool, if it has one. A
- * call that `waits` ends when the user loses the right.
+ * Runs a call of a tool, if the user has the permission. `use` gets the server's definition of the tool, if it has one.
+ * A call that `waits` ends when the user loses the permission.
  */
 const callsOf =
   ({ defined, tool }: Described) =>

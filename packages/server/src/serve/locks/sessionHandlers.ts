@@ -56,9 +56,9 @@ const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void,
   })
 
 /**
- * Ends a session that holds something to which its user has lost the right. Each renewal runs this. `superviseUsers`
- * does the same sooner, but is not enough: only a `StoreServer` runs it, only for its own store, and it can miss a
- * request that is in flight.
+ * Ends a session that holds something to which its user has lost the permission. Each renewal runs this.
+ * `superviseUsers` does the same sooner, but is not enough: only a `StoreServer` runs it, only for its own store, and
+ * it can miss a request that is in flight.
  */
 const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: string) {
   const caller = yield* currentCaller
@@ -67,7 +67,7 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
   for (let start = prefix; ;) {
     const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
     const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
-    // Read the rights after the actions. Older rights could lack one that the user has just got and used.
+    // Read the permissions after the actions. Older permissions could lack one that the user has just got and used.
     const permissions = Option.getOrElse(yield* permissionsOf(caller), () => noPermissions)
     if (!page.every(({ value }) => mayHold(permissions, value))) return yield* ClientSessions.close(store, id)
     if (page.length < actionsPerRead) return
@@ -76,7 +76,8 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
 })
 
 /**
- * The operations on the calling user's sessions in a store. A user who has lost all rights can no longer renew them.
+ * The operations on the calling user's sessions in a store. A user who has lost all permissions can no longer renew
+ * them.
  */
 export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => ({
   identity: Effect.flatMap(Effect.all([store, currentCaller]), ([{ engine }, caller]) =>

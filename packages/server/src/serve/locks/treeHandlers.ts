@@ -1,6 +1,6 @@
 /**
  * Handles the typed calls of a lock tree on a server: acquire, upgrade, downgrade and status. It decodes the paths, and
- * limits their size. A user needs a right for each path that it locks or sees.
+ * limits their size. A user needs a permission for each path that it locks or sees.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -77,7 +77,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
       ifAllowed(request, (claims) => grantOf(store, name, request, tree.request(claims, { owner: request.owner }))),
     upgrade: (change) =>
       ifAllowed(change, (claims) => ClientLocks.upgrade(store, { tree: name, stamp: change.stamp, claims }, change)),
-    // It gives up a part of a lock of the caller's own session, which needs no right.
+    // It gives up a part of a lock of the caller's own session, which needs no permission.
     downgrade: ({ abandoned, id, stamp, ...keys }) =>
       withPaths(keys, (claims) => ClientLocks.downgrade(store, { tree: name, stamp, claims }, id, abandoned)),
     status: Effect.flatMap(visibility, (isVisible) =>

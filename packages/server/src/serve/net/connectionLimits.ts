@@ -5,10 +5,11 @@ import { Unauthenticated } from "@weft/raft/internal/net"
 import { convertOptions, wholeMillis } from "@weft/domain/internal/durations"
 import type { Refused } from "../../auth/refusals.ts"
 
+/** Limits on the number of connections, and on the time to authenticate. */
 export interface ConnectionLimits {
   /**
-   * Connections that may be open at once, and as many more that have not authenticated yet. On a full server, the user
-   * with the most connections loses one to a user with fewer. Others are refused, and try again. Default 1,024, or
+   * Maximum number of open connections. The same number again may be waiting to authenticate. On a full server, the
+   * user with the most connections loses one to a user with fewer. Others are refused, and try again. Default 1,024, or
    * 10,000 with a `login`.
    */
   readonly maxConnections?: number | undefined

@@ -9,12 +9,16 @@ import { tokenProblem } from "../../auth/safety.ts"
 import type * as Tokens from "../../auth/Tokens.ts"
 import { type ServerCertificates, TlsTerminator } from "./tls.ts"
 
+/** The tokens and certificates of a server. `updates` can rotate them without a restart. */
 export interface Credentials {
   /** Clients with one of these tokens may do everything. */
   readonly token?: Tokens.Accepted | undefined
-  /** The tokens of each user. Users may do what `Permissions.permissions` says, at first nothing. An empty list needs `token`. */
+  /**
+   * The tokens of each user. Users may do what `Permissions.permissions` allows, which is initially nothing. An empty
+   * list needs `token`.
+   */
   readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
-  /** PEM strings. With `ca`, clients need a certificate that this authority has signed. */
+  /** PEM strings. With `ca`, clients need a certificate signed by that CA. */
   readonly tls?: ServerCertificates | undefined
 }
 
@@ -27,8 +31,8 @@ export interface CredentialOptions extends Credentials {
    */
   readonly admin?: string | undefined
   /**
-   * Changes credentials while the server runs. Each element replaces the options that it has, which the server must have
-   * had at its start. Connections end if their token or authority is gone. An unusable element is logged, and changes
+   * Changes credentials while the server runs. Each element replaces the options that it has, which the server must
+   * have had at startup. Connections close if their token or CA is removed. An unusable element is logged, and changes
    * nothing.
    */
   readonly updates?: Stream.Stream<Credentials> | undefined
@@ -61,7 +65,7 @@ export const openCredentials = Effect.fnUntraced(function* (options: CredentialO
   const apply = (update: Credentials): Effect.Effect<void> => {
     const given = names.filter((name) => update[name] !== undefined)
     const { tls, token = current.token, users = current.users } = update
-    // The server has decided at its start whether it encrypts, and whether it checks rights.
+    // The server has decided at its start whether it encrypts, and whether it checks permissions.
     const added = given.find((name) => options[name] === undefined)
     if (added !== undefined) return reportUnusable(`\`${added}\` can be added only at startup`)
     if (tls !== undefined && (tls.ca === undefined) !== (options.tls?.ca === undefined))

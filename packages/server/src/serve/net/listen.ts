@@ -33,17 +33,17 @@ import { Upgraded } from "./Upgraded.ts"
 import { acceptWebSockets, PendingUpgrade, type WebSocketOptions } from "./webSockets.ts"
 
 export interface ListenOptions extends CredentialOptions, ConnectionLimits {
-  /** Listens beyond this machine although anyone may connect. */
+  /** Allows listening beyond this machine without authentication. */
   readonly allowAnyone?: boolean | undefined
 }
 
 export interface LoginOptions<R = unknown> {
   /**
-   * Lets the end users of your application connect by WebSockets. A client that has none of the server's own tokens is
-   * always an end user, never a user or an administrator.
+   * Lets the end users of your application connect over WebSockets. A client that has none of the server's own tokens
+   * is always an end user, never a user or an administrator.
    */
   readonly login?: AnyLogin<R> | undefined
-  /** Most bytes of one call of an end user, as JSON. A longer one fails with `LimitExceeded`. Default 1 MiB. */
+  /** Maximum size of an end user's call, in bytes of JSON. A larger one fails with `LimitExceeded`. Default 1 MiB. */
   readonly maxRequestBytes?: number | undefined
   /**
    * How many runs of `authenticate` may overlap. Other clients wait in a queue, however long that takes. Default 32.

@@ -13,9 +13,11 @@ import type { Refused } from "../../auth/refusals.ts"
 
 /** PEM strings. */
 export interface ServerCertificates {
+  /** The certificate that the server presents to clients. */
   readonly cert: string
+  /** The private key of `cert`. */
   readonly key: Redacted.Redacted
-  /** One or several authorities. Clients need a certificate that one of them has signed. */
+  /** One or more CAs. Clients need a certificate signed by one of them. */
   readonly ca?: string | undefined
 }
 

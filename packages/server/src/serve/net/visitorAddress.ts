@@ -1,6 +1,6 @@
 /**
- * Tells visitors apart who have not logged in. A visitor may be able to forge its address. So an address only decides who
- * goes first among such visitors, and never gives a right or takes from a user.
+ * Tells visitors apart who have not logged in. A visitor may be able to forge its address. So an address only decides
+ * who goes first among such visitors, and never gives a permission or takes from a user.
  */
 import type { IncomingMessage } from "node:http"
 

@@ -40,9 +40,9 @@ interface Upgrade {
 
 export interface WebSocketOptions {
   /**
-   * The web pages that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
+   * The origins that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
    * and the certificate of its visitor. Default with a `login`, or in your own HTTP server: only pages of the same host
-   * and port, by HTTPS or from this machine. Otherwise: all if clients need a token, else those of this machine.
+   * and port, over HTTPS or from this machine. Otherwise: all if clients need a token, else those of this machine.
    */
   readonly origins?: ReadonlyArray<string> | undefined
 }

@@ -1,4 +1,7 @@
-/** The rights and the log of disconnects are in the server's own store. This decides who may go on without that store. */
+/**
+ * The permissions and the log of disconnects are in the server's own store. This decides who may go on without that
+ * store.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { outsideTransactions } from "@weft/domain/internal"
@@ -12,8 +15,9 @@ export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/
 })
 
 /**
- * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that store
- * that the caller has these rights. It can't for stored rights, and must ask whether a login still holds.
+ * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that
+ * store that the caller has these permissions. It can't for stored permissions, and must ask whether a login still
+ * holds.
  */
 export const requireKnownPermissions = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.withFiber((fiber) => {
