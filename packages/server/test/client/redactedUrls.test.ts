@@ -100,7 +100,7 @@ const refusals: ReadonlyArray<readonly [expected: string, Layer.Layer<never, Err
   ["PEM", Backends.layer({ _tag: "redis", url: hidden("rediss://:~@db"), tls: { key: hidden("~") } })],
   ["timeout", Client.layer({}, hidden("weft://~@a?timeout=x"))],
   ["different schemes", Client.layer({}, [hidden("weft://~@a"), "ws://b"])],
-  ["no TCP", BrowserClient.layer({}, hidden("weft://~@a"))]
+  ["can't use TCP", BrowserClient.layer({}, hidden("weft://~@a"))]
 ]
 
 it.effect.each(refusals.map(([expected, layer]) => ({ expected, layer })))(

@@ -342,6 +342,6 @@ describe("errors say what happened", () => {
     ))
 
   it("a member that is no collection is refused", () => {
-    expect(() => Collections.rpcs({ wrong: 5 as never })).toThrow("no collection")
+    expect(() => Collections.rpcs({ wrong: 5 as never })).toThrow("not a collection")
   })
 })

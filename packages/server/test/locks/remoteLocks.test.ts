@@ -197,9 +197,9 @@ it("a tree may have a store and a Schema of its own, and only trees and tools of
   const api = { bills, desk: locks.desk, writes: locks.writes }
   const client = Collections.remote(api)
   // @ts-expect-error Its tree is the member.
-  expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrow("no collection")
+  expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrow("not a collection")
   // @ts-expect-error It has no store.
-  expect(() => Collections.rpcs({ local: LocalLock.make("local") })).toThrow("no collection")
+  expect(() => Collections.rpcs({ local: LocalLock.make("local") })).toThrow("not a collection")
   return run(
     Effect.gen(function* () {
       const stores = yield* Layer.build(Layer.merge(Store.layerMemory, Billing.layerMemory))
