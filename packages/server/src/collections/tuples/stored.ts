@@ -174,7 +174,7 @@ const leaseLost = (name: string): StoreError =>
 
 const doneUnknown = (name: string, id: CallId): StoreError =>
   commitUnknown(
-    `In space "${name}" the session of a lease ended before done was confirmed. Either the tuple is removed, or it goes back and its work may be done twice`,
+    `In space "${name}" the session of a lease ended before done was confirmed. Either the tuple is removed, or it is requeued and its work may be done twice`,
     shownId(id)
   )
 

@@ -145,7 +145,7 @@ const sendAlone = (store: Store, requests: Requests, cause: Cause.Cause<StoreErr
     Effect.filterOrFail((replies) => !replies.some(rejectsOnlyThisCopy)),
     Effect.mapError(() =>
       commitUnknown(
-        "The server's store did not confirm a commit. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome",
+        "The server's store did not confirm a commit. It took effect completely, or not at all. Send it again under the same id, or ask Store.outcome",
         firstId(requests)!
       )
     )
