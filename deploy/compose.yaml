@@ -1,4 +1,4 @@
-# Three servers on a Raft cluster, from the image of Dockerfile. They share one machine, so this is for trying failovers.
+# Three servers on a Raft cluster, using the image built from Dockerfile. They share one machine, so this is for trying failovers.
 #
 #   export WEFT_TOKEN=$(npx weft token create) RAFT_PASSWORD=$(npx weft token create)
 #   docker compose --file deploy/compose.yaml up --wait

@@ -3,8 +3,8 @@
  *
  * - The server is on call (`SessionWatch.ts`). So it notices the death of every process, and gives back what that held.
  * - It sets the origin of fencing tokens in each epoch.
- * - It ends each session that holds something to which its user has lost the right. So a user keeps no lock, and no
- *   cleanup action of its runs at a later time of its choice.
+ * - It ends each session that holds something to which its user has lost the permission. So a user keeps no lock, and
+ *   no cleanup action of its runs at a later time of its choice.
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
@@ -55,7 +55,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       // The user may have got the right since `all` was read. Then `enforcePermissions` starts over.
       if (!Equal.equals(yield* permissionsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
-        Effect.logWarning(`User ${JSON.stringify(user)} has lost a right, but what it held can't be given back`, cause)
+        Effect.logWarning(`User ${JSON.stringify(user)} lost a permission, but what it held can't be released`, cause)
       )
     }
     if (page.length < pageSize) return

@@ -14,6 +14,7 @@ import { introduceOver, type Lines, type ServerState } from "../../protocol/conn
 import { steadyMillis } from "../callTimeouts.ts"
 import type { Connection, Link } from "./dial.ts"
 
+/** How a client authenticates as an end user. */
 export interface LoginOptions {
   /**
    * Runs before each attempt to connect, and so before the client renews its login. Return the token for the server's
@@ -36,7 +37,7 @@ export class ClientLogin {
 
   constructor({ credentials }: LoginOptions) {
     const failed = (cause: unknown) =>
-      Effect.fail(new Unavailable({ message: "the option `credentials` has failed", cause }))
+      Effect.fail(new Unavailable({ message: "the option `credentials` failed", cause }))
     this.prepare = credentials?.pipe(
       Effect.map((given) => {
         const text = Redacted.isRedacted(given) ? Redacted.value(given) : given
@@ -82,7 +83,7 @@ const within = <A>(max: number, line: A): A => {
   const actual = typeof line === "string" && line.length * 3 > max ? new TextEncoder().encode(line).length : 0
   if (actual <= max) return line
   throw limitExceeded(
-    `The call has ${actual} bytes (maxRequestBytes is ${max}). It was not sent. Send less at once, or raise maxRequestBytes of the server`,
+    `The call has ${actual} bytes (maxRequestBytes is ${max}). It was not sent. Send less at a time, or raise maxRequestBytes on the server`,
     { limit: "maxRequestBytes", max, actual }
   )
 }

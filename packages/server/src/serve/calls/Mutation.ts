@@ -62,7 +62,7 @@ export class Mutation {
 
   /**
    * Runs the step that makes and stores the outcome, if it is this mutation's turn, and records its number. `isDenied`
-   * says that the user lacks the right. Such a user gets no new entry, so that it can't fill the store.
+   * says that the user lacks the permission. Such a user gets no new entry, so that it can't fill the store.
    */
   inOrder<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
     return Effect.flatMap(this.entry, (entry) => {
@@ -108,7 +108,7 @@ export class Mutation {
 
 const tooManyWait = () =>
   limitExceeded(
-    `The mutation would wait for data, and ${maxWaitingMutations} others of this page do already (maxWaitingMutations). Nothing was changed. Give the function a timeout, or let it fail`,
+    `The mutation would wait for data, and ${maxWaitingMutations} others from this client are already waiting (maxWaitingMutations). Nothing was changed. Give the function a timeout, or let it fail`,
     { limit: "maxWaitingMutations", max: maxWaitingMutations, actual: maxWaitingMutations + 1 }
   )
 

@@ -13,6 +13,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { wholeOption } from "@weft/domain/unstable"
 
+/** Limits on the memory that a server uses for its clients. */
 export interface MemoryLimits {
   /**
    * Bytes of memory for all WebSockets together, with their calls, messages and live results. Beyond it, the user with the
@@ -190,7 +191,7 @@ export class Account {
     const { limits, total } = this.memory
     while (total.bytes > limits.maxClientBytes) {
       const { largest } = total
-      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most has lost a connection of ${largest.share!.bytes} bytes`
+      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most lost a connection of ${largest.share!.bytes} bytes`
       largest.close()
       largest.onEviction(why)
     }

@@ -23,6 +23,7 @@ import { defaultMaxCalls, tooManyCalls } from "../../protocol/calls/callLimits.t
 import { Lane, type Policy, type Permit } from "./Lane.ts"
 import { CurrentAccount } from "./Memory.ts"
 
+/** Limits on calls in flight, which protect a server from overload. */
 export interface WorkLimits {
   /** Calls, waits and streams that each connection may have in flight. The next one fails with `Overloaded`. Default 10,000. */
   readonly maxCalls?: number | undefined
@@ -264,6 +265,6 @@ const callsBeside = ({ lane }: Work, { calls }: Usage): number =>
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
   overloaded(
-    `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} of the server`,
+    `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} on the server`,
     { limit, max }
   )

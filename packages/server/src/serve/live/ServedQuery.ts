@@ -61,7 +61,7 @@ const decoderOf = memoize((payload: Payload) =>
 export class ServedQuery {
   /** For logs and errors. */
   readonly label: string
-  /** The name by which users have the right. */
+  /** The name by which users have the permission. */
   readonly name: string
   readonly lifetimeMillis: number | undefined
   /**
@@ -136,7 +136,7 @@ export class ServedQuery {
 
   /** As a defect, a fault in the option `partition` would end all queries of the client, again and again. */
   private readonly noPartition = (defect: unknown): Effect.Effect<never, StoreError> => {
-    const message = `${this.label} can't find its partition because of a defect. It gives no result. The log of the server has more`
+    const message = `${this.label} can't find its partition because of a defect. No result was returned. See the server log`
     return Effect.andThen(Effect.logError(message, Cause.die(defect)), invalidInput(message))
   }
 

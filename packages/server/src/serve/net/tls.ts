@@ -13,9 +13,11 @@ import type { Refused } from "../../auth/refusals.ts"
 
 /** PEM strings. */
 export interface ServerCertificates {
+  /** The certificate that the server presents to clients. */
   readonly cert: string
+  /** The private key of `cert`. */
   readonly key: Redacted.Redacted
-  /** One or several authorities. Clients need a certificate that one of them has signed. */
+  /** One or more CAs. Clients need a certificate signed by one of them. */
   readonly ca?: string | undefined
 }
 
@@ -77,7 +79,7 @@ export class TlsTerminator {
   refusalOf(socket: net.Socket): Denied | undefined {
     if (this.#trusted.has(socket)) return undefined
     const why = String((socket as tls.TLSSocket).authorizationError)
-    const message = `The client's certificate is missing, or the server does not trust it (${why}). Nothing was read or written. Set tls.cert and tls.key to a valid certificate of the server's authority`
+    const message = `The client's certificate is missing, or the server does not trust it (${why}). Nothing was read or written. Set tls.cert and tls.key to a valid certificate from the server's CA`
     return new Denied({ message, code: "Certificate" })
   }
 

@@ -40,9 +40,9 @@ interface Upgrade {
 
 export interface WebSocketOptions {
   /**
-   * The web pages that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
+   * The origins that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
    * and the certificate of its visitor. Default with a `login`, or in your own HTTP server: only pages of the same host
-   * and port, by HTTPS or from this machine. Otherwise: all if clients need a token, else those of this machine.
+   * and port, over HTTPS or from this machine. Otherwise: all if clients need a token, else those of this machine.
    */
   readonly origins?: ReadonlyArray<string> | undefined
 }
@@ -183,7 +183,7 @@ const accountOf = (socket: net.Socket, { memory, refused }: Options) =>
     return account
   })
 
-const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
+const notUpgraded = "This is the port of a Weft server. It accepts WebSockets, but no other HTTP requests\n"
 
 /**
  * Returns a function that waits for the WebSocket of a connection, or for the reason why it is refused. The result is
