@@ -21,6 +21,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
 import { toData } from "@weft/tuplespace/internal/client"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
+import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { orderHeader } from "../../packages/server/src/protocol/calls/callOrder.ts"
 import { waits } from "../../packages/server/src/protocol/calls/Mode.ts"
 import { fencesHeader, sessionHeader, sessionsTag } from "../../packages/server/src/protocol/calls/sessionHeaders.ts"
@@ -112,7 +113,7 @@ export const makeRequests = Effect.fnUntraced(function* (
   // That of a typed call is any JSON, so its form comes from the table.
   const fields = new Map<string, Schema.Struct.Fields>(
     planOf(served).served.flatMap(([tag, { table }]) =>
-      Object.entries(table).map(([name, { payload }]) => [`${tag}.${name}`, payload] as const)
+      Object.entries(table).map(([name, { payload }]) => [`${tag}.${name}`, fieldsOf(payload)] as const)
     )
   )
   const formOf = byTag((tag) =>

@@ -15,6 +15,7 @@ import { storeError } from "@weft/domain/internal/errors"
 import * as CollectionSuite from "@weft/domain/test/CollectionSuite"
 import { Undecodable } from "@weft/domain/StoreError"
 import * as Collections from "../../src/Collections.ts"
+import { structOf } from "../../src/protocol/calls/payloads.ts"
 import { planOf } from "../../src/collections/plan.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { followedOf } from "../../src/protocol/Wire.ts"
@@ -72,7 +73,7 @@ it("calls keep their binary form", async () => {
       const { success } = schemasOf(rpc)
       // The Schema of a write hides its fields, so they come from the table.
       const fields = plans.get(kind)?.members[0]![1].table[rpc._tag.slice("it.".length)]!.payload
-      const payload = fields === undefined ? rpc.payloadSchema : JsonCodec.unambiguous(Schema.Struct(fields))
+      const payload = fields === undefined ? rpc.payloadSchema : JsonCodec.unambiguous(structOf(fields))
       const [sent, received] = [payload, success].map((schema) =>
         hashOf(Shape.of(kind === "Store" ? Schema.toEncoded(schema) : Schema.toType(schema)))
       )
