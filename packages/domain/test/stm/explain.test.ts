@@ -46,8 +46,8 @@ it.effect("names reads, writes, round trips and conflicts, and commits nothing",
     assert.deepStrictEqual(found.roundTrips, trips)
     const [keys, range] = found.conflicts
     assert.deepStrictEqual([...keys!.reads, ...range!.reads], found.reads)
-    assert.match(keys!.cures.join(), /DCounter.*ServerFunction/)
-    assert.match(range!.cures[0]!, /narrower range/)
+    assert.match(keys!.remedies.join(), /DCounter.*ServerFunction/)
+    assert.match(range!.remedies[0]!, /narrower range/)
     assert.include(String(found), "Round trip 2: accounts: bob\n")
   }).pipe(Effect.provide(inMemory))
 )

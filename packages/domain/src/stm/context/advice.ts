@@ -8,7 +8,7 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { TxView } from "../kernel/TxView.ts"
 
 /** What to do instead of a refused call. A plain string needs a place outside the transaction. */
-export type Cure = string | { readonly inside: string; readonly outside: string }
+export type Remedy = string | { readonly inside: string; readonly outside: string }
 
 /** Takes the place of the advice to leave the transaction. It is a participant only so that the transaction keeps it. */
 export class OwnAdvice implements Participant {
@@ -26,7 +26,7 @@ export class OwnAdvice implements Participant {
 // The cast is that of `asAttempt`. Browsers load this file, so it must not import that one.
 export const ownAdviceOf = (tx: TxView): string | undefined => (tx as Attempt).transaction.find(OwnAdvice.is)?.text
 
-export const adviceIn = (tx: TxView, cure: Cure): string => {
+export const adviceIn = (tx: TxView, remedy: Remedy): string => {
   const own = ownAdviceOf(tx)
-  return typeof cure === "string" ? (own ?? cure) : `${cure.inside} ${own ?? cure.outside}`
+  return typeof remedy === "string" ? (own ?? remedy) : `${remedy.inside} ${own ?? remedy.outside}`
 }

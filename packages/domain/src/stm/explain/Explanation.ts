@@ -27,10 +27,10 @@ export interface Explanation<out A> {
    */
   readonly roundTrips: ReadonlyArray<ReadonlyArray<string>>
   /**
-   * The transaction runs again if another commit changes one of these `reads`. `cures` lists remedies for frequent
+   * The transaction runs again if another commit changes one of these `reads`. `remedies` lists fixes for frequent
    * conflicts.
    */
-  readonly conflicts: ReadonlyArray<{ readonly reads: ReadonlyArray<string>; readonly cures: ReadonlyArray<string> }>
+  readonly conflicts: ReadonlyArray<{ readonly reads: ReadonlyArray<string>; readonly remedies: ReadonlyArray<string> }>
   /**
    * Whether the transaction only reads, and reads so much that the engine keeps its snapshot readable while others
    * write. It has no `conflicts` then.
@@ -122,9 +122,9 @@ const textOf = ({
     ...roundTrips.map((reads, i) => `Round trip ${i + 1}: ${listed(reads)}`),
     value._tag === "None" ? "It would wait for a change to what it read." : `It ${listed(writes) || "writes nothing"}.`,
     ...(turns.length > 0 ? [`At the moment, it waits for its turn on ${listed(turns)}.`] : []),
-    ...conflicts.flatMap(({ cures, reads }) => [
+    ...conflicts.flatMap(({ remedies, reads }) => [
       `It conflicts with writers of ${listed(reads)}.`,
-      ...cures.map((cure) => `  ${cure}`)
+      ...remedies.map((remedy) => `  ${remedy}`)
     ]),
     ...(conflicts.length > 0 ? [] : [keepsSnapshot ? onSnapshot : "It reads nothing, so no commit makes it run again."])
   ].join("\n")
@@ -145,7 +145,9 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
       }
     )
   ]
-  const byCures = Map.groupBy(trace.keepsSnapshot ? [] : readSet, ({ key }) => curesOf(format(key), kinds).join("\n"))
+  const byRemedies = Map.groupBy(trace.keepsSnapshot ? [] : readSet, ({ key }) =>
+    curesOf(format(key), kinds).join("\n")
+  )
   const fetches = trace.fetches.map(({ keys, ranges }) => {
     const own = [
       ...keys.filter((key) => !isBookkeeping(key)).map(words),
@@ -161,9 +163,9 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
     reads: distinct(readSet.map(({ text }) => text)),
     writes: distinct(writes.map(([, text]) => text)),
     roundTrips: trace.writes.length > 0 ? [...fetches, ["commit"]] : fetches,
-    conflicts: Array.from(byCures, ([cures, same]) => ({
+    conflicts: Array.from(byRemedies, ([remedies, same]) => ({
       reads: distinct(same.map(({ text }) => text)),
-      cures: cures.split("\n")
+      remedies: remedies.split("\n")
     }))
   }
   return { ...found, toString: () => textOf(found) }

@@ -1,4 +1,4 @@
-/** The defects of a transaction whose body uses a part of Effect that can't work there. Each names the cure. */
+/** The defects of a transaction whose body uses a part of Effect that can't work there. Each names the remedy. */
 
 const nameOf = (label: string | undefined): string =>
   label === undefined ? "A transaction" : `The transaction "${label}"`

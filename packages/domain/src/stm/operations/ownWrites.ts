@@ -17,9 +17,9 @@ import type { Item, TxView } from "../kernel/TxView.ts"
 import { adviceIn } from "../context/advice.ts"
 
 /** Refuses a call that needs the commit of an own write. `lack` says what is missing, such as "The job cannot end". */
-export const needsCommit = (lack: string, cure: string, key?: Key): StoreError =>
+export const needsCommit = (lack: string, remedy: string, key?: Key): StoreError =>
   invalidInput(
-    `${lack} before this transaction has committed. This call did nothing. ${cure}`,
+    `${lack} before this transaction has committed. This call did nothing. ${remedy}`,
     key === undefined ? {} : { key }
   )
 
