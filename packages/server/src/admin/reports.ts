@@ -164,7 +164,7 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       return {
         key,
         collection: [...kinds.keys()].find((name) => same[0]!.stored.startsWith(encodePart(name))),
-        remedies: curesOf(format(same[0]!.stored), kinds),
+        cures: curesOf(format(same[0]!.stored), kinds),
         lost,
         lostByStep: history.steps.map((_, step) => lostIn(steps.get(step) ?? [])),
         losers: losers.sort((a, b) => b.lost - a.lost).slice(0, maxRows)

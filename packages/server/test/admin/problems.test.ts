@@ -447,18 +447,15 @@ it("a build shows its progress and whether a process runs it, until it ends or i
       const indexes = { amount: { key: Schema.Int, of: (amount: number) => [amount] } }
       const indexed = DMap.indexed("stock", { key: Schema.String, value: Schema.Int, indexes })
       yield* inProcess(stock.setMany(Array.makeBy(1_100, (i) => [`${i}`, i])))
-      const remedies: ReadonlyArray<Any> = [
-        DMap.dropUnusedIndexes(stock),
-        Layer.build(Migrations.layerCheck([indexed]))
-      ]
-      for (const remedy of remedies) {
+      const cures: ReadonlyArray<Any> = [DMap.dropUnusedIndexes(stock), Layer.build(Migrations.layerCheck([indexed]))]
+      for (const cure of cures) {
         yield* inProcess(indexed.size)
         expect(yield* lines).toEqual([
           expect.stringMatching(
             /^stock: the build of index "amount" has 500 of 1,100 entries · No process is building it/
           )
         ])
-        yield* inProcess(remedy)
+        yield* inProcess(cure)
         expect(yield* lines).toEqual([])
       }
     })

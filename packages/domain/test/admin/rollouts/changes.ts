@@ -186,12 +186,12 @@ const canaryWithoutWayBack = Effect.fnUntraced(function* (fleet: Fleet) {
     situations.note("a canary stops reads of an index whose keys it changes", fails)
   }
   yield* expectError(fleet, before, String(id))
-  const remedies: ReadonlyArray<() => Step<unknown>> = [
+  const cures: ReadonlyArray<() => Step<unknown>> = [
     () => write(fleet, before, id),
     () => fleet.script(before, ({ users }) => Migrations.removeUnreadable(users)),
     () => migrate(fleet, { ...before, backFrom: canary })
   ]
-  yield* fleet.random.pick(remedies)()
+  yield* fleet.random.pick(cures)()
   yield* migrate(fleet, before)
   yield* deploy(fleet, before)
 })

@@ -65,7 +65,7 @@ export const HotKey = Struct({
   key: Text,
   collection: optional(Text),
   /** What helps, the simplest first. Code is between backticks. */
-  remedies: List(Text),
+  cures: List(Text),
   lost: Num,
   lostByStep: List(Num),
   /** The transactions, most lost first. `share` is the part of their attempts that has lost here, from 0 to 1. */
