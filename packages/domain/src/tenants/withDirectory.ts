@@ -40,9 +40,9 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
     // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count at once.
-    const tenant = yield* Effect.tapError(stores.directory.find(name), () => endBackoff(name))
+    const tenant = yield* Effect.tapError(untraced(stores.directory.find(name)), () => endBackoff(name))
     const opening = Effect.gen(function* () {
-      const { closeWith, store } = yield* stores.open(tenant, scope)
+      const { closeWith, store } = yield* untraced(stores.open(tenant, scope))
       // The tenant then closes as soon as its callers have left. That interrupts this fiber, so another one does it.
       const forget: Effect.Effect<unknown> = Effect.forkDetach(map.invalidate(name))
       // A caller may stay for long. The store may be deleted meanwhile, and any call would then create it anew.
@@ -50,15 +50,17 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
         isNoSuchTenant(error) ? Effect.andThen(closeWith(error), Effect.logInfo(removedNote)) : Effect.void
       const onRefusal = (error: StoreError) => Effect.uninterruptible(Effect.andThen(forget, stopIfRemoved(error)))
       yield* Effect.forkIn(Effect.flatMap(untraced(awaitRefusal(store, tenant)), onRefusal), scope)
-      yield* Scope.provide(keepWakeUp(wakeUps, { hasWorkers, name, store }), scope)
+      yield* Scope.provide(untraced(keepWakeUp(wakeUps, { hasWorkers, name, store })), scope)
       return yield* buildLayer(options.layer, name, store, scope)
     })
     return yield* failures.attempt(name, opening)
   })
   const tenants = yield* openTenants(id, open, options.idleTimeToLive)
   const map: Tenants = tenants.map
-  if (hasWorkers) yield* takeWakeUps(wakeUps, tenants, { maxWoken, maxBusy })
-  yield* Effect.forkScoped(despiteErrors(wakeUps.store, "Removals of tenants", stores.finishRemovals))
+  // `untraced` would leave the span of each job. A tenant's Layer does not inherit the context of these workers.
+  const withoutSpans = Effect.withTracerEnabled(false)
+  if (hasWorkers) yield* withoutSpans(takeWakeUps(wakeUps, tenants, { maxWoken, maxBusy }))
+  yield* Effect.forkScoped(despiteErrors(wakeUps.store, "Removals of tenants", withoutSpans(stores.finishRemovals)))
   const invalidate = (name: string) => Effect.andThen(endBackoff(name), map.invalidate(name))
   return { ...map, invalidate } satisfies Tenants as Tenants
 })

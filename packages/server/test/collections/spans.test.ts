@@ -7,6 +7,7 @@ import { Coordination, DJobs, DMap, DQueue, Store, Tx, View } from "@weft/domain
 import type { Backend } from "@weft/domain/Backend"
 import { denied } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import * as Tenants from "@weft/domain/Tenants"
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -147,6 +148,32 @@ describe("a store", () => {
       run
     )
   })
+})
+
+it("a tenant that closes and wakes has only the spans of its job", () => {
+  const { childrenOf, spans, traced } = recording()
+  const backend = FarStore.remote(MemoryBackend.make(), { there: Effect.yieldNow, back: Effect.yieldNow })
+  let openings = 0
+  const start = Effect.map(Effect.forkScoped(mails.worker(() => stock.get("new"))), () => openings++)
+  class Shops extends Tenants.Service<Shops>()("Shops", {
+    directory: Store,
+    backend: () => layerOf(backend),
+    layer: Layer.effectDiscard(start),
+    idleTimeToLive: "1 second"
+  }) {}
+  return Effect.gen(function* () {
+    yield* Shops.create("a")
+    yield* Effect.provide(mails.add(1, { delay: "15 seconds" }), Shops.get("a"))
+    spans.length = 0
+    yield* Effect.repeat(TestClock.adjust(100), { times: 300 })
+    expect(openings).toBe(2)
+    expect(names(spans)).toEqual(["process mails", ...names(childrenOf(spans[0]!))])
+    expect(names(spans)).toContain("read stock")
+  }).pipe(
+    Effect.provide(Shops.layer.pipe(Layer.provideMerge(far()), Layer.provideMerge(TestClock.layer()))),
+    traced,
+    run
+  )
 })
 
 it("a typed client has a span for each call and stream, and neither side records data", () => {
