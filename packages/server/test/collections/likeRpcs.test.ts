@@ -32,6 +32,7 @@ class Span extends Schema.Class<Span>("Span")(Range) {
 }
 
 const success = Schema.Number
+const sized = { size: Schema.Int.pipe(Schema.withConstructorDefault(Effect.succeed(20))) }
 const declared = {
   like: Api.fn("like"),
   count: Api.query("count", { success }),
@@ -61,6 +62,12 @@ const implemented = Api.implement(declared, {
 })
 const api = {
   ...implemented,
+  size: ServerQuery.make("size", { payload: sized, success, run: ({ size }) => Effect.succeed(size) }),
+  resize: ServerFunction.make("resize", {
+    payload: Schema.TaggedStruct("Resize", sized),
+    success: Schema.String,
+    run: ({ _tag, size }) => Effect.succeed(`${_tag} ${size}`)
+  }),
   write: ServerFunction.make("write", { payload: { kind: kinds }, run: inner }),
   read: ServerQuery.make("read", { payload: { kind: kinds }, run: inner }),
   jobs: DJobs.make("jobs", { value: Schema.Int })
@@ -108,6 +115,28 @@ it("takes no payload, a struct or a class, from clients and directly", () =>
       }).pipe(Effect.provideContext(services as Context.Context<any>))
     })
   ))
+
+it("applies the constructor defaults of fields and structs", () =>
+  run(
+    Effect.gen(function* () {
+      const { services } = yield* start()
+      yield* Effect.gen(function* () {
+        for (const { resize, size } of [api, remote]) {
+          expect([yield* size({}), yield* size({ size: 1 }), yield* resize({})]).toEqual([20, 1, "Resize 20"])
+          expect(yield* first<number, unknown, any>(size.live({}))).toBe(20)
+        }
+        for (const input of [{}, { size: 20 }])
+          expect(yield* remote.resize(input, { idempotencyKey: "a" })).toBe("Resize 20")
+      }).pipe(Effect.provideContext(services as Context.Context<any>))
+    })
+  ))
+
+it("passes the instance of a subclass to a direct call as it is", async () => {
+  class Named extends Span.extend<Named>("Named")({ name: Schema.String }) {}
+  const echo = ServerFunction.make("echo", { payload: Span, success: Span, run: (span) => Effect.succeed(span) })
+  const named = new Named({ ...range, name: "a" })
+  expect(await run(Effect.provide(echo(named), Store.layerMemory))).toBe(named)
+})
 
 it("takes them from atoms", () =>
   run(

@@ -20,19 +20,33 @@ export type PayloadType<P> = P extends Schema.Top
     ? Schema.Struct.Type<P>
     : never
 
-/** What a caller gives. For a class, that is an instance or the input of its constructor. */
+/** What a caller gives. For a class, or if a field has a constructor default, that is the input of `make`. */
 export type PayloadInput<P> = P extends Schema.Void
   ? void | Readonly<Record<string, never>>
   : P extends WithFields & { readonly identifier: string }
     ? P["~type.make.in"]
-    : PayloadType<P>
+    : P extends WithFields
+      ? StructInput<P["fields"], P["Type"]>
+      : P extends Schema.Struct.Fields
+        ? StructInput<P, PayloadType<P>>
+        : never
+
+type StructInput<F extends Schema.Struct.Fields, Type> = "with-default" extends F[keyof F]["~type.constructor.default"]
+  ? Schema.Struct.MakeIn<F>
+  : Type
 
 const isSchema = (payload: Payload): payload is WithFields => Schema.isSchema(payload)
 
 export const fieldsOf = (payload: Payload): Schema.Struct.Fields => (isSchema(payload) ? payload.fields : payload)
 
-export const classOf = (payload: Payload): Schema.Top | undefined =>
+const classOf = (payload: Payload): Schema.Top | undefined =>
   isSchema(payload) && payload.ast._tag === "Declaration" ? payload : undefined
+
+/** Returns the Schema that makes a payload from a caller's input, or `undefined` if that input is the payload. */
+export const constructorOf = (payload: Payload): Schema.Top | undefined => {
+  const hasDefaults = Object.values(fieldsOf(payload)).some(({ ast }) => ast.context?.constructorDefault !== undefined)
+  return classOf(payload) ?? (hasDefaults ? structOf(payload) : undefined)
+}
 
 interface Declared {
   readonly payload?: PayloadOption | undefined
@@ -67,10 +81,10 @@ export const structOf = (payload: Payload): Schema.Top =>
 export const argumentsOf = (payload: Payload): Schema.Constraint => {
   const isEmpty = Object.keys(fieldsOf(payload)).length === 0
   const struct: Schema.Top = isEmpty ? Schema.Struct({ "": Schema.optionalKey(Schema.Never) }) : structOf(payload)
-  const Class = classOf(payload)
-  if (Class === undefined) return struct
-  // The Schema of the class itself would encode only instances.
-  const construct = SchemaGetter.transformEffect((input: unknown) => Class.makeEffect(input))
+  const schema = constructorOf(payload)
+  if (schema === undefined) return struct
+  // The declared Schema itself would encode only what its constructor has made.
+  const construct = SchemaGetter.transformEffect((input: unknown) => schema.makeEffect(input))
   const Instance = Schema.declare<unknown>(Predicate.isObjectKeyword)
   return struct.pipe(Schema.decodeTo(Instance, { decode: construct, encode: construct }))
 }

@@ -3,17 +3,17 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { classOf, type Payload } from "../../protocol/calls/payloads.ts"
+import { constructorOf, type Payload } from "../../protocol/calls/payloads.ts"
 
 export const withPayload = <A, E, R>(
   name: string,
   payload: Payload,
   call: (input: any) => Effect.Effect<A, E, R>
 ): ((given: unknown) => Effect.Effect<A, E | StoreError, R>) => {
-  const Class = classOf(payload)
-  if (Class === undefined) return (given = {}) => call(given)
+  const schema = constructorOf(payload)
+  if (schema === undefined) return (given = {}) => call(given)
   return (given) =>
-    Effect.matchEffect(Class.makeEffect(given), {
+    Effect.matchEffect(schema.makeEffect(given), {
       onSuccess: call,
       onFailure: (issue) =>
         invalidInput(
