@@ -139,14 +139,21 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
 export const transact: <A, E, R>(
   self: Effect.Effect<A, E, R> & NoPromise<A>
 ) => Effect.Effect<A, E | StoreError, Store | Needs<R, Store>> = (self: AnyEffect, extra?: Options) => {
-  // In `Effect.fn(body, Tx.transact)`, `extra` is the first argument of a call, which may have a `timeout` or a `label`
-  // of its own. So only options that can't be data are refused.
-  if (extra && (isSchedule(extra.retry) || typeof extra.retry === "function" || Context.isKey(extra.store)))
+  if (extra && areOptions(extra))
     throw new TypeError(
       "Tx.transact takes no options. Use Tx.transactWith(body, options). Instead of Effect.fn(body, Tx.transact), use Tx.fn(name)(body)"
     )
   return run(self, Store, noOptions)
 }
+
+/**
+ * In `Effect.fn(body, Tx.transact)`, `extra` is the first argument of a call, which may have a `timeout`, a `label` or a
+ * method `retry` of its own. So only a Schedule or a store counts, and only in an object that has nothing but options.
+ */
+const areOptions = (extra: Options): boolean =>
+  Object.getPrototypeOf(extra) === Object.prototype &&
+  Object.keys(extra).every((name) => ["retry", "timeout", "label", "escalate", "readOnly", "store"].includes(name)) &&
+  (isSchedule(extra.retry) || Context.isKey(extra.store))
 
 type AnyEffect = Effect.Effect<any, any, any>
 

@@ -80,12 +80,17 @@ describe("the forms of Tx.fn", () => {
   })
 
   it("Tx.transact refuses options, but not the data that Effect.fn passes on", async () => {
-    for (const options of [{ retry: Schedule.recurs(1) }, { retry: () => Schedule.recurs(1) }, { store: Store }]) {
+    for (const options of [{ retry: Schedule.recurs(1) }, { store: Store }]) {
       expect(() => Reflect.apply(Tx.transact, undefined, [Effect.void, options])).toThrow("Use Tx.transactWith")
       expect(await run(Tx.transactWith(seats.has(1), options))).toBe(false)
     }
     const save = Effect.fn((settings: unknown) => Effect.succeed(settings), Tx.transact)
-    for (const data of [null, { retry: 3, timeout: 5, store: "Berlin" }]) expect(await run(save(data))).toBe(data)
+    class Mailer {
+      readonly retry = Schedule.recurs(1)
+    }
+    const withRetry = [{ retry: () => {} }, { to: "ada", retry: Schedule.recurs(1) }, new Mailer()]
+    for (const data of [null, ...withRetry, { retry: 3, timeout: 5, store: "Berlin" }])
+      expect(await run(save(data))).toBe(data)
   })
 })
 
@@ -133,6 +138,11 @@ describe("the stack of a failure", () => {
     ["process", jobs.process(assign)]
   ])("names the handler of %s", async (_, work) => {
     expect(namesIn(await run(Effect.andThen(jobs.add(1), loggedStack(work))))).toEqual(["reseat", "assign"])
+  })
+
+  it("is logged for an effect of onCommit", async () => {
+    const notify = Effect.fn("notify")(() => Effect.die("bug"))
+    expect(namesIn(await run(loggedStack(Tx.transact(Tx.onCommit(notify())))))).toEqual(["notify"])
   })
 
   it("names onDead", async () => {

@@ -2,7 +2,7 @@
  * The state of a transaction over all its attempts: its options, its participants, its current attempt and its result.
  * `run/runTransaction.ts` creates it, and `RunLoop.ts` takes it from one attempt to the next.
  */
-import * as Cause from "effect/Cause"
+import type * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -144,10 +144,7 @@ export class RunningTransaction {
     if (hooks === undefined) return Effect.void
     const log = (cause: Cause.Cause<never>) => {
       this.engine.noteFailure(`onCommit of ${this.label ?? "(no name)"}`, cause)
-      return Effect.logError(
-        "An effect given to Tx.onCommit failed; the transaction has committed",
-        Cause.squash(cause)
-      )
+      return Effect.logError("An effect given to Tx.onCommit failed; the transaction has committed", cause)
     }
     return Effect.uninterruptible(
       Effect.forEach(hooks, ({ effect }) => Effect.catchCause(effect, log), { discard: true })
