@@ -1,5 +1,5 @@
 /** Options that are durations: their syntax in text, their way to the store, and the refusal of invalid ones. */
-import { Config, ConfigProvider, Duration, Effect, Layer, Schema } from "effect"
+import { Config, ConfigProvider, Duration, Effect, Layer, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import * as CephBackend from "@weft/backends/CephBackend"
@@ -8,14 +8,18 @@ import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import * as RaftBackend from "@weft/backends/RaftBackend"
 import * as RedisBackend from "@weft/backends/RedisBackend"
 import * as Settings from "@weft/backends/unstable"
-import { Store } from "@weft/domain"
+import { DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import * as Tenants from "@weft/domain/Tenants"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import * as Locks from "@weft/raft/Locks"
 import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
 import * as Replicated from "@weft/raft/Replicated"
 import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
+import * as Client from "@weft/server/Client"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import * as StoreServer from "@weft/server/StoreServer"
+import * as WorkerRuntimes from "@weft/tuplespace/WorkerRuntimes"
 
 const decode = Schema.decodeUnknownSync(Settings.Duration)
 
@@ -88,7 +92,16 @@ const openers = {
   log: (options) => node({ storage: SqliteLogStorage.layer({ path: "missing/a.log", ...options }) })
 } satisfies Record<string, (options: object) => unknown>
 
-const neverValid = [-1, "-1 second", Number.NaN, { seconds: Number.NaN }, "soon", "30"]
+const neverValid = [
+  -1,
+  "-1 second",
+  Number.NaN,
+  { seconds: Number.NaN },
+  "soon",
+  "30",
+  { seconds: 5, millis: 1 },
+  new Date(0)
+]
 const notForTimers = [0, 0.5, "25 days", Duration.infinity]
 
 it.each<[keyof typeof openers, string, ReadonlyArray<unknown>]>([
@@ -104,6 +117,7 @@ it.each<[keyof typeof openers, string, ReadonlyArray<unknown>]>([
   ["raft", "failoverTimeout", [199, "3 minutes"]],
   ["raft", "tickInterval", notForTimers],
   ["raft", "openTimeout", []],
+  ["client", "timeout", []],
   ["client", "failoverTimeout", notForTimers],
   ["server", "handshakeTimeout", notForTimers],
   ["server", "maxQueueTime", notForTimers],
@@ -120,4 +134,28 @@ it.each<[keyof typeof openers, string, ReadonlyArray<unknown>]>([
     const { message } = await Effect.runPromise(Effect.flip(Effect.scoped(Layer.build(layer))))
     expect(message).toContain(name)
   }
+})
+
+it.each<[string, (value: any) => Effect.Effect<unknown, unknown, Scope.Scope>]>([
+  ["lease", (lease) => Locks.make({} as never, { lease })],
+  ["timeout", (timeout) => Layer.build(Client.layer({}, "weft://127.0.0.1:1", { timeout }))],
+  ["grace", (grace) => Effect.sync(() => WorkerRuntimes.threads(new URL("file:///worker.ts"), { grace }))],
+  [
+    "idleTimeToLive",
+    (idleTimeToLive) => Layer.build(Tenants.Service()("Shops", { backend: () => memory, idleTimeToLive }).layer)
+  ]
+])("an invalid %s is refused, and not read as 0", async (name, open) => {
+  for (const value of neverValid)
+    await expect(Effect.runPromise(Effect.scoped(open(value)))).rejects.toThrow(new RegExp(`${name}.* cannot be`))
+})
+
+it("a date or a misspelt unit does not make an entry expire immediately", () => {
+  const carts = DMap.make("carts", { key: Schema.Int, value: Schema.Int })
+  return Effect.gen(function* () {
+    for (const timeToLive of [{ days: 1 }, [86_400, 0], Object.create({ days: 1 })])
+      yield* carts.set(1, 1, { timeToLive })
+    for (const timeToLive of [{ day: 1 }, { months: 1 }, new Date(8e15)] as Array<any>)
+      expect((yield* Effect.flip(carts.set(1, 2, { timeToLive }))).reason._tag).toBe("InvalidInput")
+    expect(yield* carts.values()).toEqual([1])
+  }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
 })

@@ -21,13 +21,14 @@
  * before it asked for the renewal, so it stops relying on its locks before others release them.
  */
 import * as Clock from "effect/Clock"
-import * as Duration from "effect/Duration"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { systemClock } from "./driver/Clock.ts"
+import { millisOption } from "./node/durations.ts"
 import type { RaftError } from "./RaftError.ts"
 import { byteCodec } from "./replicated/Definition.ts"
 import { PersistentMap } from "./replicated/PersistentMap.ts"
@@ -146,7 +147,7 @@ export interface Locks {
 }
 
 export interface MakeOptions {
-  /** The locks of a process are released when it has been gone for this long. Default 10 seconds. */
+  /** The locks of a process are released when it has been gone for this long. At least 1 ms. Default 10 seconds. */
   readonly lease?: Duration.Input
 }
 
@@ -228,7 +229,7 @@ export const make = Effect.fnUntraced(function* (
   { acquire, expire, read, release, renew }: Handle<typeof table>,
   { lease = "10 seconds" }: MakeOptions = {}
 ): Effect.fn.Return<Locks, never, Scope.Scope> {
-  const leaseMillis = Duration.toMillis(lease)
+  const leaseMillis = millisOption("The lease of Locks", lease, 1)
   const now = yield* makeClock
   const holder = newHolder(leaseMillis)
   /** The locks that this process has. */

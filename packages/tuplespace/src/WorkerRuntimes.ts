@@ -11,6 +11,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
+import { millisOption } from "@weft/domain/internal/durations"
 import { type Ending, type Job } from "./workers/workerJobs.ts"
 import { ToSupervisor, type ToWorker } from "./workers/workerMessages.ts"
 import type { WorkerRuntime } from "./Workers.ts"
@@ -37,7 +38,7 @@ interface Listener {
 
 /** Runs each worker in its own thread. */
 export const threads = (url: URL, options?: Options): WorkerRuntime =>
-  makeRuntime(options, (listener) => {
+  makeRuntime(graceOf(options), (listener) => {
     const thread = new WorkerThreads.Worker(url, { argv: [...(options?.argv ?? [])] })
     thread.on("message", listener.message)
     thread.on("error", (error) =>
@@ -51,7 +52,7 @@ export const threads = (url: URL, options?: Options): WorkerRuntime =>
 
 /** Runs each worker in its own process. It shares this process's output. */
 export const processes = (url: URL, options?: Options): WorkerRuntime =>
-  makeRuntime(options, (listener) => {
+  makeRuntime(graceOf(options), (listener) => {
     const child = ChildProcess.fork(fileURLToPath(url), [...(options?.argv ?? [])])
     child.on("message", listener.message)
     child.on("error", (error) => listener.end({ _tag: "Died", message: `its process could not run: ${error.message}` }))
@@ -73,7 +74,10 @@ export const processes = (url: URL, options?: Options): WorkerRuntime =>
     }
   })
 
-const makeRuntime = (options: Options | undefined, open: (listener: Listener) => Channel): WorkerRuntime => ({
+const graceOf = (options: Options | undefined): number =>
+  millisOption("The grace of a worker", options?.grace ?? "5 seconds")
+
+const makeRuntime = (graceMillis: number, open: (listener: Listener) => Channel): WorkerRuntime => ({
   run: (job) =>
     Effect.uninterruptibleMask((restore) =>
       Effect.gen(function* () {
@@ -94,9 +98,7 @@ const makeRuntime = (options: Options | undefined, open: (listener: Listener) =>
         }
         const channel = open(listener)
         const ended = Deferred.await(endedBy)
-        return yield* Effect.onInterrupt(restore(ended), () =>
-          stopAndWait(channel, ended, options?.grace ?? "5 seconds")
-        )
+        return yield* Effect.onInterrupt(restore(ended), () => stopAndWait(channel, ended, graceMillis))
       })
     )
 })

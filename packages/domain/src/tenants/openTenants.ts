@@ -15,6 +15,7 @@ import * as Option from "effect/Option"
 import * as RcMap from "effect/RcMap"
 import * as Scope from "effect/Scope"
 import { Backend } from "../backend/Backend.ts"
+import { millisOption } from "../backend/input/durations.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store } from "../stm/store/Store.ts"
@@ -55,6 +56,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   open: (name: K, scope: Scope.Closeable, memoMap: Layer.MemoMap) => Effect.Effect<Context.Context<Store | A>, E, R>,
   idleTimeToLive: Duration.Input | undefined
 ): Effect.fn.Return<OpenTenants<K, A, E>, never, R | Scope.Scope> {
+  if (idleTimeToLive !== undefined) millisOption(`The idleTimeToLive of ${id}`, idleTimeToLive)
   const context = yield* Effect.context<R>()
   const memoMap = Layer.CurrentMemoMap.forkOrCreate(context)
   const byName = MutableHashMap.empty<K, OpenTenant<Store | A, E>>()

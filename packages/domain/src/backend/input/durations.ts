@@ -65,7 +65,7 @@ export const millisOfText = (text: string): number => {
 /** Returns NaN for a value that is no duration. */
 export const signedMillis = (input: Duration.Input): number => {
   try {
-    return hasNaN(input) ? Number.NaN : Duration.toMillis(Duration.fromInputUnsafe(input))
+    return isMisread(input) ? Number.NaN : Duration.toMillis(Duration.fromInputUnsafe(input))
   } catch {
     return Number.NaN
   }
@@ -76,10 +76,16 @@ export const inMillis = (what: string, input: Duration.Input): Effect.Effect<num
   // `millisOf` throws nothing else.
   Effect.try({ try: () => millisOf(what, input), catch: (error) => error as StoreError })
 
-/** Effect treats NaN as 0, also inside an object: `{ seconds: NaN }`. */
-const hasNaN = (input: unknown): boolean =>
-  Number.isNaN(input) ||
-  (typeof input === "object" && input !== null && !Duration.isDuration(input) && Object.values(input).some(hasNaN))
+const units = ["weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds", "nanoseconds"]
+
+/** Effect reads NaN as 0, and also what it doesn't know in an object: `{ seconds: NaN }`, `{ day: 1 }` or a `Date`. */
+const isMisread = (input: unknown): boolean => {
+  if (typeof input !== "object" || input === null || Duration.isDuration(input)) return Number.isNaN(input)
+  if (Object.values(input).some(Number.isNaN)) return true
+  if (Array.isArray(input)) return false
+  // A `Temporal.Duration` inherits its units.
+  return !units.some((unit) => unit in input) || Object.keys(input).some((key) => !units.includes(key))
+}
 
 const refusal = (what: string, input: unknown): string =>
   `${what} cannot be ${Duration.isDuration(input) || typeof input !== "object" ? String(input) : JSON.stringify(input)}`
