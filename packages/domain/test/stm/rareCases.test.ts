@@ -117,8 +117,9 @@ test("a transaction with priority that hangs loses it, and one that has left the
 test("a defect in an effect of onCommit is logged, and neither fails the transaction nor skips the next effect", function* () {
   const logs: Array<string> = []
   const body = Effect.all([Cells.set("a", 1), Tx.onCommit(Effect.die("a bug")), Tx.onCommit(Effect.log("next"))])
-  yield* Effect.provide(Tx.transact(body), Logger.layer([Logger.make(({ message }) => logs.push(String(message)))]))
-  assert.match(logs.join("\n"), /the transaction has committed.*a bug\nnext$/)
+  const logger = Logger.make(({ cause, message }) => logs.push(`${String(message)}${cause.reasons.join()}`))
+  yield* Effect.provide(Tx.transact(body), Logger.layer([logger]))
+  assert.match(logs.join("\n"), /the transaction has committed.*a bug.*\nnext$/)
   assert.strictEqual(yield* Cells.get("a"), 1)
 })
 
