@@ -49,7 +49,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       yield* on(from)(Effect.replicateEffect(Effect.delay(names.set("ada", 1), 50), 40))
       yield* late(`${add(3)}; commit`)
       yield* Fiber.join(mover)
-      expect(yield* Effect.flip(sql(add(-1)))).toContain("add it at the new place")
+      expect(yield* Effect.flip(sql(add(-1)))).toContain("add it at the new location")
       const got = yield* on(file)(Effect.scoped(Effect.flatMap(workerOf(mails), ({ take }) => take(4))))
       expect(new Set(got)).toEqual(new Set([0, 1, 2, 3]))
     }).pipe(Effect.scoped)

@@ -89,7 +89,7 @@ it.effect("check reports a dropped field in each kind, except where no update lo
   }).pipe(inMemory)
 )
 
-it.effect("check reports a value that a migration back can't update, or that does not encode", () =>
+it.effect("check reports a value that a reverse migration can't update, or that does not encode", () =>
   Effect.gen(function* () {
     yield* mapOf(text).set(0, "1")
     assert.match((yield* errorsOf(mapOf(key, Migrations.migrationBack(text, Number)))).join(), /would lose/)

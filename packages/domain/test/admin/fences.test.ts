@@ -296,7 +296,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
-    "after migrate, an old process reads through its migration back, also if it starts with an index",
+    "after migrate, an old process reads through its reverse migration, also if it starts with an index",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const migrations = [Migrations.migrationBack(New, ({ text }) => ({ n: Number(text) }))]
       const indexes = { n: { key: Schema.Int, of: ({ n }: typeof one) => [n] } }

@@ -39,7 +39,7 @@ it.live("an old program that starts after migrate is fenced off, until migrate h
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("a migration back does not convert the values of an earlier Schema that also fit its own", () =>
+it.live("a reverse migration does not convert the values of an earlier Schema that also fit its own", () =>
   Effect.gen(function* () {
     const Cents = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
     const first = DMap.make("m", { key, value: Schema.Struct({ price: Schema.Int }) })

@@ -48,7 +48,7 @@ const assertDenied = (calls: ReadonlyArray<Call>) =>
 
 const note = (admin: Admin) => Effect.map(admin["Admin.entry"]({ collection: "notes", id: '"a"' }), (entry) => entry!)
 
-it.live("a user sees and changes on the page only what its rights allow", () =>
+it.live("a user sees and changes on the dashboard only what its permissions allow", () =>
   Effect.gen(function* () {
     yield* Effect.andThen(fill, permissions.set("ada", { read: ["mails", "notes"] }))
     const reporting = Store.layer(Layer.effect(Backend, Backend), { reportInterval: 10_000 })

@@ -63,7 +63,7 @@ describe("a login", () => {
       })
     ))
 
-  it("gives the default rights and those of roles, and an entry adds to them", () =>
+  it("gives the default permissions and those of roles, and an entry adds to them", () =>
     run(
       Effect.gen(function* () {
         const { locally, port } = yield* start()

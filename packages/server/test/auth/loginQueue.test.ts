@@ -24,22 +24,25 @@ it.for([
   isFullScale ? { count: 1000, size: 10, millis: 100, retries: 0 } : { count: 60, size: 1, millis: 250, retries: 0 },
   // Even `maxLogins` lookups take longer than `handshakeTimeout` here.
   { count: 40, size: 1, millis: 500, retries: 1 }
-])("pages are all back after a restart: $count, with lookups of $millis ms", ({ count, millis, retries, size }) => {
-  const { lookUp, users } = poolOf(size, millis)
-  return onSite(lookUp, function* ({ page, serve }) {
-    const { kill } = yield* serve("one")
-    const pages = yield* Effect.forEach(names(count), (user) => page(user))
-    const away = () => pages.filter(({ state }) => state() !== "connected").length
-    const allLookups = Effect.sleep((count * millis) / size + 2000)
-    yield* allLookups
-    kill()
-    yield* Effect.sleep(100)
-    expect(away()).toBe(count)
-    users.length = 0
-    yield* Effect.andThen(serve("one"), allLookups)
-    expect([away(), users.length]).toEqual([0, count + retries])
-  })
-})
+])(
+  "browser clients are all back after a restart: $count, with lookups of $millis ms",
+  ({ count, millis, retries, size }) => {
+    const { lookUp, users } = poolOf(size, millis)
+    return onSite(lookUp, function* ({ page, serve }) {
+      const { kill } = yield* serve("one")
+      const pages = yield* Effect.forEach(names(count), (user) => page(user))
+      const away = () => pages.filter(({ state }) => state() !== "connected").length
+      const allLookups = Effect.sleep((count * millis) / size + 2000)
+      yield* allLookups
+      kill()
+      yield* Effect.sleep(100)
+      expect(away()).toBe(count)
+      users.length = 0
+      yield* Effect.andThen(serve("one"), allLookups)
+      expect([away(), users.length]).toEqual([0, count + retries])
+    })
+  }
+)
 
 it("addresses are served round-robin, a page that has left costs no lookup, and a service does not ask twice", () => {
   const { lookUp, users } = poolOf(10, 3000)

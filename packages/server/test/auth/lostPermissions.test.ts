@@ -58,7 +58,7 @@ const waits: Record<string, readonly [receive: Receive, put: (text: string) => A
   "topic.messages": [(got) => Stream.runForEach(topic.messages(), got), (text) => local.topic.publish(text)]
 }
 
-describe("a user who loses its right while it waits", () => {
+describe("a user who loses its permission while it waits", () => {
   it.each(Object.entries(waits))("gets nothing by %s", (_, [receive, put]) =>
     run(
       Effect.gen(function* () {

@@ -236,7 +236,7 @@ it("the audit log has what the server changes when a user's session ends", () =>
   ))
 
 describe("the command line", () => {
-  it("works with a user's rights, and names no other collection", () =>
+  it("works with a user's permissions, and names no other collection", () =>
     run(
       Effect.gen(function* () {
         const { as, weft } = yield* served

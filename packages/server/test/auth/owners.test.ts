@@ -247,7 +247,7 @@ describe("a user", () => {
       })
     ))
 
-  it("locks only the paths and names of its rights", () =>
+  it("locks only the paths and names of its permissions", () =>
     run(
       Effect.gen(function* () {
         const { ada } = yield* served(worker)
@@ -373,7 +373,7 @@ describe("what a user held comes back", () => {
       })
     ))
 
-  it("when it loses the right, although its session has a long lease", () =>
+  it("when it loses the permission, although its session has a long lease", () =>
     run(
       Effect.gen(function* () {
         const { ada, admin, bob } = yield* served(worker, worker)

@@ -249,7 +249,7 @@ describe("a user", () => {
     ))
 })
 
-it("no commit counts after the one that took the right away", () =>
+it("no commit counts after the one that revoked the permission", () =>
   run(
     Effect.gen(function* () {
       const { as } = yield* served()

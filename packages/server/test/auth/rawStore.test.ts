@@ -259,7 +259,7 @@ describe("weft serve --module", () => {
     [403, true]
   ].map((each) => [each, each])
 
-  it("shows its page only to administrators, unless it has --raw-store", () =>
+  it("shows its dashboard only to administrators, unless it has --raw-store", () =>
     run(
       Effect.gen(function* () {
         const folder = yield* Effect.acquireRelease(

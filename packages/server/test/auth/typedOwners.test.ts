@@ -191,7 +191,7 @@ describe("a user of typed RPCs", () => {
       })
     ))
 
-  it("loses the session that holds a lock without the right, and keeps its others", () =>
+  it("loses the session that holds a lock without the permission, and keeps its others", () =>
     run(
       Effect.gen(function* () {
         const { direct } = yield* served()

@@ -77,7 +77,7 @@ describe("a user of a store", () => {
       }).pipe(Effect.scoped, Effect.provide(TestClock.layer()))
     ))
 
-  it("reads nothing after the loss of the right, nor what was there before it", () =>
+  it("reads nothing after the loss of the permission, nor what was there before it", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, mayRead, set } = yield* served
@@ -93,7 +93,7 @@ describe("a user of a store", () => {
       })
     ))
 
-  it("makes the store read nothing but its rights, if it asks for what it may not read", () =>
+  it("makes the store read nothing but its permissions, if it asks for what it may not read", () =>
     run(
       Effect.gen(function* () {
         const { adaOn, mayRead } = yield* served

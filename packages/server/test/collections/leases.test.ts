@@ -90,7 +90,7 @@ describe("a tuple space in a store", () => {
       })
     ))
 
-  it("a user needs the right to both spaces of a move, and can't end a lease by another space", () =>
+  it("a user needs permission for both spaces of a move, and can't end a lease by another space", () =>
     run(
       Effect.gen(function* () {
         const token = Redacted.make("ada")

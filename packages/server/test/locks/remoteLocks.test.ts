@@ -393,7 +393,7 @@ describe("a user", () => {
       { token, users }
     )
 
-  it("locks and sees only the paths and tools that its rights cover", () =>
+  it("locks and sees only the paths and primitives that its rights cover", () =>
     withUsers((port) =>
       Effect.gen(function* () {
         const [ada, bob, eve] = yield* Effect.forEach([users.ada, users.bob, users.eve], (own) =>

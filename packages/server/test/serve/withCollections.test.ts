@@ -118,7 +118,7 @@ it("a copy of a call that has failed with its own error fails again, although it
     })
   ))
 
-it("a function needs its own right and no other, and the audit log names its caller", () =>
+it("a function needs its own permission and no other, and the audit log names its caller", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({ token, users: { ada }, audit: true })

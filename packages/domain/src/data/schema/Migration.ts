@@ -12,14 +12,14 @@ export interface Migration<in out From, out To> {
   /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
   readonly isBack?: boolean | undefined
   /**
-   * Only for a migration back. Gets a value of the later Schema, and returns it together with what it becomes when it
-   * is converted to the current Schema and back again. `"allowLoss"` if the application accepts any difference.
+   * Only for a reverse migration. Gets a value of the later Schema, and returns it together with what it becomes when
+   * it is converted to the current Schema and back again. `"allowLoss"` if the application accepts any difference.
    * `migrationBack` sets it.
    */
   readonly roundTrip?: ((value: From) => readonly [before: unknown, after: unknown]) | "allowLoss" | undefined
 }
 
-/** Says when a process may update or move a value that it reads through a migration back. By default, never. */
+/** Says when a process may update or move a value that it reads through a reverse migration. By default, never. */
 export interface BackOptions<Later, Current> {
   /**
    * The function of the later version's `migration`. With it, a value may be updated if converting it down and up again

@@ -1,6 +1,6 @@
 /**
  * Lets an application read values that a newer release has written. The application may see only a part of such a
- * value: it skips optional fields that it does not know, and a migration back may drop anything. Writing what it has
+ * value: it skips optional fields that it does not know, and a reverse migration may drop anything. Writing what it has
  * seen would silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or
  * refuses the write.
  */
@@ -187,14 +187,14 @@ export const mayLoseParts = (key: Key, number: number): StoreError =>
     "Use the newer release for this value"
   )
 
-/** The error for a value that this process reads through a migration back. */
+/** The error for a value that this process reads through a reverse migration. */
 export const wouldLoseByMigration = (key: Key, number: number, hasWayUp: boolean): StoreError =>
   hasWayUp
     ? wouldLose(
         key,
         number,
-        "It does not survive the migration back and `up`, so an update or a move would lose a part of it",
-        `Use the newer version, or give the migration back \`allowLoss: true\`. ${toDiscard}`
+        "It does not survive the reverse migration and `up`, so an update or a move would lose a part of it",
+        `Use the newer version, or give the reverse migration \`allowLoss: true\`. ${toDiscard}`
       )
     : wouldLose(
         key,

@@ -60,7 +60,7 @@ export const lifted = ({ fenced }: History, numbers: ReadonlyArray<number>): Rea
 
 /**
  * Whether a process converts values that are in use. Its Schema is then that of a later release, although it equals one
- * that was fenced off. With `countsBack`, a migration back counts, too: `migrate` then undoes the earlier migration.
+ * that was fenced off. With `countsBack`, a reverse migration counts, too: `migrate` then undoes the earlier migration.
  */
 export const isSuccessor = (comparison: Comparison, verdicts: ReadonlyArray<Verdict>, countsBack: boolean): boolean =>
   verdicts

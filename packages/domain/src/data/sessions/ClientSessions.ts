@@ -163,7 +163,7 @@ export const contextOf = (store: StoreKey<any>, id: string): Context.Context<nev
 /**
  * Returns the session of the calling client. Fails with `InvalidInput` if the call names no session in this store. It
  * must not fall back to the server's own session: what the call takes would then outlive the client, and its user's
- * rights.
+ * permissions.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session, StoreError, Id> =>
   Effect.flatMap(OfClient, (ofClient) =>

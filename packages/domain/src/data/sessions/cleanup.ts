@@ -1,9 +1,9 @@
 /**
  * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs.
  *
- * When a session ends, any process may run its actions, even a process with more rights than the session's user. So a
- * user could write an action that changes cells which are forbidden to that user. To prevent that, a server checks each
- * new action against this table. For that check, `prefixes` must name all that `run` writes.
+ * When a session ends, any process may run its actions, even a process with more permissions than the session's user.
+ * So a user could write an action that changes cells which are forbidden to that user. To prevent that, a server checks
+ * each new action against this table. For that check, `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"

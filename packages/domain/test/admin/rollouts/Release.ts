@@ -12,7 +12,7 @@ export interface Release {
   readonly optional: ReadonlyArray<string>
   /** Besides the unique index `email` and the total `teams`: `amount`, names of optional fields, and `site1`, `site2`... */
   readonly indexes: ReadonlyArray<string>
-  /** The releases from which a migration, or a migration back, leads to this one. */
+  /** The releases from which a migration, or a reverse migration, leads to this one. */
   readonly from?: Release | undefined
   readonly backFrom?: Release | undefined
 }

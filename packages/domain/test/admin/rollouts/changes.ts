@@ -259,7 +259,7 @@ export const changes: Readonly<Record<string, (fleet: Fleet) => Step<unknown>>> 
   "a typo that no value has": typo(false),
   "a typo that a value has": typo(true),
   "a reader with an earlier Schema": readerWithEarlierSchema,
-  "a canary without a migration back": canaryWithoutWayBack,
+  "a canary without a reverse migration": canaryWithoutWayBack,
   "a change that is taken back": takeBack,
   "a rollback of step 1": rollingDeploy(1, true),
   "a rollback of step 2": rollingDeploy(2, true),

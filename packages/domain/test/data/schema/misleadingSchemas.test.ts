@@ -75,7 +75,7 @@ describe.each(Object.entries(sealedStrings))("with %s", (_, card) => {
     expect(yield* next.values()).toEqual([{ ...order, note: "new" }])
   })
 
-  inStore("a migration back updates what survives it", function* () {
+  inStore("a reverse migration updates what survives it", function* () {
     const Next = Schema.Struct({ card, state, count: Schema.Int })
     const up = (value: typeof Old.Type) => ({ count: 1, ...value })
     const back = Migrations.migrationBack(Next, ({ card, state }) => ({ card, state }), { up })

@@ -21,7 +21,7 @@ const declared = {
   totals: { members: { fields: ["team"] } }
 } as const
 
-/** Two releases. The migration adds a field, and applies `change`. The migration back applies `changeBack`. */
+/** Two releases. The migration adds a field, and applies `change`. The reverse migration applies `changeBack`. */
 const releasesOf = (name: string, change = (user: User) => user, changeBack = (user: User) => user) => {
   const migrations = [Migrations.migration(Before, (user) => ({ ...change(user), plan: "free" }))]
   const back = Migrations.migrationBack(After, ({ plan: _, ...user }) => changeBack(user))
@@ -223,7 +223,7 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index release: a migration back must keep the kept fields, too",
+    name: "index release: a reverse migration must keep the kept fields, too",
     run: Effect.gen(function* () {
       const toKnownTeam = (user: User) => ({ ...user, team: user.team % 3 })
       const { next, old, withWayBack } = releasesOf("release-back", undefined, toKnownTeam)

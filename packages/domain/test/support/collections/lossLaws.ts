@@ -1,4 +1,6 @@
-/** Tests that an older version loses no part of a newer value: not through a migration back, and not by moving it. */
+/**
+ * Tests that an older version loses no part of a newer value: not through a reverse migration, and not by moving it.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -30,7 +32,7 @@ const SlowName = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: slo
 
 const backLaws: ReadonlyArray<Law> = [
   {
-    name: "an update through a migration back fails, unless the value survives the way back and forth or may be lost",
+    name: "an update through a reverse migration fails, unless the value survives the way back and forth or may be lost",
     run: Effect.gen(function* () {
       const next = DMap.make("law-loss", { key, ...newer })
       const [silent, testing, allowing] = [undefined, { up }, { allowLoss: true }].map((options) =>
@@ -63,7 +65,7 @@ const backLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a codec that waits does not hide what a migration back drops",
+    name: "a codec that waits does not hide what a reverse migration drops",
     run: Effect.gen(function* () {
       const [SlowOld, SlowNew] = [Schema.Struct({ name: SlowName }), Schema.Struct({ name: SlowName, plan })] as const
       const migrations = [Migrations.migrationBack(SlowNew, down, { up })]
@@ -77,7 +79,7 @@ const backLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "refs, lists and queues keep what a migration back drops",
+    name: "refs, lists and queues keep what a reverse migration drops",
     run: Effect.gen(function* () {
       const ref = DRef.make("law-loss-ref", { ...olderWith({ up }), initial: ada })
       yield* DRef.make(ref.name, { ...newer, initial: paid }).set(paid)
@@ -96,7 +98,7 @@ const backLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a write of one part of a document does not reset the parts that a migration back drops",
+    name: "a write of one part of a document does not reset the parts that a reverse migration drops",
     run: Effect.gen(function* () {
       const next = DDoc.make("law-loss-doc", { ...newer, initial: up(ada) })
       const [silent, old] = [undefined, { up }].map((each) =>

@@ -183,7 +183,7 @@ const choiceLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a migration back that is deployed first is never refused, and converts no earlier value",
+    name: "a reverse migration that is deployed first is never refused, and converts no earlier value",
     run: Effect.gen(function* () {
       const Noted = Schema.Struct({ ...Euros.fields, note: Schema.optionalKey(Schema.String) })
       const Wider = Schema.Struct({ ...Noted.fields, ...Cents.fields })
@@ -215,7 +215,7 @@ const choiceLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a migration back undoes a finished migration",
+    name: "a reverse migration undoes a finished migration",
     run: Effect.gen(function* () {
       const { first, second } = maps("law-back")
       yield* first.setMany(numbered(3))

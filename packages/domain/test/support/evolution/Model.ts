@@ -41,7 +41,10 @@ const migrationFor = ({ migrations }: Release, version: Version): Version | unde
 const unknownFields = (release: Release, { fields }: Version) =>
   fields.filter((name) => !release.version.fields.includes(name))
 
-/** Whether the migration back of a release may convert the values of a version, because they mean the same as its own. */
+/**
+ * Whether the reverse migration of a release may convert the values of a version, because they mean the same as its
+ * own.
+ */
 const leadsBackFrom = ({ back }: Release, version: Version): boolean => version.era === back?.from.era
 
 const readingBack = ({ back, version: own }: Release, stored: Stored): Reading => {
@@ -192,7 +195,7 @@ export class Model {
     return isOlder && this.hasWritten(old) && migrationFor(migrator, old.version) !== undefined
   }
 
-  /** Whether `migrate` must succeed. It refuses a value of which a migration back would lose a part. */
+  /** Whether `migrate` must succeed. It refuses a value of which a reverse migration would lose a part. */
   promisesToMigrate(release: Release): boolean {
     const isLossy = ({ how, isPartial }: Reading) => how === "migrated back" && isPartial
     const isConvertible = (entry: Entry) => isReadable(release, entry) && !readingsOf(release, entry).some(isLossy)

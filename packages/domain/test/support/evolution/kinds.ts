@@ -71,7 +71,9 @@ export interface Kind {
    */
   readonly layout: "keyed" | "sequence" | "queue" | "single" | "set"
   readonly root: Root
-  /** Whether only `migrate` runs migrations, as in a tuple space. Such a kind has no migrations back, and no export. */
+  /**
+   * Whether only `migrate` runs migrations, as in a tuple space. Such a kind has no reverse migrations, and no export.
+   */
   readonly mustMigrateFirst?: boolean
   readonly make: (name: string, release: Release) => Handle
 }

@@ -63,7 +63,9 @@ export interface Index {
   readonly unique: boolean
 }
 
-/** A migration back from a later version. `allows` says with which option it lets its process update later values. */
+/**
+ * A reverse migration from a later version. `allows` says with which option it lets its process update later values.
+ */
 export interface Back {
   readonly from: Version
   readonly allows: "nothing" | "up" | "allowLoss"
@@ -229,14 +231,20 @@ export const convert = (value: unknown, from: Version, to: Version): unknown => 
   return to.hasRanks ? Object.assign(converted as object, shifted(value as Ranks, to.era - from.era)) : converted
 }
 
-/** A few values of a version, with given ranks. Migrations back return them, so their conversions survive the way back. */
+/**
+ * A few values of a version, with given ranks. Reverse migrations return them, so their conversions survive the way
+ * back.
+ */
 export const survivorsOf = (version: Version, ranks: Ranks | undefined): ReadonlyArray<unknown> =>
   [1, 2].map((seed) => {
     const value = version.drawValue(new Prng(seed))
     return ranks === undefined ? value : Object.assign(value as object, ranks)
   })
 
-/** What a migration back makes of a value. It undoes `convert` for `survivorsOf`, and loses everything of other values. */
+/**
+ * What a reverse migration makes of a value. It undoes `convert` for `survivorsOf`, and loses everything of other
+ * values.
+ */
 export const convertBack = (value: unknown, from: Version, to: Version): unknown => {
   const text = exactText(value)
   const survivors = survivorsOf(to, to.hasRanks ? shifted(value as Ranks, to.era - from.era) : undefined)
@@ -266,6 +274,6 @@ export const formatRelease = ({ back, index, migrations, version }: Release): st
   [
     `V${version.number} (${version.edge ?? "first"}) ${formatPlan(version.plan)}`,
     ...(migrations.length === 0 ? [] : [`migrations from ${migrations.map(({ number }) => `V${number}`).join(" ")}`]),
-    ...(back === undefined ? [] : [`migration back from V${back.from.number}, which allows ${back.allows}`]),
+    ...(back === undefined ? [] : [`reverse migration from V${back.from.number}, which allows ${back.allows}`]),
     ...(index === undefined ? [] : [`index ${JSON.stringify(index)}`])
   ].join(", ")

@@ -106,7 +106,7 @@ const countOutcome = (world: World, readings: ReadonlyArray<Reading>, what: stri
   if (reading === undefined) return
   const outcome = !hasSucceeded ? "refused" : reading.isPartial ? "kept" : "converted"
   world.count(
-    `${what} ${reading.how === "migrated back" ? "through a migration back" : "with a new field"}: ${outcome}`
+    `${what} ${reading.how === "migrated back" ? "through a reverse migration" : "with a new field"}: ${outcome}`
   )
 }
 

@@ -142,7 +142,7 @@ begin
       using errcode = '${noSuchStore}';
   elsif may_have_moved then
     if ${hasFenceSql(schema, "store_id")} then
-      raise 'The store of Weft with the namespace "%" is being moved, has moved, was closed by copyFrom, or is that of a removed tenant. No job was added. After a move or a copy, add it at the new place, or undo that by "weft move --cancel"', namespace
+      raise 'The store of Weft with the namespace "%" is being moved, has moved, was closed by copyFrom, or is that of a removed tenant. No job was added. After a move or a copy, add it at the new location, or undo that by "weft move --cancel"', namespace
         using errcode = '${storeHasMoved}';
     end if;
   end if;

@@ -419,7 +419,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    *
    * const coupons = DMap.make("coupons", { key: Schema.String, value: Schema.Int })
    *
-   * // Only one caller gets the discount, even if many redeem the code at once.
+   * // Only one caller gets the discount, even if many redeem the code concurrently.
    * const redeem = (code: string) => Effect.map(coupons.remove(code), Option.getOrElse(() => 0))
    *
    * const program = Effect.gen(function* () {
