@@ -4,19 +4,12 @@
  */
 import { readFileSync } from "node:fs"
 
-const read = (name) => JSON.parse(readFileSync(new URL(name, import.meta.url), "utf8"))
+/** Other names for the subject of a section, above all those of other systems, such as SQL, Redis and BullMQ. */
+const aliases = JSON.parse(readFileSync(new URL("aliases.json", import.meta.url), "utf8"))
 
-/** Fields that a section has beside its own text. */
-const hints = {
-  // What people call its subject, if its heading does not: the words of the field, SQL, Redis and BullMQ.
-  aliases: read("aliases.json"),
-  // The everyday words of questions that it answers. As a part of `aliases`, they would drown those.
-  keywords: read("keywords.json")
-}
-
-/** Only the build of the index calls this, so it may use `hints`. */
+/** Only the build of the index calls this, so it may use `aliases`. */
 const extractField = (section, field) =>
-  field in hints ? hints[field][section.id.slice(1).replace(".html", "")] : section[field]
+  field === "aliases" ? aliases[section.id.slice(1).replace(".html", "")] : section[field]
 
 /**
  * People type questions, so this drops filler words. MiniSearch measures a heading before `processTerm`. If they were
@@ -85,7 +78,7 @@ const processTerm = (word, field) => {
     increment: /^(incr|incrby|decrement|decr|bump)$/,
     index: /^indic$/,
     job: /^task$/,
-    kubernet: /^k8$/,
+    kubernet: /^k8s$/,
     larg: /^(big|hug|massiv|giant)$/,
     los: /^(lost|loss)$/,
     mail: /^email$/,
@@ -102,7 +95,7 @@ const processTerm = (word, field) => {
     remov: /^(delet|deletion|eras|purg|del)$/,
     retain: /^(retention|kept)$/,
     singl: /^singleton$/,
-    slow: /^(slower|sluggish|latency)$/,
+    slow: /^(slower|sluggish)$/,
     starv: /^starvation$/,
     subscrib: /^(subscriber|subscription)$/,
     tls: /^ssl$/,
@@ -144,9 +137,9 @@ export const search = {
   options: {
     detailedView: true,
     miniSearch: {
-      options: { fields: ["title", "titles", "text", ...Object.keys(hints)], extractField, tokenize, processTerm },
+      options: { fields: ["title", "titles", "text", "aliases"], extractField, tokenize, processTerm },
       searchOptions: {
-        boost: { title: 1.4, titles: 0.7, text: 0.8, aliases: 1.7, keywords: 2 },
+        boost: { title: 1.4, titles: 0.7, text: 0.8, aliases: 1.7 },
         // `d` rewards any match, which favours a long section that mentions each word in passing.
         bm25: { k: 0.8, b: 0.3, d: 0 },
         weights: { prefix: 0.2, fuzzy: 0.15 },
