@@ -15,7 +15,7 @@ import { defaultLimits } from "./internal/ceph/defaultLimits.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
 import { identityOf, originKey, originOf } from "@weft/domain/core/StoreIdentity"
-import { otherStore } from "@weft/domain/internal/client"
+import { otherStore, requireKnownOptions } from "@weft/domain/internal/client"
 import { convertOptions } from "@weft/domain/internal/durations"
 import { DefaultLimits, givenLimits, type LimitOptions } from "@weft/domain/internal/DefaultLimits"
 
@@ -24,9 +24,25 @@ export interface Options extends Settings {
   readonly limits?: LimitOptions | undefined
 }
 
+const optionNames = {
+  monitors: true,
+  pool: true,
+  name: true,
+  client: true,
+  key: true,
+  responseTimeout: true,
+  retries: true,
+  cacheBytes: true,
+  maxWriteBytes: true,
+  flushRows: true,
+  shardCells: true,
+  limits: true
+}
+
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
 export const make = Effect.fnUntraced(function* (options: Options) {
+  yield* requireKnownOptions("CephBackend", options, optionNames)
   yield* checkFormat
   yield* convertOptions(() => responseTimeoutSecondsOf(options))
   const ownLimits = yield* convertOptions(() => givenLimits(options.limits))

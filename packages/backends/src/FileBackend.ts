@@ -12,7 +12,7 @@ import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as Version from "@weft/domain/core/commits/Version"
 import { feed, withProgress } from "@weft/domain/core/machine/MachineReads"
-import { ReadCacheBytes } from "@weft/domain/internal/client"
+import { ReadCacheBytes, requireKnownOptions } from "@weft/domain/internal/client"
 import { convertOptions, wholeMillis } from "@weft/domain/internal/durations"
 import type * as StoreError from "@weft/domain/StoreError"
 import { DefaultLimits, givenLimits, type LimitOptions } from "@weft/domain/internal/DefaultLimits"
@@ -60,10 +60,24 @@ export interface Options {
   readonly limits?: LimitOptions | undefined
 }
 
+const optionNames = {
+  path: true,
+  journal: true,
+  mode: true,
+  cacheBytes: true,
+  maxLogBytes: true,
+  flushCells: true,
+  pageBytes: true,
+  walPages: true,
+  pollInterval: true,
+  limits: true
+}
+
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))
 
 export const make = Effect.fnUntraced(function* (options: Options) {
+  yield* requireKnownOptions("FileBackend", options, optionNames)
   yield* checkFormat
   if (!(yield* MayCreate) && !existsSync(options.path)) return yield* noStore(`the file ${options.path}`)
   const pollMillis = yield* convertOptions(() => wholeMillis("pollInterval", options.pollInterval ?? defaultPollMillis))

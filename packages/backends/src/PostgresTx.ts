@@ -14,7 +14,7 @@
  * `transact` is for `@effect/sql-pg`, and `transactOn` for Drizzle, Kysely, Prisma and `pg`. docs/guide/sql.md has
  * complete programs.
  */
-import type { KnownOptions } from "@weft/domain/internal/client"
+import { checkOptions, type KnownOptions, txOptionNames } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Tx from "@weft/domain/Tx"
 import type * as Effect from "effect/Effect"
@@ -34,7 +34,7 @@ export interface Options extends Tx.Options {
    * wait for it. With `false` (the default), it only takes turns with the other writers of hot data. A body that takes
    * more than 650 ms is too long for a turn, and may then conflict repeatedly.
    */
-  readonly escalate?: boolean
+  readonly escalate?: boolean | undefined
 }
 
 /**
@@ -89,7 +89,10 @@ export const transact = <A, E, R, const O extends KnownOptions<Options, O> = {}>
   A,
   E | SqlError | StoreError | Tx.RetryError<O> | Tx.TimeoutError<O>,
   SqlClient | Tx.StoreOf<O> | Tx.Needs<R, Tx.StoreOf<O>>
-> => jointTransaction(body, options ?? {})
+> => {
+  checkOptions("PostgresTx.transact", options as Options | undefined, txOptionNames)
+  return jointTransaction(body, options ?? {})
+}
 
 /**
  * Like `transact`, on a transaction of Drizzle, Kysely, Prisma or `pg`. Use it instead of the client's own
@@ -145,4 +148,7 @@ export const transactOn = <T, A, E, R, const O extends KnownOptions<Options, O> 
   A,
   E | SqlError | StoreError | Tx.RetryError<O> | Tx.TimeoutError<O>,
   Tx.StoreOf<O> | Tx.Needs<R, Tx.StoreOf<O>>
-> => onDriver(driver, body, options ?? {})
+> => {
+  checkOptions("PostgresTx.transactOn", options as Options | undefined, txOptionNames)
+  return onDriver(driver, body, options ?? {})
+}

@@ -27,6 +27,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { checkOptionNames } from "./core/knownOptions.ts"
 import { systemClock } from "./driver/Clock.ts"
 import { millisOption } from "./node/durations.ts"
 import type { RaftError } from "./RaftError.ts"
@@ -148,7 +149,7 @@ export interface Locks {
 
 export interface MakeOptions {
   /** The locks of a process are released when it has been gone for this long. At least 1 ms. Default 10 seconds. */
-  readonly lease?: Duration.Input
+  readonly lease?: Duration.Input | undefined
 }
 
 /** How often a process renews its locks in the time of one lease. */
@@ -227,8 +228,10 @@ const makeClock = Clock.clockWith((clock) =>
  */
 export const make = Effect.fnUntraced(function* (
   { acquire, expire, read, release, renew }: Handle<typeof table>,
-  { lease = "10 seconds" }: MakeOptions = {}
+  options: MakeOptions = {}
 ): Effect.fn.Return<Locks, never, Scope.Scope> {
+  checkOptionNames("Locks.make", options, { lease: true })
+  const { lease = "10 seconds" } = options
   const leaseMillis = millisOption("The lease of Locks", lease, 1)
   const now = yield* makeClock
   const holder = newHolder(leaseMillis)

@@ -12,6 +12,7 @@ import * as Result from "effect/Result"
 import type { ArrivedChunk, IndexRange, Index, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
 import * as LogStorage from "./LogStorage.ts"
 import { LogStorageError } from "./LogStorageError.ts"
+import { checkOptionNames, type Optional, withDefaults } from "./core/knownOptions.ts"
 import { LogExtent, chunkRefusal, chunkTooLarge, affectedIndexes, addRange, workRefusal } from "./storage/logExtent.ts"
 import type { FailureReason } from "./storage/FailureReason.ts"
 import * as Images from "./storage/memoryImage.ts"
@@ -26,13 +27,13 @@ interface Job {
 
 export interface MemoryDiskOptions {
   /** `auto`: a write is durable when the call returns. `manual`: when `sync` is called. Default `auto`. */
-  readonly sync?: "auto" | "manual"
+  readonly sync?: "auto" | "manual" | undefined
   /**
    * Capacity in bytes of entries and chunks. Beyond it, writes fail with `IoFailed`, kind `full`. Default: unlimited.
    */
-  readonly maxBytes?: number
+  readonly maxBytes?: number | undefined
   /** Maximum sizes of an entry and of a snapshot chunk. Default: 16 MiB each. */
-  readonly limits?: Partial<LogStorage.StorageLimits>
+  readonly limits?: Optional<LogStorage.StorageLimits> | undefined
 }
 
 /** A simulated disk. Its contents survive `crash`, and it can simulate faults. */
@@ -48,8 +49,9 @@ export class MemoryDisk {
   private handle: Handle | undefined
 
   constructor(name = "memory", options: MemoryDiskOptions = {}) {
+    checkOptionNames("MemoryDisk", options, { sync: true, maxBytes: true, limits: LogStorage.defaultStorageLimits })
     this.name = name
-    this.limits = { ...LogStorage.defaultStorageLimits, ...options.limits }
+    this.limits = withDefaults(LogStorage.defaultStorageLimits, options.limits)
     this.manual = options.sync === "manual"
     this.maxBytes = options.maxBytes ?? Infinity
   }

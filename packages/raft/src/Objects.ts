@@ -16,6 +16,7 @@ import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import * as Order from "effect/Order"
 import * as Schema from "effect/Schema"
+import { checkOptionNames } from "./core/knownOptions.ts"
 import type { Codec, Commands, Definition, SnapshotCodec } from "./replicated/Definition.ts"
 import { PersistentMap } from "./replicated/PersistentMap.ts"
 import { inChunks } from "./replicated/snapshots.ts"
@@ -210,8 +211,10 @@ export const list = <A>(item: Codec<A>, order: Order.Order<A> = ascending) => {
 }
 
 /** A FIFO queue of at most `maxSize` elements. Default: unbounded. */
-export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxSize?: number } = {}) =>
-  defineMap({
+export const queue = <A>(item: Codec<A>, options: { readonly maxSize?: number | undefined } = {}) => {
+  checkOptionNames("Objects.queue", options, { maxSize: true })
+  const { maxSize = Infinity } = options
+  return defineMap({
     state: mapOf(Schema.Number, item),
     initial: PersistentMap.from<number, A>([]),
     trusted: true,
@@ -236,6 +239,7 @@ export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxS
       }
     }
   })
+}
 
 /**
  * Returns the smallest element first, or the oldest among equals. `order`: by default, that of numbers and strings.
@@ -244,9 +248,11 @@ export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxS
  */
 export const priorityQueue = <A>(
   item: Codec<A>,
-  { maxSize = Infinity, order = ascending }: { readonly maxSize?: number; readonly order?: Order.Order<A> } = {}
-) =>
-  define({
+  options: { readonly maxSize?: number | undefined; readonly order?: Order.Order<A> | undefined } = {}
+) => {
+  checkOptionNames("Objects.priorityQueue", options, { maxSize: true, order: true })
+  const { maxSize = Infinity, order = ascending } = options
+  return define({
     state: arrayOf(item),
     initial: [],
     trusted: true,
@@ -269,6 +275,7 @@ export const priorityQueue = <A>(
       }
     }
   })
+}
 
 /** The index after all elements that are not larger. */
 const insertionIndex = <A>(item: A, sorted: ReadonlyArray<A>, order: Order.Order<A>): number => {

@@ -28,6 +28,8 @@ import * as Predicate from "effect/Predicate"
 import * as Random from "effect/Random"
 import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import { checkOptionNames, type Optional, withDefaults } from "./core/knownOptions.ts"
+import { nodeOptionNames } from "./core/optionNames.ts"
 import { NodeClockSources, systemClock } from "./driver/Clock.ts"
 import { membersOf, normalConfiguration } from "./core/membership/Configurations.ts"
 import { maxIdentity } from "./core/membership/Identity.ts"
@@ -68,7 +70,7 @@ export interface Options extends Pick<
    * Name of the cluster, the same on all nodes. Default "weft". Each cluster also gets a random identity, so two
    * clusters with the same name don't mix.
    */
-  readonly cluster?: string
+  readonly cluster?: string | undefined
   /** The state machine to which this node applies committed commands. It must be deterministic. */
   readonly machine: StateMachine
   /** Where the node keeps its log: `SqliteLogStorage.layer` or `MemoryLogStorage.layer`. */
@@ -83,19 +85,19 @@ export interface Options extends Pick<
    * moved. If a node with an empty log finds a running cluster at these addresses, it doesn't start a new one, but
    * copies that cluster's log.
    */
-  readonly members?: Readonly<Record<NodeId, string>>
+  readonly members?: Readonly<Record<NodeId, string>> | undefined
   /**
    * Joins a running cluster: addresses of some of its nodes; one is enough. The node first copies the log, then becomes
    * a voter. A node that is already a member uses these addresses to find members that have moved, and announces its
    * own address. A host name stands for all its IP addresses, and is resolved again for each attempt.
    */
-  readonly join?: ReadonlyArray<string>
+  readonly join?: ReadonlyArray<string> | undefined
   /**
    * If set, a node that joins never becomes a voter. It still has the state, and can propose commands. Default false.
    */
-  readonly observer?: boolean
+  readonly observer?: boolean | undefined
   /** The voter that this node replaces when it joins. */
-  readonly replaces?: NodeId
+  readonly replaces?: NodeId | undefined
   /**
    * Length of a tick, the same on all nodes. `limits` counts time in ticks. If it is too short, a pause or a slow
    * network causes elections. If it is too long, failovers are slow. Default: 50 ms.
@@ -116,7 +118,7 @@ export interface Options extends Pick<
    * The node works only in `step`, which your own loop calls at least once per tick. So its state never changes between
    * two steps. A node that gets no steps is silent, as a paused process is. It starts and stops by itself. Default false.
    */
-  readonly stepped?: boolean
+  readonly stepped?: boolean | undefined
   /**
    * How long a graceful shutdown may take to save a snapshot. A node saves one at shutdown if it has replicated
    * objects, or a state machine with `wantsSnapshot`. If it is too short, the next start applies the log again, as
@@ -127,7 +129,7 @@ export interface Options extends Pick<
    * Receives the leader's wall-clock time. It arrives with the leader's responses to reads, so a follower that makes no
    * reads asks the leader every 5 seconds.
    */
-  readonly leaderClock?: ClockObserver
+  readonly leaderClock?: ClockObserver | undefined
 }
 
 /**
@@ -233,8 +235,8 @@ export interface RaftNode {
 const maxFieldBytes = 64 * 1024
 
 /** Length of the longest message: a forwarded command, entries, or a chunk of a snapshot. */
-const maxMessageBytes = (limits: Partial<Limits>): number => {
-  const { maxAppendBytes, maxCommandBytes, maxEntryBytes, snapshotChunkBytes } = { ...defaultLimits, ...limits }
+const maxMessageBytes = (limits: Optional<Limits>): number => {
+  const { maxAppendBytes, maxCommandBytes, maxEntryBytes, snapshotChunkBytes } = withDefaults(defaultLimits, limits)
   // A response that repairs another node's corrupted log may have two entries of full size, whatever `maxAppendBytes`
   // is.
   return Math.max(maxCommandBytes, maxAppendBytes, 2 * maxEntryBytes, snapshotChunkBytes) + maxFieldBytes
@@ -254,8 +256,8 @@ const startDriverOf = (options: DriverOptions): Effect.Effect<Driver, RaftError 
   )
 
 /** Lowers the limits for snapshots by up to a fifth, so that not all nodes make theirs at the same time. */
-const spreadSnapshots = (limits: Partial<Limits>, seed: number): Partial<Limits> => {
-  const { snapshotBytes, snapshotEntries } = { ...defaultLimits, ...limits }
+const spreadSnapshots = (limits: Optional<Limits>, seed: number): Optional<Limits> => {
+  const { snapshotBytes, snapshotEntries } = withDefaults(defaultLimits, limits)
   const share = 1 - seed / 2 ** 32 / 5
   return {
     ...limits,
@@ -505,8 +507,9 @@ const open = Effect.fnUntraced(function* (
  * name. It waits up to 2 s for named nodes that don't respond. On TCP, a node with an empty log that is the only one in
  * `members` also waits `founderWaitTimeout`, in case it has lost its disk and the other nodes of its cluster call.
  */
-export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>
-  Effect.gen(function* () {
+export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> => {
+  checkOptionNames("RaftNode.make", options, { ...nodeOptionNames, machine: true })
+  return Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)
     // A node that fails closes its scope by itself. `cached` makes a later call of `stop` wait until that has finished,
     // so that its caller can open the log again.
@@ -526,3 +529,4 @@ export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogS
     )
     return { ...node, stop, step: Effect.sync(() => stepper.step()) }
   })
+}

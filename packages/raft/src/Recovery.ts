@@ -11,9 +11,11 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Replica } from "./core/clients/Replica.ts"
 import { majority } from "./core/election/Quorum.ts"
+import { checkOptionNames } from "./core/knownOptions.ts"
 import { membersOf, normalConfiguration } from "./core/membership/Configurations.ts"
 import { formatIdentity, maxIdentity } from "./core/membership/Identity.ts"
 import { Raft } from "./core/Raft.ts"
+import { nodeOptionNames, recoveryOptionNames } from "./core/optionNames.ts"
 import { makeEntry, noData } from "./core/replication/Log.ts"
 import { defaultLimits, type Lineage, type NodeId, type SnapshotMeta } from "./core/Types.ts"
 import { restoreSnapshot } from "./driver/Disk.ts"
@@ -34,7 +36,7 @@ export interface Options extends RaftNode.Options {
    * Returns one more command, which is applied after the whole log, and so becomes part of the recovered state. It is
    * called when `machine` has applied the log.
    */
-  readonly lastCommand?: () => Uint8Array
+  readonly lastCommand?: (() => Uint8Array) | undefined
   /** Runs all checks and returns the report, but changes nothing. Default false. */
   readonly dryRun?: boolean | undefined
   /** Accepts a log that is corrupted or was still being copied, and keeps it up to the first gap. Default false. */
@@ -146,6 +148,12 @@ const replaceLog = Effect.fnUntraced(function* (
  */
 export const recover: (options: Options) => Effect.Effect<Report, RaftError | LogStorageError> = Effect.fnUntraced(
   function* (options: Options) {
+    checkOptionNames("Recovery.recover", options, {
+      ...nodeOptionNames,
+      ...recoveryOptionNames,
+      machine: true,
+      lastCommand: true
+    })
     const { allowIncomplete = false, dryRun = false, id, lastCommand } = options
     const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
     const raft = new Raft({ id, seed: 0 }, storage.restored)

@@ -30,10 +30,18 @@ import type { LogStorageError } from "./LogStorageError.ts"
 import type { RaftError } from "./RaftError.ts"
 import type * as RaftNode from "./RaftNode.ts"
 import * as Recovery from "./Recovery.ts"
+import { checkOptionNames } from "./core/knownOptions.ts"
+import { objectsOptionNames, recoveryOptionNames } from "./core/optionNames.ts"
 import type { Commands, Definition, Failure, Options, Payload, Success } from "./replicated/Definition.ts"
 import { type Consistency, handlesOf, type Unconfirmed } from "./replicated/handles.ts"
 import { ObjectInstance } from "./replicated/ObjectInstance.ts"
-import { type Definitions, machineOf, type MakeOptions, startObjects } from "./replicated/startObjects.ts"
+import {
+  type Definitions,
+  machineOf,
+  type MakeOptions,
+  nodeOptionsOf,
+  startObjects
+} from "./replicated/startObjects.ts"
 
 export type { Consistency, Unconfirmed } from "./replicated/handles.ts"
 export type { Definitions, MakeOptions } from "./replicated/startObjects.ts"
@@ -72,10 +80,20 @@ export { inChunks } from "./replicated/snapshots.ts"
  * await program.pipe(Effect.scoped, Effect.runPromise)
  * ```
  */
-export const define = <State, const C extends Commands>(options: Options<State, C>): Definition<State, C> => ({
-  commands: options.commands,
-  start: () => new ObjectInstance(options)
-})
+export const define = <State, const C extends Commands>(options: Options<State, C>): Definition<State, C> => {
+  checkOptionNames("Replicated.define", options, {
+    state: true,
+    initial: true,
+    trusted: true,
+    settings: true,
+    commands: true,
+    apply: true
+  })
+  return {
+    commands: options.commands,
+    start: () => new ObjectInstance(options)
+  }
+}
 
 /**
  * Marks an object that a new version of an application adds to its cluster. Its commands are refused until all members
@@ -241,8 +259,13 @@ export const make = <const Objects extends Definitions>(
  */
 export const recover = (
   options: MakeOptions<Definitions> & Pick<Recovery.Options, "allowIncomplete" | "dryRun">
-): Effect.Effect<Recovery.Report, RaftError | LogStorageError> =>
-  Effect.suspend(() => Recovery.recover({ ...options, ...machineOf(options) }))
+): Effect.Effect<Recovery.Report, RaftError | LogStorageError> => {
+  checkOptionNames("Replicated.recover", options, { ...objectsOptionNames, ...recoveryOptionNames })
+  const { allowIncomplete, dryRun } = options
+  return Effect.suspend(() =>
+    Recovery.recover({ ...nodeOptionsOf(options), ...machineOf(options), allowIncomplete, dryRun })
+  )
+}
 
 /**
  * Runs a node as a service of your application, for as long as the Layer lives. The options may be an effect that opens a

@@ -16,6 +16,7 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { errorText } from "./core/clients/Replica.ts"
+import { checkOptionNames } from "./core/knownOptions.ts"
 import { inRealTime } from "./node/NodeRequests.ts"
 import { OutcomeUnknown, RaftError, Stopped } from "./RaftError.ts"
 import type { NodeStatus, RaftNode } from "./RaftNode.ts"
@@ -144,6 +145,7 @@ class Thread {
 export const make = Effect.fnUntraced(function* <const Objects extends Definitions>(
   options: Options<Objects>
 ): Effect.fn.Return<ReplicatedThread<Objects>, RaftError, Scope.Scope> {
+  checkOptionNames("ReplicatedThread.make", options, { module: true, objects: true, argv: true })
   const thread = yield* Effect.acquireRelease(
     Effect.sync(() => new Thread(options)),
     ({ stop }) => stop

@@ -9,6 +9,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import { checkOptionNames } from "./core/knownOptions.ts"
 import { inRealTime } from "./node/NodeRequests.ts"
 import * as LogStorage from "./LogStorage.ts"
 import type { LogStorageError } from "./LogStorageError.ts"
@@ -33,8 +34,13 @@ const closeInTime = (storage: LogStorage.LogStorage, closeMillis: number): Effec
   )
 
 /** Provides a node's log, in its own thread, and closes it with the scope. */
-export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStorageFactory> =>
-  Layer.succeed(LogStorage.LogStorageFactory, {
+export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStorageFactory> => {
+  checkOptionNames("SqliteLogStorage.layer", options, {
+    path: true,
+    closeTimeout: true,
+    limits: LogStorage.defaultStorageLimits
+  })
+  return Layer.succeed(LogStorage.LogStorageFactory, {
     open: Effect.flatMap(
       Effect.try({ try: () => closeMillisOf(options), catch: (error) => error as LogStorageError }),
       (closeMillis) =>
@@ -44,3 +50,4 @@ export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStor
         )
     )
   })
+}

@@ -17,6 +17,8 @@ import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { CannotListen, RaftError, Stopped } from "./RaftError.ts"
+import { checkOptionNames } from "./core/knownOptions.ts"
+import { tcpOptionNames } from "./core/optionNames.ts"
 import { type Acceptor, accept } from "./tcp/accept.ts"
 import { formatAddress, type HostPort, isLoopback, isUnspecified, parseAddress } from "./net/address.ts"
 import { discoverer } from "./tcp/discover.ts"
@@ -44,7 +46,7 @@ export interface Options extends Secrets {
    */
   readonly listen: string
   /** The address at which the other nodes reach this one, if it is different. */
-  readonly advertise?: string
+  readonly advertise?: string | undefined
   /**
    * Replaces the password or the certificates while the node runs. Connections end if their password or authority is
    * gone. An unusable element is logged, and changes nothing. `serverName` and `mutual` stay as they were.
@@ -56,18 +58,18 @@ export interface Options extends Secrets {
    */
   readonly multicast?: Multicast | undefined
   /** Accepts anyone who can reach the port. Whoever can connect can change all data. Default false. */
-  readonly allowUnauthenticated?: boolean
+  readonly allowUnauthenticated?: boolean | undefined
   /** Longest message in bytes. Must exceed `maxCommandBytes`, `maxAppendBytes`, `snapshotChunkBytes` and twice
    * `maxEntryBytes`. Default 65 MiB. */
-  readonly maxFrameBytes?: number
+  readonly maxFrameBytes?: number | undefined
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */
-  readonly maxQueueBytes?: number
+  readonly maxQueueBytes?: number | undefined
   /**
    * Maximum number of connections that other nodes may open to this one. The same number again may be in their
    * handshake, each for at most 5 seconds. If one more arrives, the oldest of those in the handshake is closed. Default
    * 1,024.
    */
-  readonly maxConnections?: number
+  readonly maxConnections?: number | undefined
 }
 
 /** A listening transport for one node, as returned by `make`. */
@@ -179,6 +181,7 @@ const listen = (server: Server, { host, port }: HostPort): Effect.Effect<string,
 export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<TcpTransport, CannotListen, Scope.Scope> {
+  checkOptionNames("TcpTransport.make", options, tcpOptionNames)
   const { maxConnections = 1024, maxFrameBytes = defaultFrameBytes, maxQueueBytes = defaultQueueBytes } = options
   const security = securityOf(options)
   const target = parseAddress(options.listen)

@@ -20,7 +20,26 @@ import type { DDoc } from "@weft/domain/DDoc"
 import type { DJobs } from "@weft/domain/DJobs"
 import type { DList } from "@weft/domain/DList"
 import type { DMap, MapTotal } from "@weft/domain/DMap"
-import { byFields, type IndexKey, type IndexOf } from "@weft/domain/internal/client"
+import {
+  byFields,
+  checkIndexOptions,
+  checkOptions,
+  countersOptionNames,
+  docOptionNames,
+  indexedOptionNames,
+  type IndexKey,
+  type IndexOf,
+  jobsOptionNames,
+  listOptionNames,
+  placeOptionNames,
+  priorityQueueOptionNames,
+  queueOptionNames,
+  refOptionNames,
+  requestOptionNames,
+  setOptionNames,
+  topicOptionNames,
+  treeOptionNames
+} from "@weft/domain/internal/client"
 import type { DPriorityQueue } from "@weft/domain/DPriorityQueue"
 import type { DQueue } from "@weft/domain/DQueue"
 import type { DRef } from "@weft/domain/DRef"
@@ -31,8 +50,10 @@ import type { SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type * as Tx from "@weft/domain/Tx"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
+import { storedSpaceOptionNames } from "@weft/tuplespace/internal/client"
 import { implemented } from "./client/apiIdentity.ts"
 import { bytesKind } from "./collections/bytes.ts"
+import { functionOptionNames, queryOptionNames } from "./collections/optionNames.ts"
 import { handlesOf } from "./collections/stubs.ts"
 import { counterKind } from "./collections/counter.ts"
 import { countersKind } from "./collections/counters.ts"
@@ -158,6 +179,10 @@ type Totals<O> = O extends { readonly totals: infer T }
   ? { readonly totals: { readonly [N in keyof T]: MapTotal<KeyAt<T[N], O>, any> } }
   : unknown
 
+/** A declaration may have each option of its implementation, which gets them through `options`. `names` lists those. */
+const check = (kind: string, options: object, names: object): void =>
+  checkOptions<object, {}>(`Api.${kind}`, options, { ...names, storeName: true })
+
 /** Makes a declaration. `~member` has the table of operations from which a client makes its handle. */
 const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
   name: member.name,
@@ -184,6 +209,8 @@ export const map = <const O extends OfMap>(
   name: string,
   options: O
 ): Declaration<DMap<TypeAt<O, "key">, Value<O>, any> & Indexes<O> & Totals<O>, O> => {
+  check("map", options, indexedOptionNames)
+  checkIndexOptions(name, options)
   const withKey = ([own, each]: [string, KeysOfIndex]) => {
     const label = `index or total ${JSON.stringify(own)} of map ${JSON.stringify(name)}`
     return [own, "fields" in each ? { ...each, key: byFields(options.value, each.fields, label).key } : each] as const
@@ -195,48 +222,70 @@ export const map = <const O extends OfMap>(
 }
 
 /** Declares a `DSet`. */
-export const set = <const O extends OfValues>(name: string, options: O): Declaration<DSet<Value<O>, any>, O> =>
-  collection(setKind, name, options, { key: options.value })
+export const set = <const O extends OfValues>(name: string, options: O): Declaration<DSet<Value<O>, any>, O> => {
+  check("set", options, setOptionNames)
+  return collection(setKind, name, options, { key: options.value })
+}
 
 /** Declares a `DList`. */
-export const list = <const O extends OfValues>(name: string, options: O): Declaration<DList<Value<O>, any>, O> =>
-  collection(listKind, name, options, { value: options.value })
+export const list = <const O extends OfValues>(name: string, options: O): Declaration<DList<Value<O>, any>, O> => {
+  check("list", options, listOptionNames)
+  return collection(listKind, name, options, { value: options.value })
+}
 
 /** Declares a `DRef`. */
-export const ref = <const O extends OfValues>(name: string, options: O): Declaration<DRef<Value<O>, any>, O> =>
-  collection(refKind, name, options, { value: options.value })
+export const ref = <const O extends OfValues>(name: string, options: O): Declaration<DRef<Value<O>, any>, O> => {
+  check("ref", options, refOptionNames)
+  return collection(refKind, name, options, { value: options.value })
+}
 
 /** Declares a `DDoc`. */
-export const doc = <const O extends OfValues>(name: string, options: O): Declaration<DDoc<Value<O>, any>, O> =>
-  collection(docKind, name, options, { value: options.value })
+export const doc = <const O extends OfValues>(name: string, options: O): Declaration<DDoc<Value<O>, any>, O> => {
+  check("doc", options, docOptionNames)
+  return collection(docKind, name, options, { value: options.value })
+}
 
 /** Declares a `DCounter`. */
-export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> =>
-  collection(counterKind, name, options, {})
+export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> => {
+  check("counter", options, placeOptionNames)
+  return collection(counterKind, name, options, {})
+}
 
 /** Declares the counters of `DCounter.byKey`. */
 export const countersByKey = <const O extends InStore & { readonly key: Schema.Constraint & TupleHint }>(
   name: string,
   options: O
-): Declaration<ByKey<TypeAt<O, "key">, any>, O> => collection(countersKind, name, options, { key: options.key })
+): Declaration<ByKey<TypeAt<O, "key">, any>, O> => {
+  check("countersByKey", options, countersOptionNames)
+  return collection(countersKind, name, options, { key: options.key })
+}
 
 /** Declares a `DBytes`. */
-export const bytes = (name: string, options: InStore = {}): Declaration<DBytes<any>, InStore> =>
-  collection(bytesKind, name, options, {})
+export const bytes = (name: string, options: InStore = {}): Declaration<DBytes<any>, InStore> => {
+  check("bytes", options, placeOptionNames)
+  return collection(bytesKind, name, options, {})
+}
 
 /** Declares a `DQueue`. */
-export const queue = <const O extends OfValues>(name: string, options: O): Declaration<DQueue<Value<O>, any>, O> =>
-  collection(queueKind, name, options, { value: options.value })
+export const queue = <const O extends OfValues>(name: string, options: O): Declaration<DQueue<Value<O>, any>, O> => {
+  check("queue", options, queueOptionNames)
+  return collection(queueKind, name, options, { value: options.value })
+}
 
 /** Declares a `DPriorityQueue`. */
 export const priorityQueue = <const O extends OfValues>(
   name: string,
   options: O
-): Declaration<DPriorityQueue<Value<O>, any>, O> => collection(queueKind, name, options, { value: options.value })
+): Declaration<DPriorityQueue<Value<O>, any>, O> => {
+  check("priorityQueue", options, priorityQueueOptionNames)
+  return collection(queueKind, name, options, { value: options.value })
+}
 
 /** Declares a `DTopic`. */
-export const topic = <const O extends OfValues>(name: string, options: O): Declaration<DTopic<Value<O>, any>, O> =>
-  collection(topicKind, name, options, { value: options.value })
+export const topic = <const O extends OfValues>(name: string, options: O): Declaration<DTopic<Value<O>, any>, O> => {
+  check("topic", options, topicOptionNames)
+  return collection(topicKind, name, options, { value: options.value })
+}
 
 /** Declares a `DJobs`. */
 export const jobs = <
@@ -252,6 +301,7 @@ export const jobs = <
   DJobs<Value<O>, TypeAt<O, "result", unknown>, any, TypeAt<O, "error", unknown>, TypeAt<O, "checkpoint", unknown>>,
   O
 > => {
+  check("jobs", options, jobsOptionNames)
   const { checkpoint, error, result, value } = options
   return collection(jobsKind, name, options, { value, result, error, checkpoint })
 }
@@ -272,66 +322,88 @@ type PredicatesOf<O> = O extends { readonly predicates: infer Ps extends Predica
 export const tupleSpace = <const O extends OfTuples>(
   name: string,
   options: O
-): Declaration<TupleSpace<Extract<TypeAt<O, "tuple">, ReadonlyArray<unknown>>, PredicatesOf<O>, any>, O> =>
-  declaration(storedTuplesMember(name, { store: storeOf(options), tuple: options.tuple }), options)
+): Declaration<TupleSpace<Extract<TypeAt<O, "tuple">, ReadonlyArray<unknown>>, PredicatesOf<O>, any>, O> => {
+  check("tupleSpace", options, storedSpaceOptionNames)
+  return declaration(storedTuplesMember(name, { store: storeOf(options), tuple: options.tuple }), options)
+}
 
 /** Declares a lock tree (`Lock.make`). */
 export const locks = <P = Lock.Path>(
   name: string,
   options: InStore & { readonly path?: Lock.PathSchema<P> | undefined } = {}
-): Declaration<Lock.Tree<P, any>, typeof options> =>
-  declaration(treeMember({ kind: "tree", name, path: options.path, store: storeOf(options) }), options)
+): Declaration<Lock.Tree<P, any>, typeof options> => {
+  check("locks", options, treeOptionNames)
+  return declaration(treeMember({ kind: "tree", name, path: options.path, store: storeOf(options) }), options)
+}
 
 const tool = <H, O extends InStore>(tool: Tool | undefined, options: O): Declaration<H, O> =>
   declaration(coordinationMember({ kind: "coordination", tool, store: storeOf(options) }), options)
 
 /** Declares `Coordination.make()`, which lets a client create any primitive by name. */
-export const coordination = (options: InStore = {}): Declaration<Coordination.Coordination<any>, InStore> =>
-  tool(undefined, options)
+export const coordination = (options: InStore = {}): Declaration<Coordination.Coordination<any>, InStore> => {
+  check("coordination", options, { store: true, maxWaiters: true })
+  return tool(undefined, options)
+}
 
 /** Declares a `Coordination.mutex`. */
 export const mutex = (
   name: string,
   options: InStore & Lock.RequestOptions = {}
-): Declaration<Lock.AnyLock<any>, typeof options> => tool({ kind: "mutex", name, request: options }, options)
+): Declaration<Lock.AnyLock<any>, typeof options> => {
+  check("mutex", options, requestOptionNames)
+  return tool({ kind: "mutex", name, request: options }, options)
+}
 
 /** Declares a `Coordination.readWriteLock`. */
 export const readWriteLock = (
   name: string,
   options: InStore & Lock.RequestOptions = {}
-): Declaration<Coordination.ReadWriteLock<any>, typeof options> =>
-  tool({ kind: "readWriteLock", name, request: options }, options)
+): Declaration<Coordination.ReadWriteLock<any>, typeof options> => {
+  check("readWriteLock", options, requestOptionNames)
+  return tool({ kind: "readWriteLock", name, request: options }, options)
+}
 
 /** Declares a `Coordination.semaphore`. */
 export const semaphore = (
   name: string,
   options: InStore & { readonly permits: number }
-): Declaration<Coordination.Semaphore<any>, typeof options> =>
-  tool({ kind: "semaphore", name, permits: options.permits }, options)
+): Declaration<Coordination.Semaphore<any>, typeof options> => {
+  check("semaphore", options, { permits: true })
+  return tool({ kind: "semaphore", name, permits: options.permits }, options)
+}
 
 /** Declares a `Coordination.latch`. */
 export const latch = (
   name: string,
   options: InStore & { readonly count: number }
-): Declaration<Coordination.Latch<any>, typeof options> => tool({ kind: "latch", name, count: options.count }, options)
+): Declaration<Coordination.Latch<any>, typeof options> => {
+  check("latch", options, { count: true })
+  return tool({ kind: "latch", name, count: options.count }, options)
+}
 
 /** Declares a `Coordination.barrier`. */
 export const barrier = (
   name: string,
   options: InStore & { readonly parties: number }
-): Declaration<Coordination.Barrier<any>, typeof options> =>
-  tool({ kind: "barrier", name, parties: options.parties }, options)
+): Declaration<Coordination.Barrier<any>, typeof options> => {
+  check("barrier", options, { parties: true })
+  return tool({ kind: "barrier", name, parties: options.parties }, options)
+}
 
 /** Declares a `Coordination.election`. */
-export const election = (name: string, options: InStore = {}): Declaration<Coordination.Election<any>, InStore> =>
-  tool({ kind: "election", name }, options)
+export const election = (name: string, options: InStore = {}): Declaration<Coordination.Election<any>, InStore> => {
+  check("election", options, {})
+  return tool({ kind: "election", name }, options)
+}
 
 /** Declares a `ServerQuery`. The server adds `run` to the options. */
 export const query = <const O extends OfCalls>(
   name: string,
   options: O
-): Declaration<ServerQuery<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error">, any>, O> =>
-  declaration(queryMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }), options)
+): Declaration<ServerQuery<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error">, any>, O> => {
+  check("query", options, queryOptionNames)
+  return declaration(queryMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }), options)
+}
 
 /** Declares a `ServerFunction`. The server adds `run` to the options. `retry` and `timeout` add their errors. */
 export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout"> = {}>(
@@ -341,4 +413,10 @@ export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout
 ): Declaration<
   ServerFunction<Input<O>, TypeAt<O, "success", void>, TypeAt<O, "error"> | Tx.RetryError<O> | Tx.TimeoutError<O>, any>,
   O
-> => declaration(functionMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }), options)
+> => {
+  check("fn", options, functionOptionNames)
+  return declaration(
+    functionMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }),
+    options
+  )
+}

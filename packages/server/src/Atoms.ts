@@ -16,6 +16,7 @@ import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
+import { checkOptions } from "@weft/domain/internal/client"
 import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
 import { pagesAtom } from "./atoms/pages.ts"
 import { queryAtom } from "./atoms/query.ts"
@@ -23,6 +24,7 @@ import { viewOf } from "./atoms/view.ts"
 import * as BrowserClient from "./BrowserClient.ts"
 import { copyOf } from "./client/calls/copyOf.ts"
 import type { Remote } from "./client/Remote.ts"
+import { browserOptionNames } from "./client/optionNames.ts"
 import type { Declarations } from "./collections/Kind.ts"
 import { planOfDeclarations } from "./collections/plan.ts"
 import type { ServerQuery } from "./collections/query.ts"
@@ -159,6 +161,7 @@ export const make = <const A extends Declarations>(
   url: ServerUrls,
   options?: BrowserClient.Options
 ): Atoms<A> => {
+  checkOptions("Atoms.make", options, browserOptionNames)
   // A page that is rendered on the server has no `location`, so an address that is only a path can't be resolved there.
   // The application's own atoms may still read these atoms, so the layer then never connects instead of failing.
   const isOnServer = !("location" in globalThis) && [url].flat().some((each) => revealUrl(each).startsWith("/"))

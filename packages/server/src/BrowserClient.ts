@@ -11,7 +11,9 @@ import * as Layer from "effect/Layer"
 import type * as Redacted from "effect/Redacted"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type { StoreError } from "@weft/domain/StoreError"
+import { checkOptions } from "@weft/domain/internal/client"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import { browserOptionNames } from "./client/optionNames.ts"
 import type { LoginOptions } from "./client/transport/ClientLogin.ts"
 import { layerProtocol } from "./client/transport/failover.ts"
 import { webSocketTransport } from "./client/transport/webSocketTransport.ts"
@@ -58,8 +60,10 @@ const layerConnection = (
  * - Errors: `InvalidInput` if a URL is invalid.
  * - Cost: one WebSocket for all handles. An operation runs on the server, and costs a round trip.
  */
-export const layer = (api: Declarations, url: ServerUrls, options: Options = {}): Layer.Layer<Remote, StoreError> =>
-  Layer.provide(
+export const layer = (api: Declarations, url: ServerUrls, options: Options = {}): Layer.Layer<Remote, StoreError> => {
+  checkOptions("BrowserClient.layer", options, browserOptionNames)
+  return Layer.provide(
     layerRemoteOf(() => planOfDeclarations(api), options),
     layerConnection(url, options)
   )
+}

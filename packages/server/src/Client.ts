@@ -7,7 +7,9 @@
  */
 import * as Layer from "effect/Layer"
 import type { StoreError } from "@weft/domain/StoreError"
+import { checkOptions } from "@weft/domain/internal/client"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import { browserOptionNames, connectionOptionNames } from "./client/optionNames.ts"
 import type { LoginOptions } from "./client/transport/ClientLogin.ts"
 import { layerRemote } from "./Collections.ts"
 import type { Check } from "./collections/kinds.ts"
@@ -53,5 +55,9 @@ export const layer = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
   url: ServerUrls,
   options: Options = {}
-): Layer.Layer<Remote, StoreError> =>
-  Layer.provide(layerRemote<C>(collections, options), RemoteStore.layerConnection({ ...options, url }))
+): Layer.Layer<Remote, StoreError> => {
+  checkOptions("Client.layer", options, { ...browserOptionNames, ...connectionOptionNames })
+  const { credentials, failoverTimeout, tls, token, ...ofCalls } = options
+  const connection = RemoteStore.layerConnection({ url, credentials, failoverTimeout, tls, token })
+  return Layer.provide(layerRemote<C>(collections, ofCalls), connection)
+}

@@ -15,7 +15,9 @@
 import type * as Layer from "effect/Layer"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { checkOptions } from "@weft/domain/internal/client"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import { remoteOptionNames } from "./client/optionNames.ts"
 import { handlesOf, layerRemoteOf } from "./collections/stubs.ts"
 import type { Check, Client, Rpcs } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
@@ -75,4 +77,7 @@ export const remote = <const C extends Readonly<Record<string, unknown>>>(collec
 export const layerRemote = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
   options?: RemoteOptions
-): Layer.Layer<Remote, never, RpcClient.Protocol> => layerRemoteOf(() => planOf(collections), options)
+): Layer.Layer<Remote, never, RpcClient.Protocol> => {
+  checkOptions("Collections.layerRemote", options, remoteOptionNames)
+  return layerRemoteOf(() => planOf(collections), options)
+}

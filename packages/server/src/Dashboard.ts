@@ -24,7 +24,7 @@ import { Backend } from "@weft/domain/Backend"
 import { Description, forwarding } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { untraced } from "@weft/domain/internal/client"
+import { checkOptions, untraced } from "@weft/domain/internal/client"
 import { handlersFor, makeShared } from "./admin/handlers.ts"
 import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
 import { OwnHandles } from "./admin/maps.ts"
@@ -120,8 +120,21 @@ const serversOf = Effect.fnUntraced(function* (
  * - Errors: `Denied` if two users have the same token. With `audit`, `Unavailable` if the store does not respond.
  * - Cost: an open dashboard reads what it shows from the store.
  */
-export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> =>
-  HttpRouter.use(
+export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> => {
+  checkOptions("Dashboard.routes", options, {
+    path: true,
+    token: true,
+    users: true,
+    updates: true,
+    readOnly: true,
+    collections: true,
+    file: true,
+    audit: true,
+    names: true,
+    secret: true,
+    allowAnyone: true
+  })
+  return HttpRouter.use(
     Effect.fnUntraced(function* (router) {
       const { token, users } = options
       yield* refuseFor(duplicateProblem({ token, users }))
@@ -157,6 +170,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
       }
     })
   )
+}
 
 /**
  * The dashboard's links are relative, so that they also work behind a proxy. They need a URL that ends with a slash.

@@ -14,6 +14,7 @@
 import * as Effect from "effect/Effect"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { checkOptions } from "@weft/domain/internal/client"
 import { Caller, endUserOf } from "./auth/Caller.ts"
 import { disconnect } from "./auth/disconnects.ts"
 import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
@@ -68,15 +69,23 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
   readonly disconnect: (user: string) => Effect.Effect<void, StoreError, Store>
 }
 
+const permissionNames = { read: true, write: true, locks: true, coordination: true, functions: true }
+
 /**
  * Creates a login. Pure.
  *
  * - Cost: one run of `authenticate` for each connection. The permissions that it grants cost no read of the store.
  */
-export const make = <I extends Identity, R = never>({ authenticate, permissions }: Options<I, R>): Login<I, R> => {
+export const make = <I extends Identity, R = never>(options: Options<I, R>): Login<I, R> => {
+  checkOptions("Login.make", options, {
+    authenticate: true,
+    permissions: { nobody: permissionNames, default: permissionNames, roles: true }
+  })
+  const { authenticate, permissions } = options
   // A `Map` is used because role names come from the login. In a plain object, a role named `constructor` would find an
   // inherited property.
   const roles = new Map(Object.entries(permissions.roles ?? {}))
+  for (const [name, role] of roles) checkOptions(`The role ${JSON.stringify(name)}`, role, permissionNames)
   const login: Implementation<R> = {
     authenticate,
     admitsNobody: permissions.nobody !== undefined,

@@ -13,7 +13,9 @@ import * as Settings from "@weft/backends/unstable"
 import type { Backend } from "@weft/domain/Backend"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { checkOptions } from "@weft/domain/internal/client"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
+import { connectionOptionNames } from "./client/optionNames.ts"
 import type { LoginOptions } from "./client/transport/ClientLogin.ts"
 import { layerProtocol } from "./client/transport/failover.ts"
 import {
@@ -71,8 +73,16 @@ export interface Options extends RemoteBackend.Options {
  * await program.pipe(Effect.provide(server), Effect.runPromise)
  * ```
  */
-export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
-  Layer.unwrap(Effect.map(withUrl(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
+export const layer = (options: Options): Layer.Layer<Backend, StoreError> => {
+  checkOptions("RemoteStore.layer", options, {
+    ...connectionOptionNames,
+    url: true,
+    retry: true,
+    timeout: true,
+    headers: true
+  })
+  return Layer.unwrap(Effect.map(withUrl(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
+}
 
 interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverTimeout"> {
   /** Settings may follow only a single URL. */
@@ -85,10 +95,12 @@ interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" 
  * - Errors: `InvalidInput` if the URL is invalid.
  * - Cost: one connection.
  */
-export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
-  typeof options.url === "string" || Redacted.isRedacted(options.url)
+export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> => {
+  checkOptions("RemoteStore.layerConnection", options, { ...connectionOptionNames, url: true, credentials: true })
+  return typeof options.url === "string" || Redacted.isRedacted(options.url)
     ? Layer.unwrap(Effect.map(withUrl({ ...options, url: options.url }), connect))
     : connect(options)
+}
 
 /** The settings that may follow the URL of a server. */
 export const UrlSettings = Settings.group({

@@ -27,6 +27,7 @@ import { callSite, Definition } from "@weft/domain/internal/client"
 import { onlyOnOwnStore } from "./auth/ownStore.ts"
 import { visibleCaller } from "./auth/visibleCaller.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
+import { functionOptionNames } from "./collections/optionNames.ts"
 import type { Needs, Options, ServerFunction } from "./collections/serverFunction.ts"
 import { hasNoSession } from "./protocol/calls/sessionHeaders.ts"
 import { asFunction } from "./serve/errors/advice.ts"
@@ -74,18 +75,7 @@ export const make = <
   Provided = never
 >(
   name: string,
-  {
-    error,
-    partition,
-    payload,
-    rememberKeysFor = "1 day",
-    retry,
-    run,
-    store: given,
-    success,
-    timeout,
-    ...others
-  }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>, Set, Provided> & {
+  declared: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>, Set, Provided> & {
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
     readonly retry?: (Retry & Policy) | undefined
     /**
@@ -102,7 +92,8 @@ export const make = <
   ES["Type"] | BoundErrors<Retry, Timeout>,
   Needs<R, Id, Set, Provided>
 > => {
-  checkFeatures("ServerFunction.make", others, [])
+  checkFeatures("ServerFunction.make", declared, functionOptionNames)
+  const { error, partition, payload, rememberKeysFor = "1 day", retry, run, store: given, success, timeout } = declared
   const schemas = schemasOf(name, { payload, success })
   const definition = Definition.ofFunction(name, callSite())
   const store: StoreKey<any> = given ?? Store

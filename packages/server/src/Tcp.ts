@@ -18,11 +18,14 @@ import type * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { StoreError } from "@weft/domain/StoreError"
+import { checkOptions } from "@weft/domain/internal/client"
 import { checkSafety } from "./auth/safety.ts"
+import { connectionOptionNames } from "./client/optionNames.ts"
 import { layerProtocol } from "./client/transport/failover.ts"
 import { type Certificates, tcpTransport } from "./client/transport/nodeTransports.ts"
 import { layerSerialization } from "./protocol/store/StoreRpcs.ts"
 import { listen, type ListenOptions } from "./serve/net/listen.ts"
+import { listenOptionNames } from "./serve/optionNames.ts"
 
 /** Where `layerServer` listens, and who may connect. */
 export interface ServerOptions extends ListenOptions {
@@ -36,11 +39,13 @@ export interface ServerOptions extends ListenOptions {
  * - Errors: `Denied` if anyone on a network could use them. `Unavailable` if the port is taken.
  * - Cost: one port.
  */
-export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> =>
-  Layer.fresh(RpcServer.layerProtocolSocketServer).pipe(
+export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> => {
+  checkOptions("Tcp.layerServer", options, listenOptionNames)
+  return Layer.fresh(RpcServer.layerProtocolSocketServer).pipe(
     Layer.provide(layerSerialization),
     Layer.provideMerge(Layer.effect(SocketServer, Effect.andThen(checkSafety(options), listen(options, Context.empty))))
   )
+}
 
 /** The server that `layerClient` connects to, and the client's credentials. */
 export interface ClientOptions {
@@ -58,5 +63,8 @@ export interface ClientOptions {
  *
  * - Cost: one connection.
  */
-export const layerClient = ({ host = "127.0.0.1", port, tls, token }: ClientOptions): Layer.Layer<RpcClient.Protocol> =>
-  layerProtocol([{ host, port }], tcpTransport({ token, certificates: tls }))
+export const layerClient = (options: ClientOptions): Layer.Layer<RpcClient.Protocol> => {
+  checkOptions("Tcp.layerClient", options, { host: true, port: true, token: true, tls: connectionOptionNames.tls })
+  const { host = "127.0.0.1", port, tls, token } = options
+  return layerProtocol([{ host, port }], tcpTransport({ token, certificates: tls }))
+}

@@ -24,15 +24,18 @@ import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
 import { endOfLease } from "./internal/endOfLease.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
-import { type SpaceLimits, limitsOf } from "./internal/limits.ts"
+import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
-import { reportListening } from "@weft/domain/internal/client"
+import { checkDeclaration, reportListening, requireKnownOptions, writeOptionNames } from "@weft/domain/internal/client"
 
 /** Creates a space in this process. Each call creates a new space, even with the same name. A server can't offer it. */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
   name: string,
   definition: Definition<TS, Ps> & (TS["Type"] extends ReadonlyArray<unknown> ? unknown : "A space holds tuples")
-): TupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => new Space(name, definition)
+): TupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => {
+  checkDeclaration("LocalTupleSpace.make", definition as Definition<TS, Ps>, spaceOptionNames)
+  return new Space(name, definition)
+}
 
 /** After so many new tuples with a time to live, expired tuples are removed. */
 const tuplesPerCleanup = 1024
@@ -72,14 +75,25 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.takeDeadLetters = Effect.sync(() => this.deadLetters.splice(0))
   }
 
-  readonly out = (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError> =>
+  readonly out = (
+    tuple: T,
+    options?: { readonly timeToLive?: Duration.Input | undefined }
+  ): Effect.Effect<void, StoreError> =>
+    options === undefined
+      ? this.outFor(tuple)
+      : Effect.andThen(
+          requireKnownOptions("A write", options, writeOptionNames),
+          this.outFor(tuple, options.timeToLive)
+        )
+
+  private readonly outFor = (tuple: T, timeToLive?: Duration.Input): Effect.Effect<void, StoreError> =>
     Effect.suspend(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
-      if (options?.timeToLive === undefined) {
+      if (timeToLive === undefined) {
         if (this.hasRoom(1)) return this.put(tuple, Infinity)
         return Effect.flatMap(this.now(), (now) => this.putIfRoom(tuple, Infinity, now))
       }
-      return Effect.flatMap(inMillis("A time to live", options.timeToLive), (lifeMillis) =>
+      return Effect.flatMap(inMillis("A time to live", timeToLive), (lifeMillis) =>
         Effect.flatMap(Clock.currentTimeMillis, (now) => {
           if (lifeMillis <= 0) return Effect.void
           if (++this.expiringTuples % tuplesPerCleanup === 0) this.table.expire(now)

@@ -93,7 +93,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
      * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
      * ```
      */
-    (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError, R>
+    (tuple: T, options?: { readonly timeToLive?: Duration.Input | undefined }): Effect.Effect<void, StoreError, R>
     /** For `Effect.forEach(tuples, space.out)`, which also passes an index. */
     (tuple: T): Effect.Effect<void, StoreError, R>
   }

@@ -13,6 +13,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { NoPromise } from "@weft/domain/Tx"
+import { checkOptions } from "@weft/domain/internal/client"
 
 /** The worker's thread or process ended before the worker did: by a signal, an exit, or lack of memory. */
 export class WorkerDied extends Schema.TaggedError<WorkerDied>()("WorkerDied", {
@@ -81,16 +82,19 @@ export const make = <
   name: Name,
   options: {
     readonly input: Schema.Codec<In, any>
-    readonly errors?: Errors
+    readonly errors?: Errors | undefined
     readonly run: (input: NoInfer<In>) => Effect.Effect<A, Errors[number]["Type"], R> & NoPromise<A>
   }
-): Worker<Name, In, Errors[number]["Type"], R> => ({
-  name,
-  input: options.input,
-  // A union of error classes decodes to their instances.
-  error: Schema.Union(options.errors ?? []) as unknown as Schema.Codec<Errors[number]["Type"], any>,
-  run: options.run
-})
+): Worker<Name, In, Errors[number]["Type"], R> => {
+  checkOptions("Worker.make", options, { input: true, errors: true, run: true })
+  return {
+    name,
+    input: options.input,
+    // A union of error classes decodes to their instances.
+    error: Schema.Union(options.errors ?? []) as unknown as Schema.Codec<Errors[number]["Type"], any>,
+    run: options.run
+  }
+}
 
 /** The failure of a worker. */
 export interface Failure<out E> {

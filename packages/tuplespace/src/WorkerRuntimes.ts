@@ -11,6 +11,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
+import { checkOptions } from "@weft/domain/internal/client"
 import { millisOption } from "@weft/domain/internal/durations"
 import { type Ending, type Job } from "./workers/workerJobs.ts"
 import { ToSupervisor, type ToWorker } from "./workers/workerMessages.ts"
@@ -37,8 +38,9 @@ interface Listener {
 }
 
 /** Runs each worker in its own thread. */
-export const threads = (url: URL, options?: Options): WorkerRuntime =>
-  makeRuntime(graceOf(options), (listener) => {
+export const threads = (url: URL, options?: Options): WorkerRuntime => {
+  checkOptions("WorkerPlaces.threads", options, { argv: true, grace: true })
+  return makeRuntime(graceOf(options), (listener) => {
     const thread = new WorkerThreads.Worker(url, { argv: [...(options?.argv ?? [])] })
     thread.on("message", listener.message)
     thread.on("error", (error) =>
@@ -49,10 +51,12 @@ export const threads = (url: URL, options?: Options): WorkerRuntime =>
     )
     return { send: (message) => thread.postMessage(message), kill: () => void thread.terminate() }
   })
+}
 
 /** Runs each worker in its own process. It shares this process's output. */
-export const processes = (url: URL, options?: Options): WorkerRuntime =>
-  makeRuntime(graceOf(options), (listener) => {
+export const processes = (url: URL, options?: Options): WorkerRuntime => {
+  checkOptions("WorkerPlaces.processes", options, { argv: true, grace: true })
+  return makeRuntime(graceOf(options), (listener) => {
     const child = ChildProcess.fork(fileURLToPath(url), [...(options?.argv ?? [])])
     child.on("message", listener.message)
     child.on("error", (error) => listener.end({ _tag: "Died", message: `its process could not run: ${error.message}` }))
@@ -73,6 +77,7 @@ export const processes = (url: URL, options?: Options): WorkerRuntime =>
       kill: () => void child.kill("SIGKILL")
     }
   })
+}
 
 const graceOf = (options: Options | undefined): number =>
   millisOption("The grace of a worker", options?.grace ?? "5 seconds")

@@ -12,7 +12,7 @@ import { wholeOption } from "@weft/domain/unstable"
 import { encodeInput, type Ending, failureOf, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
 import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
-import { asPatient, OutageLog, Outages } from "@weft/domain/internal/client"
+import { asPatient, checkOptions, OutageLog, Outages } from "@weft/domain/internal/client"
 import { closedError } from "@weft/domain/internal/errors"
 import { onlyOutside } from "@weft/domain/internal"
 
@@ -66,6 +66,12 @@ export const make = <T extends ReadonlyArray<unknown>, R, const W extends Worker
   // The caller provides the services of the workers.
   makeIn({ run: runJob } as WorkerRuntime<Exclude<Worker.ServicesOf<W>, Worker.Evaluator>>, space, options)
 
+/** Throws `RangeError` for an unknown or invalid option. */
+const checkedMaxWorkers = <T, W extends Worker.Any>(options: Options<T, W>): number => {
+  checkOptions("Workers.make", options, { workers: true, failed: true, maxWorkers: true })
+  return wholeOption("maxWorkers", options.maxWorkers ?? defaultMaxWorkers)
+}
+
 /** Creates a supervisor that runs its workers elsewhere, such as in threads. */
 export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Worker.Any, RP>(
   runtime: WorkerRuntime<RP>,
@@ -77,7 +83,7 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
     const fibers = yield* FiberSet.make<boolean, never>()
     const context = yield* Effect.context<R | RP>()
     const byName = new Map<string, Worker.Any>(options.workers.map((worker) => [worker.name, worker]))
-    const maxWorkers = wholeOption("maxWorkers", options.maxWorkers ?? defaultMaxWorkers)
+    const maxWorkers = checkedMaxWorkers(options)
     let running = 0
     let isClosed = false
     yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))

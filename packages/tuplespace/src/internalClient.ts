@@ -2,3 +2,4 @@
 export { fromData, toData } from "./core/TemplateData.ts"
 export { byLength } from "./internal/byLength.ts"
 export { endOfLease } from "./internal/endOfLease.ts"
+export { storedSpaceOptionNames } from "./internal/limits.ts"

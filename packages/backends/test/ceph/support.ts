@@ -3,6 +3,7 @@ import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import type { ReadReply, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { givenLimits } from "@weft/domain/internal/DefaultLimits"
 import type * as CephBackend from "../../src/CephBackend.ts"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
@@ -15,7 +16,7 @@ import { untilTrue } from "../services/kit.ts"
 export const keyAt = (i: number): string => `k${String(i).padStart(6, "0")}`
 
 export const openStore = (options: CephBackend.Options): Promise<CephStore> =>
-  CephStore.open({ ...options, limits: Limits.make({ ...defaultLimits, ...options.limits }) })
+  CephStore.open({ ...options, limits: Limits.make({ ...defaultLimits, ...givenLimits(options.limits) }) })
 
 /** Lets a process flush beside others, as it does once they have been paused for longer than their lease. */
 export const ignoreLease = (store: CephStore): CephStore => {

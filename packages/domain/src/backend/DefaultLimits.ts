@@ -1,9 +1,10 @@
 /** Where the limits of a store come from: its option `limits`, and the defaults of the caller that opens it. */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
-import type { Limits } from "../core/commits/Limits.ts"
+import { defaults, type Limits } from "../core/commits/Limits.ts"
 import { unlimited } from "../core/commits/LogAge.ts"
 import { wholeMillis } from "./input/durations.ts"
+import { checkOptions } from "./input/knownOptions.ts"
 
 /**
  * Other default limits, for a caller that sees only a store's Layer, such as that of a tenant. A store reads this when
@@ -13,8 +14,10 @@ export const DefaultLimits = Context.Reference<Partial<Limits>>("@weft/domain/De
   defaultValue: () => ({})
 })
 
+type Counts = { readonly [N in keyof Omit<Limits, "recentMillis">]?: number | undefined }
+
 /** The option `limits` of a store. */
-export interface LimitOptions extends Partial<Omit<Limits, "recentMillis">> {
+export interface LimitOptions extends Counts {
   /**
    * How long commits stay in the log. The last 256 always stay. If it is too short, change streams that fall behind
    * get a `Gap`. A longer time takes more space, up to `recentCommits`. Default: 1 day for a tenant, and otherwise
@@ -23,8 +26,13 @@ export interface LimitOptions extends Partial<Omit<Limits, "recentMillis">> {
   readonly logRetention?: Duration.Input | undefined
 }
 
-/** Returns the limits in the form that is stored and sent. Throws `RangeError` for an invalid `logRetention`. */
-export const givenLimits = ({ logRetention, ...limits }: LimitOptions = {}): Partial<Limits> =>
-  logRetention === undefined
+/** Returns the limits in the form that is stored and sent. Throws `RangeError` for an unknown name or an invalid time. */
+export const givenLimits = (options: LimitOptions = {}): Partial<Limits> => {
+  const { recentMillis: _, ...names } = defaults
+  checkOptions("A store", { limits: options }, { limits: { ...names, logRetention: true } })
+  const { logRetention, ...counts } = options
+  const limits = Object.fromEntries(Object.entries(counts).filter(([, limit]) => limit !== undefined))
+  return logRetention === undefined
     ? limits
     : { ...limits, recentMillis: Math.min(wholeMillis("limits.logRetention", logRetention, 1, Infinity), unlimited) }
+}

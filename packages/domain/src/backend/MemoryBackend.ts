@@ -20,6 +20,7 @@ import { epochAfter } from "./epochAfter.ts"
 import { closedError } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 import { sharedByCopies } from "./copies.ts"
+import { checkOptions } from "./input/knownOptions.ts"
 
 export interface Options {
   readonly limits?: LimitOptions | undefined
@@ -28,7 +29,10 @@ export interface Options {
 }
 
 /** Makes a store in memory. Throws `RangeError` if a limit is not a whole number of at least 1. */
-export const make = (options: Options = {}): Backend["Service"] => of(machineWith({}, options))
+export const make = (options: Options = {}): Backend["Service"] => {
+  checkOptions("InprocBackend.make", options, { limits: true, version: true })
+  return of(machineWith({}, options))
+}
 
 /** Wraps existing data. `Machine` holds the cells and the recent commits, and decides which commits succeed. */
 export const of = (machine: Machine): Backend["Service"] => ({
@@ -55,8 +59,9 @@ const machineWith = (defaults: Partial<Limits>, options: Options): Machine =>
  *
  * - Cost: all data is in the heap of this process, and a commit needs no round trip.
  */
-export const layer = (options: Options = {}): Layer.Layer<Backend> =>
-  Layer.effect(
+export const layer = (options: Options = {}): Layer.Layer<Backend> => {
+  checkOptions("InprocBackend.layer", options, { limits: true, version: true })
+  return Layer.effect(
     Backend,
     Effect.gen(function* () {
       const machine = machineWith(yield* DefaultLimits, options)
@@ -64,6 +69,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend> =>
       return Backend.of(of(machine))
     })
   )
+}
 
 /**
  * Returns a function that gives each name a store in memory, for the option `backend` of `Tenants` in a test. Unlike
@@ -72,6 +78,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend> =>
  * - Cost: as `layer`, for each name that was ever opened.
  */
 export const byName = (options: Options = {}): ((name: string) => Layer.Layer<Backend>) => {
+  checkOptions("InprocBackend.byName", options, { limits: true, version: true })
   const stores = new Map<string, Backend["Service"]>()
   return (name) =>
     Layer.effect(

@@ -22,6 +22,7 @@ import * as RunnerStorage from "effect/cluster/RunnerStorage"
 import * as Snowflake from "effect/cluster/Snowflake"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import { checkOptions } from "../backend/input/knownOptions.ts"
 import { Store } from "../stm/store/Store.ts"
 import { encodedStorage } from "./internal/encodedStorage.ts"
 import { RunnerSessions } from "./internal/RunnerSessions.ts"
@@ -37,12 +38,12 @@ export interface Options {
 /**
  * Provides what `NodeClusterSocket.layer({ storage: "byo" })` needs. All processes of a cluster need the same store.
  */
-export const layer = ({ name = "cluster" }: Options = {}): Layer.Layer<
-  MessageStorage.MessageStorage | RunnerStorage.RunnerStorage,
-  never,
-  Store
-> =>
-  Layer.effectContext(
+export const layer = (
+  options: Options = {}
+): Layer.Layer<MessageStorage.MessageStorage | RunnerStorage.RunnerStorage, never, Store> => {
+  checkOptions("WeftCluster.layer", options, { name: true })
+  const { name = "cluster" } = options
+  return Layer.effectContext(
     Effect.gen(function* () {
       const store = yield* Store
       const locks = new ShardLocks(name, new RunnerSessions(yield* Effect.scope))
@@ -52,3 +53,4 @@ export const layer = ({ name = "cluster" }: Options = {}): Layer.Layer<
       )
     })
   ).pipe(Layer.provide(Snowflake.layerGenerator))
+}

@@ -18,6 +18,7 @@ import * as Option from "effect/Option"
 import * as KeyValueStore from "effect/persistence/KeyValueStore"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../backend/StoreError.ts"
+import { checkOptions } from "../backend/input/knownOptions.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { Store } from "../stm/store/Store.ts"
 
@@ -36,11 +37,13 @@ const bytesOf = (value: Stored): Uint8Array => (typeof value === "string" ? new 
  * Provides a `KeyValueStore`. Layers with the same name share their entries. Keys and strings must be valid Unicode,
  * and a key has at most about 4,000 bytes.
  */
-export const layer = (options: Options = {}): Layer.Layer<KeyValueStore.KeyValueStore, never, Store> =>
-  Layer.effect(
+export const layer = (options: Options = {}): Layer.Layer<KeyValueStore.KeyValueStore, never, Store> => {
+  checkOptions("WeftKeyValueStore.layer", options, { name: true })
+  return Layer.effect(
     KeyValueStore.KeyValueStore,
     Effect.map(Store, (store) => make(store, options))
   )
+}
 
 const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyValueStore.KeyValueStore => {
   const entries = DMap.make(name, {

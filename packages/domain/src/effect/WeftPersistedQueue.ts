@@ -29,6 +29,7 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { millisOption } from "../backend/input/durations.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import { checkOptions } from "../backend/input/knownOptions.ts"
 import * as DSet from "../data/collections/DSet.ts"
 import { independently } from "../stm/interop/strayWrites.ts"
 import type * as DJobs from "../work/jobs/DJobs.ts"
@@ -84,12 +85,10 @@ const retry: Schedule.Schedule<unknown> = Schedule.forever.pipe(
 )
 
 /** Provides the `PersistedQueueStore` that `PersistedQueue.layer` needs. */
-export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue" }: Options = {}): Layer.Layer<
-  PersistedQueue.PersistedQueueStore,
-  never,
-  Store
-> =>
-  Layer.effect(
+export const layerStore = (options: Options = {}): Layer.Layer<PersistedQueue.PersistedQueueStore, never, Store> => {
+  checkOptions("WeftPersistedQueue.layerStore", options, { name: true, grace: true })
+  const { grace = "10 seconds", name: prefix = "effect/queue" } = options
+  return Layer.effect(
     PersistedQueue.PersistedQueueStore,
     Effect.map(Store, (store) => {
       const graceMillis = millisOption("grace of WeftPersistedQueue", grace)
@@ -137,6 +136,7 @@ export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue"
       })
     })
   )
+}
 
 /**
  * Adds an element, unless its id is taken. With `untilExecuted`, the id is free again once its element is done. The

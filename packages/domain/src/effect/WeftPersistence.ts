@@ -13,6 +13,7 @@ import * as Option from "effect/Option"
 import * as Persistence from "effect/persistence/Persistence"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../backend/StoreError.ts"
+import { checkOptions } from "../backend/input/knownOptions.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import * as JsonCodec from "../data/schema/json/JsonCodec.ts"
 import { Store } from "../stm/store/Store.ts"
@@ -30,11 +31,9 @@ export interface Options {
  * Provides the `BackingPersistence` that `Persistence.layer` needs. Expired results are deleted. `setMany`
  * sets all entries or none. All callers share the results, so it never joins a caller's transaction.
  */
-export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.Layer<
-  Persistence.BackingPersistence,
-  never,
-  Store
-> => {
+export const layerBacking = (options: Options = {}): Layer.Layer<Persistence.BackingPersistence, never, Store> => {
+  checkOptions("WeftPersistence.layerBacking", options, { name: true })
+  const { name = "effect/results" } = options
   const results = DMap.make(name, {
     partitionBy: "local",
     key: Schema.Tuple([Schema.String, Schema.String]), // store, key

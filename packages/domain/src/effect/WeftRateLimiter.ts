@@ -23,6 +23,7 @@ import * as Option from "effect/Option"
 import * as RateLimiter from "effect/persistence/RateLimiter"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../backend/StoreError.ts"
+import { checkOptions } from "../backend/input/knownOptions.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
 import { nowMillisAfter } from "../data/expiry/FutureTimes.ts"
@@ -103,11 +104,9 @@ const limiterError = (cause: StoreError) =>
 /**
  * Provides the `RateLimiterStore` that `RateLimiter.layer` needs. State is deleted when it is no longer needed.
  */
-export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer.Layer<
-  RateLimiter.RateLimiterStore,
-  never,
-  Store
-> => {
+export const layerStore = (options: Options = {}): Layer.Layer<RateLimiter.RateLimiterStore, never, Store> => {
+  checkOptions("WeftRateLimiter.layerStore", options, { name: true })
+  const { name = "effect/rate-limits" } = options
   const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: timed(Bucket), partitionBy: "local" })
   const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: timed(Learned), partitionBy: "local" })
 

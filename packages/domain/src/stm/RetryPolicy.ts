@@ -15,6 +15,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
+import { checkOptions } from "../backend/input/knownOptions.ts"
 import { ProgramPolicy } from "./client/Policy.ts"
 import { scheduleOf } from "./contention/policies.ts"
 import type { Conflict, Policy } from "./kernel/TransactOptions.ts"
@@ -38,7 +39,8 @@ export const layer = (policy: Policy): Layer.Layer<never> => Layer.succeed(Progr
 export const times = (retries: number): Policy => Schedule.recurs(retries)
 
 /** Waits 10 ms, 20 ms and so on, up to 100 ms, between attempts. Never gives up unless `times` is given. */
-export const linear = (options?: { readonly times?: number }): Policy => {
+export const linear = (options?: { readonly times?: number | undefined }): Policy => {
+  checkOptions("RetryPolicy.linear", options, { times: true })
   const grow = Schedule.addDelay(Schedule.forever, ({ attempt }) => Effect.succeed(Math.min(10 * attempt, 100)))
   return options?.times === undefined ? grow : Schedule.upTo(grow, { times: options.times })
 }

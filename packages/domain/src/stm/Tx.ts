@@ -19,12 +19,13 @@ import { isSchedule } from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import type { unassigned } from "effect/Types"
 import type { Hint } from "../backend/input/hints.ts"
-import type { KnownOptions } from "../backend/input/knownOptions.ts"
+import { checkOptions, type KnownOptions } from "../backend/input/knownOptions.ts"
 import type { NoPromise } from "../backend/input/promises.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { perTransaction } from "./interop/resolver.ts"
 import { refuseSharedWork } from "./interop/sharedWork.ts"
+import { fnOptionNames, txOptionNames } from "./kernel/TransactOptions.ts"
 import { liveQuery } from "./live/liveQuery.ts"
 import { explain as explainOn } from "./explain/explain.ts"
 import type { Explanation } from "./explain/Explanation.ts"
@@ -60,36 +61,40 @@ export interface Options {
    * What to do after a conflict. Adds the error `RetriesExhausted`. Default: the policy of `RetryPolicy.layer`, or else
    * retry forever.
    */
-  readonly retry?: Policy
+  readonly retry?: Policy | undefined
   /**
    * Timeout for all attempts and waits combined. Adds the error `TransactionTimeout`. Never interrupts a commit in
    * flight.
    */
-  readonly timeout?: Duration.Input
+  readonly timeout?: Duration.Input | undefined
   /** Name of the transaction in messages, spans and metrics. A nested one has no span and no metrics of its own. */
-  readonly label?: string
+  readonly label?: string | undefined
   /**
    * `false`: after repeated conflicts, don't make other processes wait for this transaction. If it is short, it still
    * takes turns with them on hot keys. Default: `true`.
    */
-  readonly escalate?: boolean
+  readonly escalate?: boolean | undefined
   /**
    * `true`: the transaction reads one version of the store from its first read on, and does not track its reads. So a
    * scan of millions of entries needs little memory. A write fails with `InvalidInput`, and `Tx.retry` can't wait. In a
    * nested transaction, the option only refuses writes. It costs a round trip even for cached data, so omit it for
    * short reads.
    */
-  readonly readOnly?: boolean
+  readonly readOnly?: boolean | undefined
   /** The store to run on. Default: `Store`. */
-  readonly store?: StoreKey<any>
+  readonly store?: StoreKey<any> | undefined
 }
 
 /** `RetriesExhausted` if `retry` is given. */
-export type RetryError<O> = O extends { readonly retry: {} } ? RetriesExhausted : never
+export type RetryError<O> = O extends { readonly retry: infer P } ? (P extends {} ? RetriesExhausted : never) : never
 /** `TransactionTimeout` if `timeout` is given. */
-export type TimeoutError<O> = O extends { readonly timeout: {} } ? TransactionTimeout : never
+export type TimeoutError<O> = O extends { readonly timeout: infer T }
+  ? T extends {}
+    ? TransactionTimeout
+    : never
+  : never
 /** The store given in the options. */
-export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id : Store
+export type StoreOf<O> = O extends { readonly store: infer S } ? (S extends StoreKey<infer Id> ? Id : Store) : Store
 
 /**
  * Runs an effect as one transaction. It is atomic and strictly serializable, and no attempt ever reads an inconsistent
@@ -196,7 +201,10 @@ export const transactWith: {
   ): <A, E, R>(
     self: Effect.Effect<A, E, R> & NoPromise<A>
   ) => Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
-} = dual(2, (self: Effect.Effect<any, any, any>, options: Options) => run(self, options.store ?? Store, options))
+} = dual(2, (self: Effect.Effect<any, any, any>, options: Options) => {
+  checkOptions("Tx.transactWith", options, txOptionNames)
+  return run(self, options.store ?? Store, options)
+})
 
 /**
  * Runs an effect as one transaction, and returns its result with a version. That is the version of its commit, or if it
@@ -219,8 +227,9 @@ export const versioned = <A, E, R, const O extends KnownOptions<Options, O> = {}
   { readonly value: A; readonly version: Version },
   E | StoreError | RetryError<O> | TimeoutError<O>,
   StoreOf<O> | Needs<R, StoreOf<O>>
-> =>
-  Effect.map(
+> => {
+  checkOptions("Tx.versioned", options as Options | undefined, txOptionNames)
+  return Effect.map(
     versionedOf(options?.store ?? Store, options?.label ?? "Tx.versioned", self, options) as Effect.Effect<
       any,
       any,
@@ -228,6 +237,7 @@ export const versioned = <A, E, R, const O extends KnownOptions<Options, O> = {}
     >,
     ({ value, version }) => ({ value, version })
   )
+}
 
 /**
  * Runs an effect as one transaction without committing it, and returns what it reads and writes, its round trips, and
@@ -263,7 +273,10 @@ export const versioned = <A, E, R, const O extends KnownOptions<Options, O> = {}
 export const explain = <A, E, R, Id = Store>(
   self: Effect.Effect<A, E, R> & NoPromise<A>,
   options: { readonly store?: StoreKey<Id> | undefined } = {}
-): Effect.Effect<Explanation<A>, E | StoreError, Id | Needs<R, Id>> => explainOn(self, options.store ?? Store)
+): Effect.Effect<Explanation<A>, E | StoreError, Id | Needs<R, Id>> => {
+  checkOptions("Tx.explain", options, { store: true })
+  return explainOn(self, options.store ?? Store)
+}
 
 /** How a live query runs. */
 export interface LiveOptions<A, Id = Store> {
@@ -321,6 +334,7 @@ export const live = <A, E, R, Id = Store>(
   self: Effect.Effect<A, E, R> & NoPromise<A>,
   options: LiveOptions<NoInfer<A>, Id> = {}
 ): Stream.Stream<A, E | StoreError, Id | Needs<R, Id>> => {
+  checkOptions("Tx.live", options, { equivalence: true, lifetime: true, label: true, store: true })
   const results: Stream.Stream<{ readonly value: A }, E | StoreError, any> = liveQuery(
     withLifetime(self, lifetimeOption(options.lifetime)),
     options.store ?? Store,
@@ -419,6 +433,7 @@ export const fn: {
 } = (name: string, options?: Omit<Options, "label">): Fn<any> => {
   if (typeof name !== "string")
     throw new TypeError('Tx.fn needs a name, which labels its transactions: Tx.fn("transfer")(function* () { ... })')
+  checkOptions("Tx.fn", options, fnOptionNames)
   const definition = Definition.ofFunction(name, callSite())
   const all = { ...options, label: name, definition, recordsError: true as const }
   const store = all.store ?? Store

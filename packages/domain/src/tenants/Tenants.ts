@@ -22,6 +22,8 @@ import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { checkOptions } from "../backend/input/knownOptions.ts"
+import { defaultOptions } from "../stm/client/StoreClient.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import type { LayerOption } from "../stm/store/buildOnStore.ts"
 import { assignPrefixByName } from "../stm/store/idempotencyPrefix.ts"
@@ -203,6 +205,15 @@ export const Service =
   } =>
   // The signatures above have the exact types.
   (id: string, options: Options<any, any, any, any, any, any> & { readonly directory?: StoreKey<any> }): any => {
+    checkOptions("Tenants.Service", options as DirectoryOptions<any, any, any>, {
+      backend: true,
+      layer: true,
+      idleTimeToLive: true,
+      store: defaultOptions,
+      directory: true,
+      maxWoken: true,
+      maxBusy: true
+    })
     const { directory } = options
     return directory === undefined ? classForAnyName(id, options) : classWithDirectory(id, { ...options, directory })
   }

@@ -17,8 +17,10 @@ const Old = Schema.Struct({ n: Schema.Int })
 const New = Schema.Struct({ text: Schema.String })
 const up = ({ n }: typeof Old.Type) => ({ text: `${n}` })
 const [one, initial] = [{ n: 1 }, { text: "" }]
-const older = { key, value: Old }
-const newer = { key, value: New, migrations: [Migrations.migration(Old, up)] }
+const olderValues = { value: Old }
+const newerValues = { value: New, migrations: [Migrations.migration(Old, up)] }
+const older = { key, ...olderValues }
+const newer = { key, ...newerValues }
 
 type Write = Effect.Effect<unknown, StoreError, Weft.Store>
 
@@ -36,28 +38,32 @@ const kindOf = <C extends { readonly name: string }>(
 
 const kinds = () => [
   kindOf(DMap.make("map", older), (c) => [c.set("a", one), c.removeMany(["a"]), c.clear], DMap.make("map", newer)),
-  kindOf(DList.make("list", older), (c) => [c.append(one), c.clear], DList.make("list", newer)),
-  kindOf(DQueue.make("queue", older), (c) => [c.offer(one), c.clear], DQueue.make("queue", newer)),
+  kindOf(DList.make("list", olderValues), (c) => [c.append(one), c.clear], DList.make("list", newerValues)),
+  kindOf(DQueue.make("queue", olderValues), (c) => [c.offer(one), c.clear], DQueue.make("queue", newerValues)),
   kindOf(
-    DPriorityQueue.make("urgent", older),
+    DPriorityQueue.make("urgent", olderValues),
     (c) => [c.offer(one, { priority: 1 }), c.clear],
-    DPriorityQueue.make("urgent", newer)
+    DPriorityQueue.make("urgent", newerValues)
   ),
-  kindOf(DTopic.make("topic", older), (c) => [c.publish(one), c.subscribe("mail")], DTopic.make("topic", newer)),
+  kindOf(
+    DTopic.make("topic", olderValues),
+    (c) => [c.publish(one), c.subscribe("mail")],
+    DTopic.make("topic", newerValues)
+  ),
   kindOf(
     DJobs.make("jobs", { value: Old }),
     (c) => [c.add(one), c.pause],
     DJobs.make("jobs", { value: New, migrations: newer.migrations })
   ),
   kindOf(
-    DRef.make("ref", { ...older, initial: one }),
+    DRef.make("ref", { ...olderValues, initial: one }),
     (c) => [c.set(one), c.reset],
-    DRef.make("ref", { ...newer, initial })
+    DRef.make("ref", { ...newerValues, initial })
   ),
   kindOf(
-    DDoc.make("doc", { ...older, initial: one }),
+    DDoc.make("doc", { ...olderValues, initial: one }),
     (c) => [c.set({ n: 2 }), c.at("n").set(3)],
-    DDoc.make("doc", { ...newer, initial })
+    DDoc.make("doc", { ...newerValues, initial })
   ),
   kindOf(DSet.make("set", { value: key }), (c) => [c.add("a"), c.add("b"), c.clear]),
   kindOf(DCounter.make("counter"), (c) => [c.add(1), c.reset]),
@@ -192,7 +198,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
       const set = () => DSet.make("name", { value: key })
       const map = () => DMap.make("name", older)
       const [counter, bytes] = [() => DCounter.make("name"), () => DBytes.make("name")]
-      const [list, queue] = [() => DList.make("name", older), () => DQueue.make("name", older)]
+      const [list, queue] = [() => DList.make("name", olderValues), () => DQueue.make("name", olderValues)]
       const jobs = () => DJobs.make("name", { value: Old })
       /** For each kind a write, and then reads. Each has a handle of its own. */
       const uses = (): ReadonlyArray<readonly [Write, ...ReadonlyArray<Write>]> => [
@@ -372,9 +378,9 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   simulate(
     "a handler that is running may finish, and the workers of an old process end",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
-      const [queue, jobs] = [DQueue.make("queue", older), DJobs.make("jobs", { value: Old })]
+      const [queue, jobs] = [DQueue.make("queue", olderValues), DJobs.make("jobs", { value: Old })]
       const [nextQueue, nextJobs] = [
-        DQueue.make("queue", newer),
+        DQueue.make("queue", newerValues),
         DJobs.make("jobs", { value: New, migrations: newer.migrations })
       ]
       yield* inOld(Effect.all([queue.offer(one), jobs.add(one), jobs.add(one)]))

@@ -89,7 +89,7 @@ it("a map or set must say where its entries live, but not in a single store", as
   const unused = DMap.make("map", { key: Int, value: Int, partitionBy: () => assert.fail("called") })
   await simulate(Effect.provide(Effect.all(callsOf(unused, set, foreign)), Store.layerMemory))
   assert.throws(() => callsWith("key" as never), /must be a function of the key, or "local"/)
-  const shared = { key: Int, partitionBy: byKey }
+  const shared = { partitionBy: byKey }
   assert.throws(() => DCounter.make("hits", shared as never), /a function without parameters/)
 })
 

@@ -4,6 +4,7 @@
  * paper of Ongaro and Ousterhout, and "thesis" is Ongaro's dissertation.
  */
 import type { Configuration, NodeId } from "./Entry.ts"
+import type { Optional } from "./knownOptions.ts"
 
 /** Timeouts and size limits of a node. Times are in ticks (`tickInterval`). */
 export interface Limits {
@@ -166,28 +167,28 @@ export interface RaftOptions {
    * its disks and reaches no node with data, it bootstraps a new, empty cluster. That can happen as soon as one of
    * these nodes has the option. It has no effect on a node that has the cluster's data. Default `all`.
    */
-  readonly founding?: "all" | "majority"
+  readonly founding?: "all" | "majority" | undefined
   /** Overrides the default timeouts and size limits. */
-  readonly limits?: Partial<Limits>
+  readonly limits?: Optional<Limits> | undefined
   /**
    * Enables lease reads. The clock rates of any two nodes must differ by a factor of less than 1 + this bound. If
    * omitted there are no leases, and `lease` reads take a heartbeat round. A lease lasts `electionTicks / (1 + bound) -
    * 1` ticks of the leader's clock, counted from when it SENT the messages that a majority answered.
    */
-  readonly leaseDriftBound?: number
+  readonly leaseDriftBound?: number | undefined
   /**
    * As the leader, tells the others of each commit immediately. Otherwise they learn of it with the next message, at
    * the latest with a heartbeat. Costs a message to each follower and its response, unless an append is due. Default
    * false.
    */
-  readonly announceCommits?: boolean
+  readonly announceCommits?: boolean | undefined
   /**
    * Drops the entries below the snapshot at the start, instead of keeping them for slow followers. These then get the
    * snapshot. Use it if the code may have changed since the entries were applied. Default false.
    */
   readonly dropsOldEntries?: boolean
   /** Highest code version of commands that this node can apply. It reports this to the leader. Default 0. */
-  readonly supports?: number
+  readonly supports?: number | undefined
   /** First value of the clock in ticks. Default 0. */
   readonly now?: number
 }

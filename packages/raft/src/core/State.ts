@@ -8,6 +8,7 @@
  * Times are in ticks of the node's clock (`now`). A *cycle* is one run of the driver: it passes in all inputs that have
  * arrived, and then takes the output.
  */
+import { withDefaults } from "./knownOptions.ts"
 import { Configurations, emptyConfiguration } from "./membership/Configurations.ts"
 import { defaultLimits, type Limits, type RaftOptions } from "./Config.ts"
 import { Fifo, Outbox } from "./Fifo.ts"
@@ -281,8 +282,8 @@ export class State {
     this.newIdentity = options.newIdentity
     this.founding = options.founding ?? "all"
     this.runId = options.seed >>> 0
-    this.limits = { ...defaultLimits, ...options.limits }
-    const { announceCommits, now, supports } = { announceCommits: false, now: 0, supports: 0, ...options }
+    this.limits = withDefaults(defaultLimits, options.limits)
+    const { announceCommits = false, now = 0, supports = 0 } = options
     this.announceCommits = announceCommits
     this.supports = supports
     this.now = now

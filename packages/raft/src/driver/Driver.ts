@@ -17,6 +17,7 @@ import { Raft } from "../core/Raft.ts"
 import { Replica } from "../core/clients/Replica.ts"
 import type { StateMachine } from "../core/clients/StateMachine.ts"
 import * as Types from "../core/Types.ts"
+import { withDefaults } from "../core/knownOptions.ts"
 import { Disk, restoreSnapshot } from "./Disk.ts"
 import { checkCluster, checkOptions } from "./checkOptions.ts"
 import { type OpenRequest, OpenRequests } from "./OpenRequests.ts"
@@ -65,7 +66,7 @@ const outcomeUnknown = { _tag: "Unknown" } as const
 const maxCycleTicks = 0.1
 
 const makeReplica = ({ machine, raft }: DriverOptions): Replica =>
-  new Replica(machine, { supports: raft.supports ?? 0, limits: { ...Types.defaultLimits, ...raft.limits } })
+  new Replica(machine, { supports: raft.supports ?? 0, limits: withDefaults(Types.defaultLimits, raft.limits) })
 
 /**
  * Starts a node: restores its snapshot from the storage, then creates the driver. An unreadable snapshot counts as

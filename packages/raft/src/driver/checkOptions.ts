@@ -2,6 +2,7 @@
  * Checks the options of a Raft node before it starts. A wrong limit would otherwise end it later, or all nodes at once.
  */
 import { defaultLimits, type Limits, type RaftOptions } from "../core/Config.ts"
+import { withDefaults } from "../core/knownOptions.ts"
 import { isName, membersOf } from "../core/membership/Configurations.ts"
 import type { ConfigurationAt } from "../core/Entry.ts"
 import type { StorageLimits } from "../LogStorage.ts"
@@ -24,7 +25,7 @@ const isValid = (name: string, value: number): boolean => {
 /** Throws `BadOptions`. Entries and chunks come from any leader, so all nodes need the same limits for them. */
 export const checkOptions = (options: RaftOptions, storage: StorageLimits): void => {
   const { bootstrap, cluster, id, leaseDriftBound = 0, limits, supports = 0 } = options
-  const all = { ...defaultLimits, ...limits }
+  const all = withDefaults(defaultLimits, limits)
   for (const [name, value] of Object.entries(all)) {
     if (!isValid(name, value)) throw new BadOptions(`${name} cannot be ${value}`)
   }

@@ -16,6 +16,7 @@ import {
   type NodeId,
   type StateMachine
 } from "../core/Types.ts"
+import { type Optional, withDefaults } from "../core/knownOptions.ts"
 import { Agreement, type Saved } from "./Agreement.ts"
 import { type Declaration, declaredSettings, entryOf, sorted } from "./Declaration.ts"
 import * as Definition from "./Definition.ts"
@@ -93,7 +94,7 @@ export class ObjectsMachine implements StateMachine {
 
   constructor(
     definitions: Readonly<Record<string, Definition.Definition<unknown, Definition.Commands>>>,
-    { id, limits = {} }: { readonly id: NodeId; readonly limits?: Partial<Limits> | undefined }
+    { id, limits = {} }: { readonly id: NodeId; readonly limits?: Optional<Limits> | undefined }
   ) {
     const instances = new Map<string, Definition.Instance>()
     for (const [object, definition] of Object.entries(definitions)) {
@@ -108,7 +109,7 @@ export class ObjectsMachine implements StateMachine {
     }
     this.instances = instances
     this.supports = Math.max(0, ...[...this.programCommands.values()].map(({ since }) => since))
-    const { maxSessionBytes, maxSessionResults, maxSessions } = { ...defaultLimits, ...limits }
+    const { maxSessionBytes, maxSessionResults, maxSessions } = withDefaults(defaultLimits, limits)
     this.agreement = new Agreement({
       limits: declaredSettings({ maxSessionBytes, maxSessionResults, maxSessions }),
       objects: sorted(Array.from(instances, ([name, { declaration }]) => [name, declaration]))

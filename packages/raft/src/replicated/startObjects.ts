@@ -7,9 +7,12 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
+import * as Struct from "effect/Struct"
 import { defaultLimits } from "../core/Types.ts"
 import type { RaftError } from "../RaftError.ts"
 import * as RaftNode from "../RaftNode.ts"
+import { checkOptionNames, withDefaults } from "../core/knownOptions.ts"
+import { nodeOptionNames, objectsOptionNames } from "../core/optionNames.ts"
 import { CommandSender, type OutgoingCommand } from "./CommandSender.ts"
 import { declare, replay } from "./declare.ts"
 import type { Commands, Definition } from "./Definition.ts"
@@ -25,7 +28,7 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
   /**
    * Maximum number of this node's commands awaiting a response. Further ones are refused with `Busy`. Default 100,000.
    */
-  readonly maxOpenCommands?: number
+  readonly maxOpenCommands?: number | undefined
   /**
    * How often the nodes compare their states while these change. A shorter interval costs more CPU, and a longer one
    * finds a divergence later. Default: 5 seconds.
@@ -36,7 +39,7 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
    * the state before the crash. With `true`, it logs a warning and keeps the result, **although that may contradict
    * acknowledged commands**. Set it on all nodes, and only for one start.
    */
-  readonly acceptRecomputedState?: boolean
+  readonly acceptRecomputedState?: boolean | undefined
 }
 
 /** Says at which point a command returns. The fields of `Replicated` with these names describe each mode. */
@@ -53,12 +56,16 @@ export const machineOf = (options: MakeOptions<Definitions>) => {
   return { machine, supports: Math.max(machine.supports, options.supports ?? 0) }
 }
 
+/** Returns those of the options that belong to the node. */
+export const nodeOptionsOf = (options: MakeOptions<Definitions>) => Struct.pick(options, Struct.keys(nodeOptionNames))
+
 export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<Definitions>) {
+  checkOptionNames("Replicated.make", options, objectsOptionNames)
   const { digestMillis, leaderWaitMillis } = yield* timesOf(options)
   const { limits = {}, maxOpenCommands = 100_000 } = options
   const { machine, supports } = machineOf(options)
   const { agreement, checks, instances } = machine
-  const bare = yield* RaftNode.make({ ...options, machine, supports })
+  const bare = yield* RaftNode.make({ ...nodeOptionsOf(options), machine, supports })
   // After a `drop`, the next release may lack the object, and could not apply its old commands. So compact the log.
   machine.onDrop = () => bare.driver.hint({ _tag: "Compact" })
   const status = Effect.map(bare.status, (known) =>
@@ -69,7 +76,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
   yield* declare(node, agreement, leaderWaitMillis)
   yield* checks.run(node, digestMillis)
   const context = yield* Effect.context<never>()
-  const { maxCommandBytes, maxSessionResults } = { ...defaultLimits, ...limits }
+  const { maxCommandBytes, maxSessionResults } = withDefaults(defaultLimits, limits)
   const senderOf = (propose: RaftNode.RaftNode["propose"], maxOpenEntries = maxSessionResults) => {
     const senderOptions = { propose, leaderWaitMillis, maxCommandBytes, maxOpenEntries, maxOpenCommands }
     return new CommandSender(node, machine, senderOptions, context)

@@ -7,6 +7,7 @@
 import type * as Duration from "effect/Duration"
 import * as Result from "effect/Result"
 import type { ArrivedChunk, IndexRange, Install, PersistWork, Restored, SnapshotMeta } from "../core/Types.ts"
+import { type Optional, withDefaults } from "../core/knownOptions.ts"
 import { chunkTooLarge, workRefusal } from "./logExtent.ts"
 import type { FailureReason } from "./FailureReason.ts"
 import { type Command, encodeChunk, encodeWork, type CommandResult } from "./sqliteCommands.ts"
@@ -21,7 +22,7 @@ export interface SqliteLogOptions {
   /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
   readonly path: string
   /** Maximum sizes of an entry and of a snapshot chunk. Default: 16 MiB each. */
-  readonly limits?: Partial<LogStorage.StorageLimits>
+  readonly limits?: Optional<LogStorage.StorageLimits> | undefined
   /**
    * How long `layer` waits for the last writes at the end of its scope. If it is too short, the file may still be
    * locked afterwards. If it is too long, a hung disk delays shutdown. Default: 10 seconds.
@@ -41,10 +42,8 @@ export const closeMillisOf = ({ closeTimeout = "10 seconds", path }: SqliteLogOp
   }
 }
 
-const limitsOf = (options: SqliteLogOptions): LogStorage.StorageLimits => ({
-  ...LogStorage.defaultStorageLimits,
-  ...options.limits
-})
+const limitsOf = (options: SqliteLogOptions): LogStorage.StorageLimits =>
+  withDefaults(LogStorage.defaultStorageLimits, options.limits)
 
 /** Opens or creates a log on this thread. Throws `LogStorageError`. Cost: reads and verifies the whole log. */
 export const openInline = (options: SqliteLogOptions, ports: FilePorts = nodePorts): LogStorage.LogStorage => {

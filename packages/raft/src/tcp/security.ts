@@ -24,12 +24,12 @@ export interface Certificates {
   /** Certificates of the authorities that have signed those of the other nodes. */
   readonly authority: string
   /** Name in the certificates of the other nodes. By default, the host in the address of each. */
-  readonly serverName?: string
+  readonly serverName?: string | undefined
   /**
    * Whether nodes that connect need a certificate, too (mutual TLS). Default true. Without it, connections are
    * encrypted but anyone can connect.
    */
-  readonly mutual?: boolean
+  readonly mutual?: boolean | undefined
 }
 
 /** What proves that a process is a node of the cluster. */

@@ -109,8 +109,8 @@ const byKey = ({ handle, key }: StoredMap): Order => ({
 
 const readOwnIndex =
   (index: DMap.MapIndex<unknown, Part, unknown>): Order["read"] =>
-  (bounds, position) =>
-    Effect.map(index.page({ ...bounds, ...position, ...anyOrder, limit: pageRows }), ({ entries, next }) => ({
+  (bounds, { cursor, reverse }) =>
+    Effect.map(index.page({ ...bounds, ...anyOrder, cursor, reverse, limit: pageRows }), ({ entries, next }) => ({
       found: entries.map(([key, value]) => ({ key, value: Result.succeed(value) })),
       next
     }))
@@ -124,8 +124,8 @@ const readStoredIndex = (
   { handle }: StoredMap,
   { fields, key, keyShape, name, page }: InspectMaps.Index
 ): Order["read"] =>
-  Effect.fnUntraced(function* (bounds, position) {
-    const { entries, next } = yield* page({ ...bounds, ...position, ...anyOrder, limit: pageRows })
+  Effect.fnUntraced(function* (bounds, { cursor, reverse }) {
+    const { entries, next } = yield* page({ ...bounds, ...anyOrder, cursor, reverse, limit: pageRows })
     const hasChanged = entries.some(({ mayBeStale }) => mayBeStale)
     const read = entries.map(({ entryKey, indexKey }) => {
       // The cast is safe, because this key was decoded by the map's own key Schema.

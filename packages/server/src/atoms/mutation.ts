@@ -12,6 +12,7 @@ import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
+import { checkOptions } from "@weft/domain/internal/client"
 import { copyOf } from "../client/calls/copyOf.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { CallOptions } from "../collections/serverFunction.ts"
@@ -59,8 +60,10 @@ export interface MutationOptions<P> {
 export const mutationAtom = <P, A, E>(
   view: View,
   call: (payload: P, options: CallOptions) => Effect.Effect<A, E, Remote>,
-  { idempotencyKey: keyOf, optimistic }: MutationOptions<P> = {}
+  options: MutationOptions<P> = {}
 ) => {
+  checkOptions("A mutation", options, { optimistic: true, idempotencyKey: true })
+  const { idempotencyKey: keyOf, optimistic } = options
   const send = (called: ReturnType<typeof call>, payload: P, key: string | undefined, client: Client) => {
     const { context, counts, live, pending } = client
     // After a double click, two calls have one idempotency key. Only one takes effect, so only one shows its updates.

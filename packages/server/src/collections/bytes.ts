@@ -1,8 +1,10 @@
 /**
  * Byte arrays (`DBytes`) over RPC: the table of operations that a server runs, and the client's handle that calls them.
  */
+import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DBytes } from "@weft/domain/DBytes"
+import { requireKnownOptions } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -26,7 +28,8 @@ type BytesTable = ReturnType<typeof bytesTable>
 const bytesHandle = ({ listen, name, send }: Stub<BytesTable>): DBytes<Remote> => ({
   name,
   size: send("size", {}),
-  read: (part = {}) => send("read", part),
+  read: (part = {}) =>
+    Effect.andThen(requireKnownOptions("`read`", part, { from: true, until: true }), send("read", part)),
   write: (offset, bytes) => send("write", { offset, bytes }),
   append: (bytes) => send("append", { bytes }),
   resize: (size) => send("resize", { size }),

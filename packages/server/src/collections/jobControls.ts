@@ -5,7 +5,14 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DJobs, JobGroup, Limits } from "@weft/domain/DJobs"
-import { Controls, inMillis, JobSchemas, type QueueControls } from "@weft/domain/internal/client"
+import {
+  Controls,
+  inMillis,
+  JobSchemas,
+  limitOptionNames,
+  type QueueControls,
+  requireKnownOptions
+} from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { type Stub, rpc } from "./Kind.ts"
 
@@ -30,7 +37,7 @@ export const controlsTable = (h: QueueControls<any> & Pick<DJobs<unknown, unknow
       "write",
       { ...target, maxActive: maybe(Schema.Number), rateLimit: maybe(SentRate) },
       Schema.Void,
-      (p) => of(p).setLimits(p)
+      (p) => of(p).setLimits({ maxActive: p.maxActive, rateLimit: p.rateLimit })
     ),
     controls: rpc("read", target, Controls, (p) => of(p).controls),
     groupCounts: rpc("read", { group: Schema.String }, JobSchemas.GroupCounts, (p) => h.group(p.group).counts)
@@ -44,10 +51,15 @@ const controlsOf = (send: Send, group: string | undefined): QueueControls<Remote
   resume: send("resume", { group }),
   hold: (duration) =>
     Effect.flatMap(inMillis("The duration of a hold", duration), (millis) => send("hold", { group, millis })),
-  setLimits: ({ maxActive, rateLimit }) =>
-    rateLimit
-      ? Effect.flatMap(sentRate(rateLimit), (rateLimit) => send("setLimits", { group, maxActive, rateLimit }))
-      : send("setLimits", { group, maxActive, rateLimit }),
+  setLimits: (limits) => {
+    const { maxActive, rateLimit } = limits
+    return Effect.andThen(
+      requireKnownOptions("`setLimits`", limits, limitOptionNames),
+      rateLimit
+        ? Effect.flatMap(sentRate(rateLimit), (rateLimit) => send("setLimits", { group, maxActive, rateLimit }))
+        : send("setLimits", { group, maxActive, rateLimit })
+    )
+  },
   controls: send("controls", { group })
 })
 

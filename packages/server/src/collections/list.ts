@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DList } from "@weft/domain/DList"
+import { requireKnownOptions } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -54,7 +55,8 @@ const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>, { known }: Kn
     removeValue: (value) => send("removeValue", { value }),
     removeFirst: remove(0),
     removeLast: remove(-1),
-    values: (slice = {}) => send("values", slice),
+    values: (slice = {}) =>
+      Effect.andThen(requireKnownOptions("`values`", slice, { from: true, until: true }), send("values", slice)),
     size,
     isEmpty: Effect.map(size, (count) => count === 0),
     clear: send("clear", {}),

@@ -25,7 +25,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { acknowledgeCall, Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
-import { withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
+import { requireKnownOptions, withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
@@ -118,6 +118,23 @@ const untilDone = <A>(
     return done.value
   })
 
+/** The reads that list items. */
+const listsOf = <A>(
+  send: Stub<QueueTable<A>>["send"]
+): Pick<DPriorityQueue<A, Remote>, "values" | "delayed" | "deadLetters"> => ({
+  values: (page) =>
+    Effect.andThen(requireKnownOptions("`values`", page, { limit: true }), send("values", { limit: page?.limit })),
+  delayed: (page) =>
+    Effect.andThen(requireKnownOptions("`delayed`", page, { limit: true }), send("delayed", { limit: page?.limit })),
+  deadLetters: (page = {}) => {
+    const { after, limit } = page
+    return Effect.andThen(
+      requireKnownOptions("`deadLetters`", page, { after: true, limit: true }),
+      send("deadLetters", { after, limit })
+    )
+  }
+})
+
 const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTable<A>>): DPriorityQueue<A, Remote> => {
   const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
     {
@@ -174,7 +191,7 @@ const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTab
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
     pollUpTo: (max) => orFewer(0, max, (max) => send("pollUpTo", { max })),
     peek: send("peek", {}),
-    values: (page) => send("values", { limit: page?.limit }),
+    ...listsOf<A>(send),
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
@@ -185,8 +202,6 @@ const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTab
         handle(({ item }) => withoutPromise("handler", handler(item.value, item)), { graceMillis })
       ),
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
-    delayed: (page) => send("delayed", { limit: page?.limit }),
-    deadLetters: ({ after, limit } = {}) => send("deadLetters", { after, limit }),
     retryDeadLetters: withOptionalSelection("retryDeadLetters", (which) => send("retryDeadLetters", { which })),
     removeDeadLetters: withOptionalSelection("removeDeadLetters", (which) => send("removeDeadLetters", { which })),
     changes: (options = {}) => withoutStart(listen("changes", options))

@@ -10,7 +10,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import type { PartitionKey, Partitions } from "@weft/domain/Partitions"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { contentText, type SchemaHint } from "@weft/domain/internal/client"
+import { contentText, requireKnownOptions, type SchemaHint } from "@weft/domain/internal/client"
 import type * as Tx from "@weft/domain/Tx"
 import { patiently } from "../client/patiently.ts"
 import type { Remote } from "../client/Remote.ts"
@@ -141,11 +141,15 @@ type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Eff
 /** Makes the client's handle. `hasLease`: the payload has a `JobLease`, so the caller is the handler of a job. */
 const functionHandle =
   <A, E>({ connection, send }: Stub<FunctionTable<unknown, A, E>>, hasLease: boolean): RemoteFunction<unknown, A, E> =>
-  (args = {}, { idempotencyKey } = {}) => {
+  (args = {}, options) => {
+    const idempotencyKey = options?.idempotencyKey
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
     // The call is retried under overload. Otherwise the handler of the job would fail, and its work would be done
     // again. The retries can't go on for ever, because the handler ends with its lease.
-    return hasLease ? patiently(connection, call) : call
+    const sent = hasLease ? patiently(connection, call) : call
+    return options === undefined
+      ? sent
+      : Effect.andThen(requireKnownOptions("A call", options, { idempotencyKey: true }), sent)
   }
 
 export interface FunctionKind extends KindTypes {

@@ -9,7 +9,7 @@ import { over } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { withoutPromise } from "@weft/domain/internal/client"
+import { requireKnownOptions, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait } from "../client/patiently.ts"
 import { isOutage } from "@weft/domain/internal/errors"
 
@@ -52,7 +52,9 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
         ),
       { resume: (_, last) => ({ from: last._tag === "Start" ? last.start : last.message.position }) }
     ),
-    subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
+    subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) =>
+      Effect.asVoid(h.subscribe(p.name, { from: p.from }))
+    ),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
     // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
     // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
@@ -118,11 +120,14 @@ const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>)
         ({ message }) => message
       ),
     subscribe: (name, options) =>
-      Effect.map(Effect.andThen(send("subscribe", { name, ...options }), connection), (remote) =>
-        subscription(remote, name)
+      Effect.andThen(
+        requireKnownOptions("`subscribe`", options, { from: true }),
+        Effect.map(Effect.andThen(send("subscribe", { name, ...options }), connection), (remote) =>
+          subscription(remote, name)
+        )
       ),
     subscriptions: send("subscriptions", {}),
-    values: (page) => send("values", page),
+    values: (page) => Effect.andThen(requireKnownOptions("`values`", page, { limit: true }), send("values", page)),
     trim: (to) => send("trim", { to })
   }
 }

@@ -72,7 +72,7 @@ it("each option adds its error to the type", () => {
   expectTypeOf<ErrorOf<typeof remote.sell>>().toEqualTypeOf<DMap.KeyNotFound | Tx.RetriesExhausted>()
   expectTypeOf<ErrorOf<typeof remote.awaitPrice>>().toEqualTypeOf<Tx.TransactionTimeout>()
   // @ts-expect-error A misspelt option does not compile, also beside a valid one.
-  void Tx.transactWith(Effect.void, { label: "typo", retries: retry })
+  expect(() => Tx.transactWith(Effect.void, { label: "typo", retries: retry })).toThrow("no option `retries`")
 })
 
 describe.each(["weft", "ws"])("over %s", (scheme) => {

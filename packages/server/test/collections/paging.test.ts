@@ -79,7 +79,7 @@ it.live("five live pages over RPC equal the store after 1,000 random changes", (
       })
       /** Waits until the list has the entries of the store up to its last page, and that page is complete. */
       const agrees = Effect.gen(function* () {
-        const all = yield* sources[order.source].entries(order)
+        const all = yield* sources[order.source].entries({ reverse: order.reverse })
         const isRight = () =>
           String(list.entries) === String(all.slice(0, list.hasMore ? list.entries.length : undefined))
         while (list.isLoading || list.spans.some(({ untilCursor }) => !untilCursor) || !isRight()) {
@@ -92,7 +92,7 @@ it.live("five live pages over RPC equal the store after 1,000 random changes", (
       for (let pages = 1; pages < 5; pages++) yield* update(Paging.loadMore(yield* agrees))
       assert.deepInclude(yield* agrees, {
         hasMore: true,
-        entries: yield* sources[order.source].entries({ ...order, limit: 15 })
+        entries: yield* sources[order.source].entries({ reverse: order.reverse, limit: 15 })
       })
       assert.strictEqual(list.spans.length, 5)
       return agrees
@@ -144,7 +144,7 @@ for (const order of orders) {
         const earlier = client.list.entries
         const { entries, hasMore, isLoading, spans } = yield* client.step(() => random.chance(0.7))
         if (isLoading && entries === earlier) continue
-        const all = yield* sources[order.source].entries(order)
+        const all = yield* sources[order.source].entries({ reverse: order.reverse })
         const expected = hasMore || isLoading ? all.slice(0, entries.length) : all
         assert.deepStrictEqual(entries, expected, `Replay: WEFT_SEED=${random.seed}`)
         counts.add(spans.length)
@@ -173,7 +173,7 @@ it.effect("an entry stays in a list, as the same object, until it changes; a com
           ? client.step(() => random.chance(0.7))
           : client.settle()
         if (step > 0 && isLoading && entries === earlier.entries) continue
-        const all = yield* sources[order.source].entries(order)
+        const all = yield* sources[order.source].entries({ reverse: order.reverse })
         const stored = new Map(all)
         const lost = earlier.entries.filter((entry) => stored.get(entry[0]) === entry[1] && !entries.includes(entry))
         assert.deepStrictEqual(lost, [], replay)

@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
 import { DCounter, DJobs, DList, DMap, DQueue, DSet, DTopic, Migrations, Store, type StoreError } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -25,6 +26,8 @@ const local = {
 /** What a failed lookup gives. */
 const missing = undefined as never
 
+const misspelt: {} = { tll: 1 }
+
 type Calls = ReadonlyArray<Effect.Effect<unknown, StoreError, Remote | Store>>
 
 const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Client<typeof local>): Calls => [
@@ -43,6 +46,24 @@ const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Cl
   queue.removeDeadLetters(missing),
   queue.retryDeadLetters(missing),
   queue.offer("b", { priority: 1 } as {}),
+  map.set("b", "b", misspelt),
+  map.set("b", "b", { delay: 1 } as {}),
+  map.modify("a", () => "b", misspelt),
+  map.takeFirst(misspelt),
+  map.entries(misspelt),
+  map.by.text.page({ ...misspelt, limit: 1 }),
+  Stream.runDrain<unknown, StoreError, any>(map.stream(misspelt)),
+  Stream.runDrain<unknown, StoreError, any>(map.changes(misspelt)),
+  set.add("b", misspelt),
+  queue.offer("b", misspelt),
+  queue.values(misspelt),
+  queue.deadLetters(misspelt),
+  (queue as typeof local.queue).process(() => Effect.void, misspelt),
+  topic.subscribe("other", misspelt),
+  jobs.setLimits(misspelt),
+  jobs.removeAll("waiting", misspelt),
+  (jobs as typeof local.jobs).worker(() => Effect.void, misspelt),
+  (jobs as typeof local.jobs).batchWorker(() => Effect.never, { ...misspelt, size: 1 }),
   topic.trim(missing),
   Effect.gen(function* () {
     yield* (yield* topic.subscribe("reader")).seek(missing)
@@ -82,8 +103,8 @@ it.each<[string, Calls]>([
 })
 
 it("a kind refuses a shared option that it does not have", () => {
-  const shared = { key: value, value, store: Store, timeToLive: "1 hour" } as const
-  const indexed = { ...shared, indexes }
+  const shared = { store: Store, timeToLive: "1 hour", value } as const
+  const indexed = { ...shared, key: value, indexes }
   const timed = { payload: {}, success: Schema.Void, run: () => Effect.void, timeout: 5 }
   expect(() => DMap.make("map", indexed)).toThrow("Use DMap.indexed")
   expect(() => DList.make("list", shared)).toThrow("no option `timeToLive`")

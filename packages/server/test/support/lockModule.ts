@@ -62,6 +62,7 @@ export const clientOf = (
   {
     api = locks,
     traffic = new Traffic(),
+    token,
     ...options
   }: Pick<RemoteStore.Options, "token"> &
     Collections.RemoteOptions & { readonly api?: {}; readonly traffic?: Traffic } = {}
@@ -73,5 +74,5 @@ export const clientOf = (
         Effect.map(RpcClient.Protocol, (protocol) => traffic.record(protocol))
       )
     ),
-    Layer.provide(RemoteStore.layerConnection({ ...options, url: ports.map((port) => `weft://127.0.0.1:${port}`) }))
+    Layer.provide(RemoteStore.layerConnection({ token, url: ports.map((port) => `weft://127.0.0.1:${port}`) }))
   )

@@ -33,7 +33,7 @@ export const openPage = Effect.fnUntraced(function* (
   user: string,
   options: PageOptions
 ) {
-  const { address = "", isService = false, roundTripMillis = 0, servers = ["one"] } = options
+  const { address = "", isService = false, roundTripMillis = 0, servers = ["one"], ...ofRemote } = options
   const host = world.addHost(user)
   network.latencies.set(user, roundTripMillis / 2)
   const sockets: Array<ReturnType<Network["connect"]>> = []
@@ -58,7 +58,7 @@ export const openPage = Effect.fnUntraced(function* (
   })
   const addresses = servers.map((name) => ({ host: name, port: 80 }))
   const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
-  const remote = Collections.layerRemote(api, options)
+  const remote = Collections.layerRemote(api, ofRemote)
   const use = Effect.provideContext(yield* Layer.build(Layer.provide(remote, protocol)))
   const live = yield* use(Live.client)
   const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {

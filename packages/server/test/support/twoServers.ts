@@ -26,13 +26,15 @@ export const twoServers = Effect.fnUntraced(function* (
     return "port" in address ? address.port : 0
   })
   const ports = [yield* start, yield* start]
-  const client = Effect.fnUntraced(function* (
-    given: Client.Options & { readonly leaseMillis?: number; readonly collections?: object } = {}
-  ) {
+  const client = Effect.fnUntraced(function* ({
+    collections: own = collections,
+    leaseMillis,
+    ...given
+  }: Client.Options & { readonly leaseMillis?: number; readonly collections?: object } = {}) {
     let target = ports[0]!
     const link = yield* proxy(() => target)
-    const layer = Client.layer((given.collections ?? collections) as {}, `weft://127.0.0.1:${link.port}`, given)
-    const context = yield* Layer.build(Layer.provide(layer, Layer.succeed(Sessions.Lease, given.leaseMillis)))
+    const layer = Client.layer(own as {}, `weft://127.0.0.1:${link.port}`, given)
+    const context = yield* Layer.build(Layer.provide(layer, Layer.succeed(Sessions.Lease, leaseMillis)))
     const cutAndGoTo = (port: number) =>
       Effect.sync(() => {
         target = port

@@ -16,3 +16,8 @@ export const limitsOf = (definition: { readonly [L in keyof SpaceLimits]?: numbe
     listenerBuffer: limitOf("listenerBuffer")
   }
 }
+
+/** The names of the options of every space. */
+export const spaceOptionNames = { ...defaults, tuple: true, predicates: true }
+
+export const storedSpaceOptionNames = { ...spaceOptionNames, store: true, migrations: true }

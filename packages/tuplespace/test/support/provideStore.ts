@@ -33,7 +33,7 @@ export const provideStore = <T extends ReadonlyArray<unknown>, Ps, S = Store>(
   const unwrap = (into: TupleSpace<T, any, any>): TupleSpace<T, any, any> => originals.get(into) ?? into
   const provided: TupleSpace<T, Ps> = {
     name: space.name,
-    out: (tuple, options?: { readonly timeToLive?: Duration.Input }) => provide(space.out(tuple, options)),
+    out: (tuple, options?: { readonly timeToLive?: Duration.Input | undefined }) => provide(space.out(tuple, options)),
     take: (template) => provide(space.take(template)),
     read: (template) => provide(space.read(template)),
     takeIfPresent: (template) => provide(space.takeIfPresent(template)),

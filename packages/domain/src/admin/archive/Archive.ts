@@ -19,6 +19,7 @@
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { checkOptions } from "../../backend/input/knownOptions.ts"
 import type { ServicesOf } from "../../data/collections/base/Description.ts"
 import { catchUpOf } from "../../work/jobs/inbox/handles.ts"
 import { storeIn } from "../../stm/engine/StoreKey.ts"
@@ -78,8 +79,9 @@ const importLines = <const C extends Collections, E, R>(
   collections: C,
   text: Stream.Stream<string, E, R>,
   options: ImportOptions = {}
-): Stream.Stream<Progress, E | ImportError | StoreError, R | ServicesOf<C[number]>> =>
-  Stream.suspend(() => {
+): Stream.Stream<Progress, E | ImportError | StoreError, R | ServicesOf<C[number]>> => {
+  checkOptions("Archive.import", options, { replace: true, dryRun: true })
+  return Stream.suspend(() => {
     const prepared = prepareCollections(collections)
     const importer = new Importer(prepared, options)
     const replacedIn = options.replace === true ? prepared[0]?.base.store : undefined
@@ -93,5 +95,6 @@ const importLines = <const C extends Collections, E, R>(
       Stream.onStart(onlyOutside("Archive.import"))
     )
   })
+}
 
 export { exportLines as export, importLines as import }

@@ -16,6 +16,7 @@ import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { checkOptions, requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
@@ -67,13 +68,15 @@ const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => sto
  * - Conflicts: none.
  * - Cost: reads each cell once, and each commit until the end. Keeps at most 16 MiB of changes in memory.
  */
-export const stream = <Id = Store>(options: BackupOptions<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
-  Stream.unwrap(
+export const stream = <Id = Store>(options: BackupOptions<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> => {
+  checkOptions("A backup", options, { store: true, force: true, onProgress: true })
+  return Stream.unwrap(
     Effect.map(Effect.andThen(onlyOutside("A backup"), storeIn(storeOf(options))), ({ engine }) => {
       const frames = options.force === true ? copyFirstLocation(engine.backend) : copyStore(engine.backend)
       return encodeFrames(frames, options.onProgress)
     })
   )
+}
 
 /**
  * Writes a backup to a new file that only its owner can read, and verifies it. The file gets its name only when it is
@@ -91,7 +94,7 @@ export const toFile = <Id = Store>(
   Effect.retry(
     Effect.andThen(
       onlyOutside("A backup"),
-      writeAtomically(path, stream(options), (written) => verify(fromFile(written), options))
+      writeAtomically(path, stream(options), (written) => verify(fromFile(written), { onProgress: options.onProgress }))
     ),
     // The backup could not keep up with the writers. That may have been a burst, which is over by now.
     { while: (error) => error === fellBehind, times: 2 }
@@ -117,9 +120,12 @@ export const fromFile = (path: string): Stream.Stream<Uint8Array, PlatformError,
  */
 export const verify = <E, R>(
   backup: Stream.Stream<Uint8Array, E, R>,
-  { onProgress }: Pick<Options<never>, "onProgress"> = {}
-): Effect.Effect<Summary, E | StoreError, R> =>
-  readFrames(backup, ({ endBytes }) => onProgress?.({ phase: "verify", bytes: endBytes }) ?? Effect.void)
+  options: Pick<Options<never>, "onProgress"> = {}
+): Effect.Effect<Summary, E | StoreError, R> => {
+  checkOptions("Backup.verify", options, { onProgress: true })
+  const { onProgress } = options
+  return readFrames(backup, ({ endBytes }) => onProgress?.({ phase: "verify", bytes: endBytes }) ?? Effect.void)
+}
 
 /**
  * Restores a store from a backup. It reads `backup` twice, so the stream must give the same bytes each time.
@@ -144,6 +150,12 @@ export const restore = <E, R, Id = Store>(
   options: RestoreOptions<Id> = {}
 ): Effect.Effect<Summary, E | StoreError, R | Id> =>
   Effect.gen(function* () {
+    yield* requireKnownOptions("Backup.restore", options, {
+      store: true,
+      replace: true,
+      partition: true,
+      onProgress: true
+    })
     const { onProgress, replace = false } = options
     const { close, fill, open, summary } = yield* prepareRestore(backup, storeOf(options), replace, onProgress)
     if (summary.partition?.index !== options.partition) return yield* otherPartition(summary)
@@ -172,6 +184,7 @@ const otherPartition = ({ partition }: Summary): StoreError =>
  */
 export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {}): Effect.Effect<void, StoreError, Id> =>
   Effect.gen(function* () {
+    yield* requireKnownOptions("Backup.raiseEpoch", options, { store: true })
     yield* onlyOutside("Backup.raiseEpoch")
     const { backend } = (yield* storeIn(storeOf(options))).engine
     const { version } = yield* backend.read({ keys: [], ranges: [] })

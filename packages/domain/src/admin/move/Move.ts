@@ -15,6 +15,7 @@ import { Backend } from "../../backend/Backend.ts"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
 import { ReadCacheBytes } from "../../backend/ReadCache.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { DirectWriter, withRetries } from "../../backend/DirectWriter.ts"
 import { howToOpen } from "../../stm/store/moves/Whereabouts.ts"
@@ -124,6 +125,7 @@ interface Mover {
  */
 export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreError | E, R> =>
   Effect.gen(function* () {
+    yield* requireKnownOptions("Move.run", options, { from: true, to: true, name: true, force: true, onProgress: true })
     yield* onlyOutside("Move.run")
     const { force = false, name, onProgress = () => Effect.void } = options
     const source = new Source(...(yield* open(options.from)))
@@ -277,6 +279,7 @@ export const cancel = <E, R>(options: {
   readonly name?: string | undefined
 }): Effect.Effect<boolean, StoreError | E, R> =>
   Effect.gen(function* () {
+    yield* requireKnownOptions("Move.cancel", options, { from: true, to: true, name: true })
     yield* onlyOutside("Move.cancel")
     const source = new Source(...(yield* open(options.from)))
     const fence = yield* source.refresh

@@ -1,8 +1,89 @@
-/** Lets the compiler refuse an unknown option in words. Effect's `NoExcessProperties` only says that it is not `never`. */
+/**
+ * Refuses unknown options. The compiler misses them in an object that is spread or shared, and Node runs TypeScript
+ * without the compiler. An ignored `uniqe: true` would store duplicates.
+ *
+ * Each check takes the valid names as the keys of an object, such as `{ concurrency: true, rateLimit: { max: true } }`.
+ * An inner object has the names of nested options. Other values don't matter, so an object of defaults works, too. The
+ * call compiles only if these are exactly the names in the type of the options.
+ */
+import * as Effect from "effect/Effect"
+import { invalidInput } from "../errors.ts"
+import type { StoreError } from "../StoreError.ts"
 
-/** The options `T`, for a function that infers the type `O` of what it is given. */
+/**
+ * The options `T`, for a function that infers the type `O` of what it is given. The compiler then refuses an unknown option
+ * in words, where Effect's `NoExcessProperties` only says that it is not `never`.
+ */
 export type KnownOptions<T, O> = T & {
   readonly [N in Exclude<keyof O, keyof T>]: N extends "schedule" | "retries" | "times"
     ? `There is no option ${N}. Pass a Schedule as retry`
     : `There is no option ${N & string}`
+}
+
+/** Accepts the names `N` if none of `T` is missing, and there is no other. */
+type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
+  readonly [K in keyof N]: K extends keyof T
+    ? N[K] extends object
+      ? NamesOf<Extract<T[K], object>, N[K]>
+      : unknown
+    : never
+}
+
+/** `subject` begins the message, such as "DMap.make". `advice` has a sentence for some of the unknown names. */
+export type OptionCheck<Result> = <T extends object, N extends object>(
+  subject: string,
+  options: T | undefined,
+  names: N & NoInfer<NamesOf<T, N>>,
+  advice?: Advice
+) => Result
+
+type Advice = Readonly<Record<string, string>>
+
+const listed = (names: object): string => `Valid options: ${Object.keys(names).toSorted().join(", ")}`
+
+/** Describes the first unknown option. One that is `undefined` counts as left out. */
+const refusalOf = (
+  subject: string,
+  options: unknown,
+  names: object,
+  advice?: Advice,
+  path = ""
+): string | undefined => {
+  // `Effect.forEach(values, set.add)` passes an index in the place of the options.
+  if (typeof options !== "object") return undefined
+  for (const name in options) {
+    const value: unknown = options[name as never]
+    if (value === undefined) continue
+    if (!Object.hasOwn(names, name))
+      return `${subject} has no option \`${path}${name}\`. ${advice?.[name] ?? listed(names)}`
+    const inner: unknown = names[name as never]
+    if (typeof inner !== "object") continue
+    const refusal = refusalOf(subject, value, inner!, undefined, `${path}${name}.`)
+    if (refusal !== undefined) return refusal
+  }
+  return undefined
+}
+
+/** Throws `RangeError` for an unknown option of a constructor or a layer. */
+export const checkOptions: OptionCheck<void> = (subject, options, names, advice) => {
+  const refusal = refusalOf(subject, options, names, advice)
+  if (refusal !== undefined) throw new RangeError(refusal)
+}
+
+/** As `checkOptions`, for what an API can declare. The `options` of such a declaration may also have `storeName`. */
+export const checkDeclaration: OptionCheck<void> = (subject, options, names, advice) =>
+  checkOptions<object, {}>(subject, options && { ...options, storeName: undefined }, names, advice)
+
+const refusedCall = (refusal: string): StoreError => invalidInput(`${refusal}. Nothing was done`)
+
+/** Throws `StoreError` (`InvalidInput`) for an unknown option, inside an operation. */
+export const checkCallOptions: OptionCheck<void> = (subject, options, names, advice) => {
+  const refusal = refusalOf(subject, options, names, advice)
+  if (refusal !== undefined) throw refusedCall(refusal)
+}
+
+/** Fails with `StoreError` (`InvalidInput`) for an unknown option. */
+export const requireKnownOptions: OptionCheck<Effect.Effect<void, StoreError>> = (subject, options, names, advice) => {
+  const refusal = refusalOf(subject, options, names, advice)
+  return refusal === undefined ? Effect.void : Effect.fail(refusedCall(refusal))
 }

@@ -24,13 +24,14 @@ import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { assumeNew } from "../../stm/reads/assumeNew.ts"
 import type * as Changes from "./base/Changes.ts"
-import { Collection, type Hooks, presenceMarker, type SetOptions } from "./base/Collection.ts"
+import { Collection, type Hooks, presenceMarker, type SetOptions, timeToLiveOf } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
 import { forPages, type RangePage, rangeOperation } from "./base/inPages.ts"
 import * as Items from "./base/Items.ts"
 import { KeyedCollection } from "./base/KeyedCollection.ts"
 import { type PartitionBy, Placement } from "./base/Placement.ts"
+import { setOptionNames } from "./base/optionNames.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
 export type { Range } from "../schema/KeyRange.ts"
@@ -207,7 +208,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For a key, use DMap.make. For indexes or totals, use DMap.indexed"> & MakeOptions<S, Id>
 ): DSet<S["Type"], Id> => {
-  checkFeatures("DSet.make", options, ["partitionBy", "timeToLive"])
+  checkFeatures("DSet.make", options, setOptionNames)
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const placement = new Placement(key, options.partitionBy)
   const { store, timeToLive } = options
@@ -244,7 +245,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
       const cellKey = this.cellKey(tx, value)
       // Guess that the element is new, which saves a round trip. The commit checks the guess.
       assumeNew(tx, this.base.items, [cellKey])
-      return this.#add(tx, cellKey, options?.timeToLive)
+      return this.#add(tx, cellKey, timeToLiveOf(options))
     })
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
@@ -252,7 +253,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
       const list = given.map((value) => this.cellKey(tx, value))
       assumeNew(tx, this.base.items, list)
       tx.prefetch(list, [])
-      return list.filter((cellKey) => this.#add(tx, cellKey, options?.timeToLive))
+      return list.filter((cellKey) => this.#add(tx, cellKey, timeToLiveOf(options)))
     }
     return Effect.map(
       forPages(this.base, "addMany", Array.from(values), add, "checkedOperation"),

@@ -18,6 +18,7 @@ import { untraced } from "../../backend/untraced.ts"
 import { invalidInput, isStoreFailure } from "../../backend/errors.ts"
 import { millisOption } from "../../backend/input/durations.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { checkOptions } from "../../backend/input/knownOptions.ts"
 import type { Cell } from "../../core/commits/Commit.ts"
 import type { RangeRead } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -115,6 +116,7 @@ export const make = <A, R, Id = Store>(
     readonly maxAge?: Duration.Input | undefined
   }
 ): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> => {
+  checkOptions("View.make", options, { store: true, maxAge: true })
   const maxAgeMillis = millisOption("maxAge of a view", options?.maxAge ?? defaultMaxAgeMillis)
   return Effect.gen(function* () {
     const store = (options?.store ?? Store) as StoreKey<any>

@@ -8,6 +8,7 @@
  */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { checkDeclaration } from "../../backend/input/knownOptions.ts"
 import { electionTree, mutexTree } from "../../core/locks/CoordinationCells.ts"
 import { type Tool, withLockDescription } from "../locks/internal/LockDescription.ts"
 import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
@@ -69,6 +70,7 @@ export interface Options<Id = Store> {
  * ```
  */
 export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> => {
+  checkDeclaration("Coordination.make", options, { store: true, maxWaiters: true })
   // Without a store among the options, Id is Store.
   const store = options.store ?? (Store as StoreKey<any>)
   const maxWaiters = options.maxWaiters ?? defaultMaxWaiters
@@ -83,17 +85,27 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
         { name, read: tree.request({ read: [[name]] }, request), write: tree.request({ write: [[name]] }, request) },
         { kind: "readWriteLock", name, request }
       ),
-    semaphore: (name, { permits }) =>
-      described(makeSemaphore(name, permits, { store, maxWaiters }), { kind: "semaphore", name, permits }),
+    semaphore: (name, given) => {
+      checkDeclaration("Coordination.semaphore", given, { permits: true })
+      const { permits } = given
+      return described(makeSemaphore(name, permits, { store, maxWaiters }), { kind: "semaphore", name, permits })
+    },
     modes: (name, modes) =>
       described(new StoreModeLock(name, "lock with modes", modes, { store, maxWaiters }), {
         kind: "modes",
         name,
         modes
       }),
-    latch: (name, { count }) => described(new StoreLatch(name, count, store), { kind: "latch", name, count }),
-    barrier: (name, { parties }) =>
-      described(new StoreBarrier(name, parties, store), { kind: "barrier", name, parties }),
+    latch: (name, given) => {
+      checkDeclaration("Coordination.latch", given, { count: true })
+      const { count } = given
+      return described(new StoreLatch(name, count, store), { kind: "latch", name, count })
+    },
+    barrier: (name, given) => {
+      checkDeclaration("Coordination.barrier", given, { parties: true })
+      const { parties } = given
+      return described(new StoreBarrier(name, parties, store), { kind: "barrier", name, parties })
+    },
     election: (name) => described(new StoreElection(name, elections, store), { kind: "election", name })
   })
 }

@@ -9,6 +9,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { invalidInput, limitExceeded } from "../../backend/errors.ts"
+import { checkOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { admit, type Maxima, none, type Use } from "../../core/locks/FenceRules.ts"
@@ -56,7 +57,9 @@ export interface Options {
 }
 
 /** Creates a verifier for any number of named resources. A check costs one map lookup. */
-export const make = ({ maxResources = 1_000_000, seen }: Options = {}): FenceVerifier => {
+export const make = (options: Options = {}): FenceVerifier => {
+  checkOptions("FenceVerifier.make", options, { seen: true, maxResources: true })
+  const { maxResources = 1_000_000, seen } = options
   wholeOption("maxResources", maxResources)
   const maxima = new Map<string, Maxima>(seen)
   return {

@@ -10,6 +10,7 @@ import * as Exit from "effect/Exit"
 import type * as Option from "effect/Option"
 import * as Semaphore from "effect/Semaphore"
 import { invalidInput } from "../../backend/errors.ts"
+import { checkDeclaration, checkOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import { withoutPromise } from "../../backend/input/promises.ts"
 import { StoreError } from "../../backend/StoreError.ts"
@@ -24,6 +25,7 @@ import * as lockErrors from "./internal/lockErrors.ts"
 import { Trampoline } from "./internal/Trampoline.ts"
 import * as Lock from "./LockTree.ts"
 import { synchronousEncoder } from "../schema/synchronous.ts"
+import { claimNames, requestOptionNames } from "./internal/optionNames.ts"
 
 /** Options of `LocalLock.make`. */
 export interface Options<P> {
@@ -39,8 +41,10 @@ export interface Options<P> {
 const maxCachedPaths = 4096
 
 /** Creates a tree of locks in this process. Each call creates a new tree, even with the same name. */
-export const make = <P = Lock.Path>(name: string, options: Options<P> = {}): Lock.Tree<P> =>
-  new LocalTree(name, options)
+export const make = <P = Lock.Path>(name: string, options: Options<P> = {}): Lock.Tree<P> => {
+  checkDeclaration("LocalLock.make", options, { path: true, maxWaiters: true })
+  return new LocalTree(name, options)
+}
 
 class LocalTree<P> implements Lock.Tree<P> {
   readonly name: string
@@ -68,8 +72,11 @@ class LocalTree<P> implements Lock.Tree<P> {
 
   readonly write = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P> => this.request({ write: paths })
 
-  readonly request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P> =>
-    new LocalLock(this, claims, options)
+  readonly request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P> => {
+    checkOptions("A request for paths", claims, claimNames)
+    checkDeclaration("A lock", options, requestOptionNames)
+    return new LocalLock(this, claims, options)
+  }
 
   get wakeUps(): number {
     return this.table.wakeUps

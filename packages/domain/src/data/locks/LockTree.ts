@@ -113,9 +113,9 @@ export interface Held<in P = Path, out R = never> extends Hold<R> {
 /** Paths to lock, shared (`read`) or exclusive (`write`). All are locked atomically. They may overlap. */
 export interface Claims<out P = Path> {
   /** Paths to lock in shared mode. */
-  readonly read?: ReadonlyArray<P>
+  readonly read?: ReadonlyArray<P> | undefined
   /** Paths to lock in exclusive mode. */
-  readonly write?: ReadonlyArray<P>
+  readonly write?: ReadonlyArray<P> | undefined
 }
 
 /** Options of a lock request. */

@@ -13,6 +13,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
+import { checkDeclaration, checkOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -44,6 +45,7 @@ import { withLockDescription } from "./internal/LockDescription.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as lockOps from "./internal/lockOps.ts"
 import { withDeadline } from "./internal/RequestDeadline.ts"
+import { claimNames, requestOptionNames, treeOptionNames } from "./internal/optionNames.ts"
 import {
   type Asking,
   enqueue,
@@ -89,8 +91,15 @@ export interface Options<P, Id = Store> {
  * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
  * ```
  */
-export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P, Id> = {}): Lock.Tree<P, Id> =>
-  withLockDescription(new StoreTree(name, options), { ...options, kind: "tree", name, store: options.store ?? Store })
+export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P, Id> = {}): Lock.Tree<P, Id> => {
+  checkDeclaration("Lock.make", options, treeOptionNames)
+  return withLockDescription(new StoreTree(name, options), {
+    ...options,
+    kind: "tree",
+    name,
+    store: options.store ?? Store
+  })
+}
 
 /**
  * Returns the names of all trees in which a caller holds or waits for a lock.
@@ -99,11 +108,13 @@ export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P
  * - Conflicts: none with the locks, which it only reads.
  * - Cost: 1 read per tree.
  */
-export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | undefined } = {}) =>
-  outsideLocks(
+export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | undefined } = {}) => {
+  checkOptions("Lock.names", options, { store: true })
+  return outsideLocks(
     // Without a store among the options, Id is Store.
     Operation.make(options.store ?? (Store as StoreKey<any>), "lock.names", (tx) => lockOps.names(tx))
   ) as Effect.Effect<ReadonlyArray<string>, StoreError.StoreError, Id>
+}
 
 type LockRequest = Asking & Pick<Lock.RequestOptions, "owner">
 
@@ -147,6 +158,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   readonly write = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P, Id> => this.request({ write: paths })
 
   readonly request = (claims: Lock.Claims<P>, options: Lock.RequestOptions = {}): Lock.Lock<P, Id> => {
+    checkOptions("A request for paths", claims, claimNames)
+    checkDeclaration("A lock", options, requestOptionNames)
     // Computed once, since a lock may be used many times.
     let known: ReadonlyArray<NodeMode> | StoreError.StoreError | undefined
     const wanted = () => (known ??= this.nodesOf(claims))

@@ -1,5 +1,6 @@
 /** Selects ranges of keys in maps and sets, and converts them to ranges of stored keys. */
 import { invalidInput } from "../../backend/errors.ts"
+import { checkCallOptions } from "../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import type * as Commit from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -71,6 +72,21 @@ export interface Range<K> extends Bounds<K> {
   readonly reverse?: boolean | undefined
 }
 
+/** The names in a range. A page passes its cursors along with them. */
+export const rangeOptionNames = {
+  equals: true,
+  from: true,
+  after: true,
+  until: true,
+  through: true,
+  prefix: true,
+  limit: true,
+  offset: true,
+  reverse: true,
+  cursor: true,
+  untilCursor: true
+}
+
 /** A range of stored keys. Its reader must drop the first `offset` rows, which `limit` includes. */
 export interface SelectedRange extends Commit.Range {
   readonly offset?: number
@@ -98,6 +114,7 @@ export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefine
   let start = items
   let end = prefixEnd(items)
   if (range === undefined) return { start, end }
+  checkCallOptions("A range", range as Range<K> & { cursor?: unknown; untilCursor?: unknown }, rangeOptionNames)
   if (key.unorderedParts > 0) checkOrder(key, range)
   const startAtLeast = (bound: Key) => void (bound > start && (start = bound))
   const endAtMost = (bound: Key) => void (bound < end && (end = bound))

@@ -1,5 +1,6 @@
 /** A migration: the old Schema of a collection's values, and a function that converts them to the current one. */
 import type * as Schema from "effect/Schema"
+import { checkOptions } from "../../backend/input/knownOptions.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import type { Codec } from "./Codec.ts"
 
@@ -78,13 +79,17 @@ export const migration = <S extends Schema.Constraint, B>(
 export const migrationBack = <S extends Schema.Constraint, B>(
   from: S,
   down: (value: S["Type"]) => B,
-  { allowLoss, up }: BackOptions<S["Type"], B> = {}
-): Migration<S["Type"], B> => ({
-  from,
-  up: down,
-  isBack: true,
-  roundTrip: allowLoss === true ? "allowLoss" : up && ((value) => [value, up(down(value))])
-})
+  options: BackOptions<S["Type"], B> = {}
+): Migration<S["Type"], B> => {
+  checkOptions("Migrations.migrationBack", options, { up: true, allowLoss: true })
+  const { allowLoss, up } = options
+  return {
+    from,
+    up: down,
+    isBack: true,
+    roundTrip: allowLoss === true ? "allowLoss" : up && ((value) => [value, up(down(value))])
+  }
+}
 
 /** Whether a function is `(value) => value`. Only its source can prove that for all values. */
 export const isIdentity = (up: Migration<never, unknown>["up"]): boolean =>

@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
+import { requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { Store } from "../../stm/store/Store.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
@@ -82,6 +83,15 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
   { count, name, storeOf }: { name: string; count: number; storeOf: (index: number) => Layer.Layer<Store, E, any> },
   options: CopyOptions<Collections, Collections>
 ) {
+  yield* requireKnownOptions("`copyFrom`", options, {
+    collections: true,
+    byName: true,
+    byEntry: true,
+    everywhere: true,
+    at: true,
+    leave: true,
+    onProgress: true
+  })
   yield* onlyOutside("copyFrom")
   const sources = yield* openSource(source)
   const openTarget = (index: number) =>

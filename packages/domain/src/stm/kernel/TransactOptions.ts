@@ -41,6 +41,12 @@ export interface TransactOptions {
 
 type Wrapper = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
+/** The names of the options of `Tx.fn`. */
+export const fnOptionNames = { retry: true, timeout: true, escalate: true, readOnly: true, store: true }
+
+/** The names in `Tx.Options`. */
+export const txOptionNames = { ...fnOptionNames, label: true }
+
 /** A version of the store that is held, and the store's time at that version. */
 export interface PastState {
   /** A `HeldVersion`. The kernel does not know that class. */

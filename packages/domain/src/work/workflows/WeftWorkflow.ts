@@ -30,10 +30,12 @@ import * as Workflow from "effect/workflow/Workflow"
 import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
 import { isOutage } from "../../backend/errors.ts"
 import { millisOption } from "../../backend/input/durations.ts"
+import { checkOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import { Recognizer } from "../../stm/interop/compensations.ts"
 import { asOwnSide } from "../../stm/interop/ownRaces.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
+import { limitOptionNames, workerOptionNames } from "../jobs/types/optionNames.ts"
 import { tracked } from "../jobs/worker/LocalWork.ts"
 import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { Store } from "../../stm/store/Store.ts"
@@ -360,6 +362,15 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
  * - Cost: a Layer builds the codecs of its collections once, about 150 KiB. So use the same Layer for all tenants.
  */
 export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.WorkflowEngine, never, Store> => {
+  checkOptions("WeftWorkflow.layer", options, {
+    ...limitOptionNames,
+    ...workerOptionNames,
+    name: true,
+    keep: true,
+    maxJournalEntries: true,
+    maxJournalBytes: true,
+    settleTime: true
+  })
   let handles: Handles | undefined
   return Layer.effectContext(Effect.suspend(() => make(options, (handles ??= makeHandles(options)))))
 }
@@ -387,9 +398,11 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
 export const patched = (
   name: string,
   options: { readonly before: Patches.Next }
-): Effect.Effect<boolean, never, WorkflowEngine.WorkflowInstance> =>
-  CurrentRun.use((run) =>
+): Effect.Effect<boolean, never, WorkflowEngine.WorkflowInstance> => {
+  checkOptions("WeftWorkflow.patched", options, { before: true })
+  return CurrentRun.use((run) =>
     run === undefined
       ? Effect.die(new Error("patched works only inside a workflow that WeftWorkflow.layer runs"))
       : Patches.patched(run, name, options.before)
   )
+}

@@ -8,6 +8,7 @@ import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { checkOptions, requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as inspect from "./inspect.ts"
 import { resumeOnce } from "./operations/commands.ts"
@@ -91,15 +92,18 @@ const withPayload = (workflow: Workflow.Any, row: Row) =>
  */
 export const list = <W extends Workflow.Any>(
   workflow: W,
-  { state }: { readonly state: inspect.State }
+  options: { readonly state: inspect.State }
 ): Stream.Stream<
   Execution<W["payloadSchema"]["Type"]>,
   StoreError,
   WorkflowEngine | W["payloadSchema"]["DecodingServices"]
-> =>
-  Stream.mapEffect(state === "ended" ? endedRows(workflow) : unendedRows(workflow, state), (row) =>
+> => {
+  checkOptions("WeftWorkflow.list", options, { state: true })
+  const { state } = options
+  return Stream.mapEffect(state === "ended" ? endedRows(workflow) : unendedRows(workflow, state), (row) =>
     withPayload(workflow, row)
   )
+}
 
 /**
  * Returns the state and the payload of one execution, as `list` does. Returns `None` if no execution has this id, or if
@@ -142,6 +146,7 @@ export const resume = (
 ): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
   withWorkflow(workflow, (found, shared) =>
     Effect.gen(function* () {
+      yield* requireKnownOptions("WeftWorkflow.resume", options, { steps: true })
       const [run, steps] = [yield* CurrentRun, options?.steps]
       if (run?.shared !== shared || (yield* CurrentStep) !== undefined)
         return (yield* inspect.resume(found, executionId, { steps })).isResumed

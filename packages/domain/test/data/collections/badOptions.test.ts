@@ -11,7 +11,8 @@ type Values = readonly [good: unknown, ...bad: Array<unknown>]
 const count: Values = [0, -1, 1.5, Number.NaN, Number.POSITIVE_INFINITY, "2"]
 const positive: Values = [1, ...count]
 const duration: Values = ["1 second", "soon", Number.NaN, { seconds: Number.NaN }, -1, Duration.seconds(-1)]
-const queue = { capacity: positive, maxDeliveries: positive, redeliverAfter: duration, timeToLive: duration }
+const capacity: Values = [Number.POSITIVE_INFINITY, 0, -1, 1.5, Number.NaN, "2"]
+const queue = { capacity, maxDeliveries: positive, redeliverAfter: duration, timeToLive: duration }
 
 const wrapped = ([good, ...bad]: Values, wrap: (value: unknown) => unknown): Values => [wrap(good), ...bad.map(wrap)]
 
@@ -52,9 +53,14 @@ const makers: ReadonlyArray<readonly [string, (name: string, options: any) => un
   ["barrier", Weft.Coordination.barrier, { parties: [...positive, 1001] }]
 ]
 
-const required = { key: Schema.String, value: Schema.String, initial: "" }
+const requiredBy = (maker: string) => ({
+  ...(maker.startsWith("D") && { value: Schema.String }),
+  ...(maker.startsWith("DMap") && { key: Schema.String }),
+  ...(maker === "DRef" && { initial: "" })
+})
 
-describe.each(makers)("%s", (_, make, options) => {
+describe.each(makers)("%s", (maker, make, options) => {
+  const required = requiredBy(maker)
   it.each(Object.entries(options))("%s", (option, [good, ...bad]) => {
     make("name", { ...required, [option]: good })
     for (const value of bad) {

@@ -374,7 +374,7 @@ const disturbed = Effect.fnUntraced(function* (seed: number) {
       yield* held.guard(hold(process, [reads("a")]))
     })
     return [
-      Coordination.semaphore("a", demand)
+      Coordination.semaphore("a", { permits: demand.permits })
         .take(demand.weight)
         .withLock(hold(process, [demand])),
       tree.write("/b").withLock(hold(process, [writes("b")])),

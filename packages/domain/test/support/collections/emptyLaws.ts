@@ -94,9 +94,9 @@ export const emptyLaws: ReadonlyArray<Law> = [
       const old = { ...before, initial: { price: 0 } }
       const one = { price: 1 }
       const kinds: ReadonlyArray<readonly [Effect.Effect<unknown, StoreError, Store>, { readonly name: string }]> = [
-        [DList.make("law-full-list", old).append(one), DList.make("law-full-list", options)],
-        [DQueue.make("law-full-queue", old).offer(one), DQueue.make("law-full-queue", options)],
-        [DTopic.make("law-full-topic", old).publish(one), DTopic.make("law-full-topic", options)],
+        [DList.make("law-full-list", before).append(one), DList.make("law-full-list", { value: Both })],
+        [DQueue.make("law-full-queue", before).offer(one), DQueue.make("law-full-queue", { value: Both })],
+        [DTopic.make("law-full-topic", before).publish(one), DTopic.make("law-full-topic", { value: Both })],
         [DRef.make("law-full-ref", old).set(one), DRef.make("law-full-ref", options)],
         [DDoc.make("law-full-doc", old).set(one), DDoc.make("law-full-doc", options)],
         [DJobs.make("law-full-cron", before).repeat("a", "1 day", one), DJobs.make("law-full-cron", { value: Both })],

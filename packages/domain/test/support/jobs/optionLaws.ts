@@ -111,7 +111,7 @@ export const optionLaws: ReadonlyArray<Law> = [
         { key: "g", limit: 3 },
         { max: 1, per: 1, burst: 2 }
       ]
-      yield* expectRefusal(jobs.add(0, { group }), "InvalidInput", /A group has no option `limit`/)
+      yield* expectRefusal(jobs.add(0, { group }), "InvalidInput", /no option `group.limit`/)
       yield* expectRefusal(jobs.repeat("r", 1_000, 0, { group: { key: "g", rateLimit } }), "InvalidInput", /`burst`/)
       yield* expectRefusal(jobs.change("a", shared), "InvalidInput", /no option `keepResult`/)
     })

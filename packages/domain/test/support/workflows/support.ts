@@ -81,10 +81,11 @@ export const scenario = Effect.fnUntraced(function* (
   body: (key: string) => InWorkflow<unknown>,
   options?: WeftWorkflow.Options & { readonly halts?: boolean; readonly escapes?: boolean; readonly workflow?: string }
 ) {
-  const workflow = workflowNamed(options?.workflow ?? "Law")
-    .annotate(Workflow.CaptureDefects, options?.escapes !== true)
-    .annotate(Workflow.SuspendOnFailure, options?.halts === true)
-  const layer = WeftWorkflow.layer({ grace: 0, ...options })
+  const { escapes, halts, workflow: name = "Law", ...ofEngine } = options ?? {}
+  const workflow = workflowNamed(name)
+    .annotate(Workflow.CaptureDefects, escapes !== true)
+    .annotate(Workflow.SuspendOnFailure, halts === true)
+  const layer = WeftWorkflow.layer({ grace: 0, ...ofEngine })
   const engine = Context.get(yield* Layer.build(layer), WorkflowEngine)
   const call = Effect.provideService(WorkflowEngine, engine)
   const id = yield* workflow.executionId({ key: "a" })

@@ -10,6 +10,7 @@
  */
 import { isBytes } from "../encoding/isBytes.ts"
 import { joinBytes, MalformedBytes } from "../encoding/Bytes.ts"
+import { type Optional, withDefaults } from "../knownOptions.ts"
 import { decodeNumber } from "../membership/Configurations.ts"
 import { defaultLimits, type Limits } from "../Config.ts"
 import { invariant } from "../invariant.ts"
@@ -56,7 +57,7 @@ export class VersionUnsupported extends ProgramTooOld {
 export interface ReplicaOptions {
   /** Highest code version that this node can apply. */
   readonly supports?: number
-  readonly limits?: Partial<Pick<Limits, "maxSessions" | "maxSessionResults" | "maxSessionBytes">>
+  readonly limits?: Optional<Pick<Limits, "maxSessions" | "maxSessionResults" | "maxSessionBytes">>
 }
 
 /** Makes a command fail if its result is not bytes. Such a result would stop every node, or make snapshots differ. */
@@ -105,7 +106,7 @@ export class Replica {
   constructor(machine: StateMachine, options: ReplicaOptions = {}) {
     this.machine = machine
     this.supports = { supports: 0, ...options }.supports
-    const { maxSessionBytes, maxSessionResults, maxSessions } = { ...defaultLimits, ...options.limits }
+    const { maxSessionBytes, maxSessionResults, maxSessions } = withDefaults(defaultLimits, options.limits)
     this.maxSessions = maxSessions
     this.maxSessionBytes = maxSessionBytes
     this.maxSessionResults = maxSessionResults

@@ -14,6 +14,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import {
+  checkDeclaration,
   Guard,
   heldLocksOf,
   holdInScope,
@@ -21,6 +22,7 @@ import {
   onlyInStep,
   ownerOf,
   type RequestDeadline,
+  requestOptionNames,
   type Restore,
   SessionLost,
   withDeadline
@@ -270,5 +272,7 @@ export const lockOf = <H extends Lock.Hold<Remote>>(
   }) satisfies Lock.AnyLock<Remote>
 
 /** Makes a lock that can't be changed while it is held. */
-export const anyLock = (queue: Queue, ask: Ask<Grant>, options?: Lock.RequestOptions): Lock.AnyLock<Remote> =>
-  lockOf(queue, ask, options, (held) => ({ token: held.grant.token, guard: (self) => held.guard(self) }))
+export const anyLock = (queue: Queue, ask: Ask<Grant>, options?: Lock.RequestOptions): Lock.AnyLock<Remote> => {
+  checkDeclaration("A lock", options, requestOptionNames)
+  return lockOf(queue, ask, options, (held) => ({ token: held.grant.token, guard: (self) => held.guard(self) }))
+}

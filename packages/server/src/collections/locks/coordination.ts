@@ -12,11 +12,13 @@ import * as Stream from "effect/Stream"
 import type * as C from "@weft/domain/Coordination"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import {
-  type CoordinationDescription,
-  lockDescriptionOf,
   alwaysFailing,
+  checkOptions,
+  type CoordinationDescription,
   countOption,
   invalidModeRequest,
+  lockDescriptionOf,
+  requestOptionNames,
   type Tool
 } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
@@ -48,7 +50,7 @@ const modeLock = <M extends string>(
   return {
     name,
     lock: (mode, options = {}) => {
-      const { weight = 1 } = options
+      const { weight = 1, ...asked } = options
       const refused = invalidModeRequest(own.label, functions, mode, weight)
       if (refused !== undefined) return alwaysFailing(refused)
       const askWith =
@@ -65,7 +67,7 @@ const modeLock = <M extends string>(
       // releases, because a mode may be compatible only while some other mode is held. It must not be granted because
       // of a holder that has released its lock already.
       const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
-      return anyLock(own, (fields) => afterReleases(connection, askWith([answer(functions, free)])(fields)), options)
+      return anyLock(own, (fields) => afterReleases(connection, askWith([answer(functions, free)])(fields)), asked)
     },
     // The cast from strings to `M` is safe, because the server refuses a lock that is in use with other modes.
     status: afterReleases(connection, send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
@@ -92,8 +94,9 @@ const election = ({ connection, queue, send }: Calls, name: string): C.Election<
   const elections = queue("lock", `lock tree "${electionTree}"`)
   return {
     name,
-    lead: (self, options = {}) =>
-      Effect.uninterruptibleMask((restore) =>
+    lead: (self, options = {}) => {
+      checkOptions("`lead`", options, requestOptionNames)
+      return Effect.uninterruptibleMask((restore) =>
         Effect.flatMap(
           acquire(elections, (fields) => send("lead", { name, ...fields }), options, restore),
           (held) =>
@@ -102,7 +105,8 @@ const election = ({ connection, queue, send }: Calls, name: string): C.Election<
               restore
             )
         )
-      ),
+      )
+    },
     leader: afterReleases(connection, send("leader", { name })),
     terms: Stream.suspend(() => {
       const step = stepsOfStream()

@@ -11,9 +11,13 @@ import { decode } from "@weft/domain/core/keys/KeyDecode"
 import {
   alwaysFailing,
   chain,
+  checkDeclaration,
+  checkOptions,
+  claimNames,
   lockDescriptionOf,
   LockError,
   mapClaims,
+  requestOptionNames,
   type Restore,
   type SessionLost,
   synchronousEncoder,
@@ -166,6 +170,8 @@ const treeHandle = <P>(
   const encode = path === undefined ? (given: P) => given as Lock.Path : synchronousEncoder("lock paths", path)
   const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
   const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
+    checkOptions("A request for paths", claims, claimNames)
+    checkDeclaration("A lock", options, requestOptionNames)
     const keys = keysOf(claims)
     if (StoreError.is(keys)) return alwaysFailing(keys)
     return lockOf(

@@ -70,9 +70,15 @@ const lockHandlers = (description: Described, all: Coordination.Coordination<any
       }),
     take: (p) =>
       call(["semaphore"], p, true, (own) =>
-        grantOf(store, undefined, p, all.semaphore(p.name, own ?? p).take(p.weight, { owner: p.owner }))
+        grantOf(
+          store,
+          undefined,
+          p,
+          all.semaphore(p.name, { permits: (own ?? p).permits }).take(p.weight, { owner: p.owner })
+        )
       ),
-    available: (p) => call(["semaphore"], p, false, (own) => all.semaphore(p.name, own ?? p).available),
+    available: (p) =>
+      call(["semaphore"], p, false, (own) => all.semaphore(p.name, { permits: (own ?? p).permits }).available),
     lockMode: (p) =>
       call(["modes"], p, true, (own) =>
         untilQuestion((ask) => {
@@ -114,7 +120,7 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
     p: Latch,
     waits: boolean,
     use: (latch: Coordination.Latch<any>) => Effect.Effect<A, StoreError, any>
-  ) => call(["latch"], p, waits, (own) => use(all.latch(p.name, own ?? p)))
+  ) => call(["latch"], p, waits, (own) => use(all.latch(p.name, { count: (own ?? p).count })))
   return {
     countDown: (p) => ofLatch(p, false, (latch) => latch.countDown(p.by)),
     resetLatch: (p) => ofLatch(p, false, (latch) => latch.reset),
@@ -122,9 +128,14 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
     awaitLatch: (p) => ofLatch(p, true, (latch) => latch.await),
     arrive: (p) =>
       call(["barrier"], p, true, (own) =>
-        ClientLocks.request(store, undefined, { id: p.id, holding: [] }, all.barrier(p.name, own ?? p).await)
+        ClientLocks.request(
+          store,
+          undefined,
+          { id: p.id, holding: [] },
+          all.barrier(p.name, { parties: (own ?? p).parties }).await
+        )
       ),
-    waiting: (p) => call(["barrier"], p, false, (own) => all.barrier(p.name, own ?? p).waiting),
+    waiting: (p) => call(["barrier"], p, false, (own) => all.barrier(p.name, { parties: (own ?? p).parties }).waiting),
     lead: (p) =>
       call(["election"], p, true, () => {
         const options = { owner: p.owner }
@@ -151,6 +162,6 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
 }
 
 export const coordinationHandlers = (description: Described) => {
-  const all = Coordination.make(description)
+  const all = Coordination.make({ store: description.store, maxWaiters: description.maxWaiters })
   return { ...lockHandlers(description, all), ...synchronizerHandlers(description, all) }
 }

@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../../core/commits/Commit.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import { type Key, type KeySpan, prefixEnd, successor } from "../../../core/keys/Key.ts"
@@ -243,6 +244,7 @@ export const commits = <C>(
     const { engine } = yield* storeIn(base.store)
     // The first change opens the collection. In the wrong partition none would come.
     if (base.home !== undefined) yield* base.home.checkWhole(engine.partition)
+    yield* requireKnownOptions("A stream of changes", options, { from: true })
     const given = options?.from
     // The saved position to resume from. It is cleared when the stream reaches the position's commit.
     let position = typeof given === "object" ? given : undefined

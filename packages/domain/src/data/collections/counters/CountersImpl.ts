@@ -19,7 +19,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
 import { attemptOf } from "../../../stm/run/runTransaction.ts"
 import { versioned } from "../../../stm/operations/withVersion.ts"
-import type { Collection, SetOptions } from "../base/Collection.ts"
+import { type Collection, type SetOptions, timeToLiveOf } from "../base/Collection.ts"
 import { type RangePage, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import type { Placement } from "../base/Placement.ts"
@@ -80,7 +80,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     const cells = this.#cells
     checkInteger(this.name, delta)
     this.#base.values.registerSchema(tx)
-    const endMillis = this.#base.expiry(tx, options?.timeToLive)
+    const endMillis = this.#base.expiry(tx, timeToLiveOf(options))
     const { known } = counter
     // `assume` saves the read of the period: it guesses that the cell is as this process last saw it, and the commit
     // checks that. A wrong guess costs a conflict, so we don't guess if another process has probably begun a new

@@ -14,6 +14,8 @@
 import type * as Schema from "effect/Schema"
 import type { Hint } from "../../../backend/input/hints.ts"
 import type { Store } from "../../../stm/store/Store.ts"
+import { checkFeatures } from "../base/features.ts"
+import { priorityQueueOptionNames } from "../base/optionNames.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DPriorityQueue, MakeOptions as QueueOptions } from "./QueueTypes.ts"
 
@@ -34,5 +36,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> extends Omit<Queue
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
-): DPriorityQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> =>
-  makeQueue(name, "DPriorityQueue", options, options.first ?? "lowest")
+): DPriorityQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DPriorityQueue.make", options, priorityQueueOptionNames)
+  return makeQueue(name, "DPriorityQueue", options, options.first ?? "lowest")
+}

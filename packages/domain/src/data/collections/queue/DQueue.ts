@@ -21,6 +21,8 @@
 import type * as Schema from "effect/Schema"
 import type { Hint } from "../../../backend/input/hints.ts"
 import type { Store } from "../../../stm/store/Store.ts"
+import { checkFeatures } from "../base/features.ts"
+import { queueOptionNames } from "../base/optionNames.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DQueue, MakeOptions } from "./QueueTypes.ts"
 
@@ -48,4 +50,7 @@ export type { Delivery, DQueue, MakeOptions, OfferOptions, Undelivered } from ".
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: Hint<"For first, use DPriorityQueue.make. For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
-): DQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => makeQueue(name, "DQueue", options)
+): DQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DQueue.make", options, queueOptionNames)
+  return makeQueue(name, "DQueue", options)
+}

@@ -9,6 +9,7 @@ import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { invalidInput, limitExceeded, undecodable } from "../../../backend/errors.ts"
 import { millisOf } from "../../../backend/input/durations.ts"
+import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import { withOptionalSelection } from "../../../backend/selections.ts"
@@ -34,6 +35,7 @@ import * as Changes from "../base/Changes.ts"
 import type { Collection } from "../base/Collection.ts"
 import { forPages } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
+import { offerOptionNames } from "../base/optionNames.ts"
 import { GroupTakes } from "./GroupTake.ts"
 import { ClientLeases } from "../../leases/ClientLeases.ts"
 import { LeasedHandlers } from "../../leases/LeasedHandlers.ts"
@@ -95,6 +97,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   #encode(tx: TxView, value: A, options: PriorityOptions | undefined): Value {
     const encoded = this.base.values.encode(tx, value, this.cells.items)
+    checkCallOptions("An offer", options, offerOptionNames)
     const expiry = this.base.expiry(tx, options?.timeToLive)
     if (expiry === undefined) return encoded
     scheduleEviction(tx, this.base.expiring!, expiry, "ownWrite")
@@ -329,10 +332,12 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return this.base.operation("peek", (tx) => Arr.head(this.#peekValues(tx, 1)))
   }
 
-  readonly values = ({ limit }: { readonly limit?: number | undefined } = {}) =>
-    this.base.operation("values", (tx) =>
-      this.#peekValues(tx, limit === undefined ? Number.POSITIVE_INFINITY : wholeNumber("The limit", limit))
-    )
+  readonly values = (options: { readonly limit?: number | undefined } = {}) =>
+    this.base.operation("values", (tx) => {
+      checkCallOptions("`values`", options, { limit: true })
+      const { limit } = options
+      return this.#peekValues(tx, limit === undefined ? Number.POSITIVE_INFINITY : wholeNumber("The limit", limit))
+    })
 
   // Size and content --------------------------------------------------------------------------------------------------
 
@@ -446,19 +451,20 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     })
   }
 
-  readonly delayed = ({ limit = defaultPageItems }: { readonly limit?: number | undefined } = {}) =>
+  readonly delayed = (options: { readonly limit?: number | undefined } = {}) =>
     this.base.operation("delayed", (tx) => {
+      checkCallOptions("`delayed`", options, { limit: true })
+      const { limit = defaultPageItems } = options
       const { delayed } = this.cells
       const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }
       if (mayWait(tx)) this.cells.wakeWhenDue(tx)
       return this.#toUndelivered(tx, tx.range(range))
     })
 
-  readonly deadLetters = ({
-    after,
-    limit = defaultPageItems
-  }: { readonly after?: Stamp | undefined; readonly limit?: number | undefined } = {}) =>
+  readonly deadLetters = (options: { readonly after?: Stamp | undefined; readonly limit?: number | undefined } = {}) =>
     this.base.operation("deadLetters", (tx) => {
+      checkCallOptions("`deadLetters`", options, { after: true, limit: true })
+      const { after, limit = defaultPageItems } = options
       const { dead } = this.cells
       const start = after === undefined ? dead : prefixEnd(this.#deadKey(after))
       return this.#toUndelivered(tx, tx.range({ start, end: prefixEnd(dead), limit: checkLimit(limit) }))

@@ -10,7 +10,6 @@ import { watchOf } from "../../sessions/SessionWatch.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
-import { checkFeatures } from "../base/features.ts"
 import { Placement } from "../base/Placement.ts"
 import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
@@ -74,7 +73,6 @@ export const makeQueue = <S extends Schema.Constraint>(
   options: MakeOptions<S, any>,
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
-  checkFeatures(`${kind}.make`, options, ["capacity", "migrations", "partitionBy", "timeToLive"])
   const capacity = options.capacity === Infinity ? undefined : options.capacity
   const { maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
   const label = `queue ${JSON.stringify(name)}`

@@ -9,6 +9,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { checkOptions } from "../../../backend/input/knownOptions.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import * as KeyDecode from "../../../core/keys/KeyDecode.ts"
 import * as Cells from "../../../core/locks/CoordinationCells.ts"
@@ -20,6 +21,7 @@ import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/hel
 import { heldIfGranted } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
+import { requestOptionNames } from "../../locks/internal/optionNames.ts"
 import {
   type Asking,
   enqueue,
@@ -99,6 +101,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   }
 
   readonly lock = (mode: M, options: ModeOptions = {}): Lock.AnyLock<Id> => {
+    checkOptions("A lock", options, { ...requestOptionNames, weight: true })
     const take = (restore: Restore) =>
       withDeadline(this.queue.label, options.timeout, (deadline) =>
         this.acquire(mode, { ...options, deadline, restore })

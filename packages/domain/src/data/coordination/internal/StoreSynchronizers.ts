@@ -11,6 +11,7 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { checkOptions } from "../../../backend/input/knownOptions.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import * as Cells from "../../../core/locks/CoordinationCells.ts"
 import { stampOf } from "../../../core/locks/LockCells.ts"
@@ -19,6 +20,7 @@ import { remind } from "../../expiry/reminders.ts"
 import type { Restore } from "../../locks/internal/heldLocks.ts"
 import type { HeldRequest } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import { requestOptionNames } from "../../locks/internal/optionNames.ts"
 import {
   type Appended,
   enqueue,
@@ -216,8 +218,9 @@ export class StoreElection<Id> implements Election<Id> {
   readonly lead = <A, E, R>(
     self: (term: Term) => Effect.Effect<A, E, R>,
     options: Lock.RequestOptions = {}
-  ): Effect.Effect<A, E | Failure, R | Id> =>
-    Effect.withFiber((fiber) => {
+  ): Effect.Effect<A, E | Failure, R | Id> => {
+    checkOptions("`lead`", options, requestOptionNames)
+    return Effect.withFiber((fiber) => {
       /** The session of the lock, from its grant until the term has begun. */
       let electedIn: Sessions.Session | undefined
       const elected = Effect.withFiber((inside): Effect.Effect<A, E | Failure, R | Id> => {
@@ -254,6 +257,7 @@ export class StoreElection<Id> implements Election<Id> {
       const led = this.tree.request({ write: [[this.name]] }, options).withLock(elected)
       return Effect.catchIf(led, standsAgain, () => this.lead(self, options))
     })
+  }
 
   /** Returns the term if its leader still holds the lock. */
   private currentTerm(tx: TxView): Term | undefined {

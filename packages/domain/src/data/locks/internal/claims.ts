@@ -10,7 +10,7 @@ export const mapClaims = <P, A>(
   tree: string,
   { read = [], write = [] }: Claims<P>,
   convert: (path: P) => A
-): Required<Claims<A>> | StoreError => {
+): Record<keyof Claims<A>, ReadonlyArray<A>> | StoreError => {
   if (read.length + write.length === 0)
     return invalidInput(`A request for the lock tree "${tree}" has no path. Nothing was locked`)
   try {

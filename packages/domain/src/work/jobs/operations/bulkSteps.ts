@@ -11,6 +11,7 @@ import * as Record from "effect/Record"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import type { BulkActions, BulkOptions, Filter } from "../types/BulkTypes.ts"
 import { State } from "../types/JobSchemas.ts"
 import { undefinedSelection } from "../../../backend/selections.ts"
@@ -99,8 +100,10 @@ export const bulkActions = <A, R>(
 ): BulkActions<A, R> => {
   const method =
     (action: BulkAction) =>
-    <E = never, R2 = never>(filter: string | Filter<A> | Criteria, { from, onProgress }: BulkOptions<E, R2> = {}) =>
+    <E = never, R2 = never>(filter: string | Filter<A> | Criteria, options: BulkOptions<E, R2> = {}) =>
       Effect.gen(function* () {
+        yield* requireKnownOptions("A bulk action", options, { from: true, onProgress: true })
+        const { from, onProgress } = options
         const search = { ...(yield* searchOf(filter)), isWholeCall: from === undefined }
         yield* requireDefined(action, filter)
         for (let cursor = from; ;) {

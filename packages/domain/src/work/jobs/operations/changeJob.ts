@@ -1,4 +1,5 @@
 /** Implements `change` of a `DJobs` queue: gives a job that has not started another time or priority. */
+import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDone } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
@@ -8,7 +9,7 @@ import { finiteMillis, invalidJobInput, newJob } from "../stored/newJob.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 import { isDue } from "../stored/times/deadlines.ts"
 import type { JobChange } from "../types/AddTypes.ts"
-import { checkOptionNames } from "../types/optionNames.ts"
+import { changeOptionNames } from "../types/optionNames.ts"
 import { findAddedJob, type JobQueue } from "./JobQueue.ts"
 
 /**
@@ -26,7 +27,7 @@ const reschedule = (tx: TxView, cells: JobStates, job: StoredJob, metadata: JobM
 
 export const changeJob = <A>(queue: JobQueue<A>, tx: TxView, id: string, change: JobChange): boolean => {
   const { cells } = queue
-  checkOptionNames("change", change)
+  checkCallOptions("A change", change, changeOptionNames)
   const first = findAddedJob(queue, tx, id)
   const given = newJob(tx, { ...change, id }).metadata
   if (first?.metadata.schedule !== undefined)

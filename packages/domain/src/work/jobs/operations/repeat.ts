@@ -5,6 +5,7 @@
 import * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
 import { millisOf } from "../../../backend/input/durations.ts"
+import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
 import { successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
@@ -17,8 +18,8 @@ import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis, tagOf } fro
 import { cronOf, storedCron } from "../stored/times/StoredCron.ts"
 import * as StoredSchedule from "../stored/times/StoredSchedule.ts"
 import { Overlap } from "../types/JobSchemas.ts"
-import { checkOptionNames } from "../types/optionNames.ts"
-import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
+import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
+import { scheduleOptionNames } from "../types/optionNames.ts"
 import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 
 /** Matches the text of a cron expression, which has five or six fields. No duration has that many. */
@@ -66,7 +67,7 @@ export const planSchedule = <A>(
   options: RepeatOptions = {}
 ): PlannedSchedule => {
   const { base, cells } = queue
-  checkOptionNames("schedule", options)
+  checkCallOptions("A schedule", options as Partial<DeclaredSchedule<A>>, scheduleOptionNames)
   const { group, maxAttempts, name, priority, timeout } = options
   const { metadata } = newJob(tx, { id, group, maxAttempts, name, priority, timeout }, tagOf(value))
   const schedule = scheduleOf(times, options)

@@ -17,6 +17,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import { inMillis } from "../../../backend/input/durations.ts"
+import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
 import { isPromise, returnedPromise, withoutPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -24,6 +25,7 @@ import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import { inTimeSlices } from "../../../data/sessions/TimeSlices.ts"
 import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.ts"
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
+import { workerOptionNames } from "../types/optionNames.ts"
 import type { RunObserver } from "./observeRun.ts"
 import { loggingItsEnd } from "./runWorker.ts"
 import { SharedPermits } from "./SharedPermits.ts"
@@ -111,8 +113,10 @@ export class Batches<A, B, Run extends { readonly id: string }> {
       observer: RunObserver,
       definition: Definition,
       handler: BatchHandler<A, B, Run, unknown, any>,
-      { concurrency = 1, size, wait = 0 }: BatchOptions
+      options: BatchOptions
     ) {
+      yield* requireKnownOptions("A batch worker", options, { ...workerOptionNames, size: true, wait: true })
+      const { concurrency = 1, size, wait = 0 } = options
       const counts = yield* Effect.try({
         try: () => ({
           size: wholeNumber("The size of a batch", size, 1, maxBatchJobs),

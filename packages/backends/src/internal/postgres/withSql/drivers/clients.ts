@@ -2,6 +2,7 @@
  * The drivers that let `PostgresTx.transactOn` use `pg`, Drizzle, Kysely and Prisma. Each describes its client by the
  * members that it uses, so this file imports none of these packages.
  */
+import { checkOptions } from "@weft/domain/internal/client"
 import type { Driver } from "./Driver.ts"
 
 type Rows = ReadonlyArray<unknown>
@@ -171,6 +172,7 @@ interface PrismaTransaction {
  * - Cost: none until a transaction runs.
  */
 export const prisma = <T extends PrismaTransaction>(client: PrismaClient<T>, options?: PrismaOptions): Driver<T> => {
+  checkOptions("PostgresTx.prisma", options, { maxWait: true, timeout: true })
   if (Object(client).$disconnect === undefined) throw needsPool("prisma", "a transaction")
   refuseQueryTimeout("prisma", Object(client)["_engineConfig"]?.adapter?.config)
   return {

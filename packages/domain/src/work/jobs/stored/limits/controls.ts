@@ -3,6 +3,7 @@
  * which every take has in its read set (`JobLimits.ts`). So no job starts after a pause has committed.
  */
 import { millisOf } from "../../../../backend/input/durations.ts"
+import { checkCallOptions } from "../../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../../backend/input/numbers.ts"
 import type { Collection } from "../../../../data/collections/base/Collection.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
@@ -13,6 +14,7 @@ import type { Value } from "../../../../core/values/Value.ts"
 import { nowMillisAfter } from "../../../../data/expiry/FutureTimes.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Controls, Limits, QueueControls } from "../../types/ControlTypes.ts"
+import { limitOptionNames } from "../../types/optionNames.ts"
 import { finiteMillis, rateOf } from "../newJob.ts"
 
 /** Returns the key of the controls. It is a wake key on the scheduler's channel, to which workers listen anyway. */
@@ -72,6 +74,7 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
       }),
     setLimits: (limits) =>
       change("setLimits", ({ maxActive: _1, rateLimit: _2, ...before }, tx) => {
+        checkCallOptions("`setLimits`", limits, limitOptionNames)
         const given = checked(limits)
         if (given.rateLimit) onRate(tx, given.rateLimit.max)
         return { ...before, ...given }

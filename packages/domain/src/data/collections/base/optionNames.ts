@@ -1,0 +1,35 @@
+/** The names of the options of collections, for `knownOptions.ts`. Declarations of an API and remote handles use them, too. */
+
+/** Of every collection. Bytes and a counter have no others. */
+export const placeOptionNames = { store: true, partitionBy: true }
+
+export const countersOptionNames = { ...placeOptionNames, key: true, timeToLive: true }
+
+export const setOptionNames = { ...placeOptionNames, value: true, timeToLive: true }
+
+export const listOptionNames = { ...placeOptionNames, value: true, migrations: true }
+
+export const docOptionNames = { ...listOptionNames, initial: true }
+
+export const refOptionNames = { ...docOptionNames, timeToLive: true }
+
+export const topicOptionNames = { ...listOptionNames, timeToLive: true }
+
+export const mapOptionNames = { ...listOptionNames, key: true, timeToLive: true }
+
+export const indexedOptionNames = { ...mapOptionNames, indexes: true, totals: true }
+
+export const queueOptionNames = {
+  ...listOptionNames,
+  timeToLive: true,
+  capacity: true,
+  strategy: true,
+  maxDeliveries: true,
+  redeliverAfter: true
+}
+
+export const priorityQueueOptionNames = { ...queueOptionNames, first: true }
+
+export const writeOptionNames = { timeToLive: true }
+
+export const offerOptionNames = { timeToLive: true, delay: true, priority: true }

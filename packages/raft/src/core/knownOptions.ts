@@ -1,0 +1,39 @@
+/**
+ * Refuses unknown options, and fills in defaults. The file of the same name in `@weft/domain` explains the check. Neither
+ * package may import the other.
+ */
+
+/** Accepts the names `N` if none of `T` is missing, and there is no other. */
+type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
+  readonly [K in keyof N]: K extends keyof T
+    ? N[K] extends object
+      ? NamesOf<Extract<T[K], object>, N[K]>
+      : unknown
+    : never
+}
+
+const check = (subject: string, options: object | undefined, names: object, path: string): void => {
+  for (const [name, value] of Object.entries(options ?? {})) {
+    if (value !== undefined && !Object.hasOwn(names, name)) {
+      const valid = Object.keys(names).toSorted().join(", ")
+      throw new RangeError(`${subject} has no option \`${path}${name}\`. Valid options: ${valid}`)
+    }
+    const inner: unknown = Reflect.get(names, name)
+    if (typeof inner === "object" && typeof value === "object") check(subject, value, inner!, `${path}${name}.`)
+  }
+}
+
+/** Throws `RangeError` for an option that is not among the keys of `names`. */
+export const checkOptionNames = <T extends object, N extends object>(
+  subject: string,
+  options: T | undefined,
+  names: N & NoInfer<NamesOf<T, N>>
+): void => check(subject, options, names, "")
+
+/** Some of the settings `T`. One that is `undefined` counts as left out. */
+export type Optional<T> = { readonly [K in keyof T]?: T[K] | undefined }
+
+export const withDefaults = <T extends object>(defaults: T, given: NoInfer<Optional<T>> = {}): T => ({
+  ...defaults,
+  ...Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
+})
