@@ -39,7 +39,7 @@ interface Listener {
 
 /** Runs each worker in its own thread. */
 export const threads = (url: URL, options?: Options): WorkerRuntime => {
-  checkOptions("WorkerPlaces.threads", options, { argv: true, grace: true })
+  checkOptions("WorkerRuntimes.threads", options, { argv: true, grace: true })
   return makeRuntime(graceOf(options), (listener) => {
     const thread = new WorkerThreads.Worker(url, { argv: [...(options?.argv ?? [])] })
     thread.on("message", listener.message)
@@ -55,7 +55,7 @@ export const threads = (url: URL, options?: Options): WorkerRuntime => {
 
 /** Runs each worker in its own process. It shares this process's output. */
 export const processes = (url: URL, options?: Options): WorkerRuntime => {
-  checkOptions("WorkerPlaces.processes", options, { argv: true, grace: true })
+  checkOptions("WorkerRuntimes.processes", options, { argv: true, grace: true })
   return makeRuntime(graceOf(options), (listener) => {
     const child = ChildProcess.fork(fileURLToPath(url), [...(options?.argv ?? [])])
     child.on("message", listener.message)

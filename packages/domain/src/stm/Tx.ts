@@ -157,7 +157,7 @@ export const transact: <A, E, R>(
  */
 const areOptions = (extra: Options): boolean =>
   Object.getPrototypeOf(extra) === Object.prototype &&
-  Object.keys(extra).every((name) => ["retry", "timeout", "label", "escalate", "readOnly", "store"].includes(name)) &&
+  Object.keys(extra).every((name) => Object.hasOwn(txOptionNames, name)) &&
   (isSchedule(extra.retry) || Context.isKey(extra.store))
 
 type AnyEffect = Effect.Effect<any, any, any>
