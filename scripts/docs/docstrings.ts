@@ -27,14 +27,13 @@ const resultsOf = (node: Node | null | undefined): ReadonlyArray<Node> => {
   return "typeAnnotation" in node ? resultsOf(node.typeAnnotation) : []
 }
 
-/** Returns the parts that an operation with this result lacks. Its interface may state its errors and conflicts. */
+/** Returns the parts that an operation with this result lacks. Its interface may state its conflicts. */
 const missingParts = (path: string, result: string, own: string, shared: string): ReadonlyArray<string> => {
-  const all = `${own}\n${shared}`
   const isSetup = result.startsWith("Layer") || /^packages\/(backends|server)\//.test(path)
   const parts = {
     "its result": /^[\s*]*[^\s*-]/.test(own),
-    "- Errors:": !result.includes("Error") || /- Errors: |\b[Ff]ails\b[^.]*`[A-Z]/.test(all),
-    "- Conflicts:": isSetup || all.includes("- Conflicts: "),
+    "- Errors:": !result.includes("Error") || /- Errors: |\b[Ff]ails\b[^.]*`[A-Z]/.test(own),
+    "- Conflicts:": isSetup || `${own}\n${shared}`.includes("- Conflicts: "),
     "- Cost:": own.includes("- Cost: ")
   }
   return Object.entries(parts).flatMap(([part, isThere]) => (isThere ? [] : [part]))

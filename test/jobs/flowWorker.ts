@@ -1,4 +1,7 @@
-/** A process that runs jobs of groups and flows until it is killed: `flowWorker.ts URL`. The parent uses the collections, too. */
+/**
+ * A process that runs jobs of groups and flows until it is killed: `flowWorker.ts URL`. The parent uses the
+ * collections, too.
+ */
 import { Effect, Option, Schema } from "effect"
 import { Backends } from "@weft/backends"
 import { DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"

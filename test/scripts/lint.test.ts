@@ -242,10 +242,10 @@ describe("docstrings", () => {
     assert.isEmpty(lacks(`export const a: {\n${docstring(parts)}${signatures}\n} = b`))
   })
 
-  it("lets an interface state errors and conflicts, but not results and costs", () => {
+  it("lets an interface state conflicts, but not results, errors and costs", () => {
     const members = [`a: ${result}`, `b: () => ${result}`, `c: { (): ${result} }`, `d(): ${result}`, "name: string"]
     const found = lacks(`${docstring(parts)}export interface DNew {\n${members.join("\n")}\n}`)
-    assert.deepEqual(found, Array(4).fill("its result - Cost:"))
+    assert.deepEqual(found, Array(4).fill("its result - Errors: - Cost:"))
   })
 })
 

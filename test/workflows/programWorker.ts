@@ -1,4 +1,7 @@
-/** A process that runs generated programs: `programWorker.ts URL LEDGER STEPS`. It dies soon after so many steps have begun. */
+/**
+ * A process that runs generated programs: `programWorker.ts URL LEDGER STEPS`. It dies soon after so many steps have
+ * begun.
+ */
 import { randomUUID } from "node:crypto"
 import { appendFileSync } from "node:fs"
 import { Effect, Layer, Logger } from "effect"

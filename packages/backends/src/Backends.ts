@@ -24,6 +24,7 @@ import { urlOfLocation } from "./internal/shared/locations.ts"
 /**
  * Settings of the built-in stores: `{ _tag: "memory" }`, `{ _tag: "file", path }`, `{ _tag: "redis", url }`,
  * `{ _tag: "postgres", url }`, `{ _tag: "ceph", monitors, pool }`, `{ _tag: "raft", id, members, path }`.
+ * The `Options` of each store, such as `FileBackend.Options`, give the meanings, units and defaults of its fields.
  */
 export const BackendConfig = Schema.Union([
   Schema.TaggedStruct("memory", {}),
@@ -52,7 +53,9 @@ const notSet =
   "WEFT_STORE is not set, or is empty. Nothing was opened. Set it to the URL of a store, such as file:app.weft. " +
   "To keep the data in memory until the process ends, set it to inproc."
 
-/** Reads `WEFT_STORE`. It has no default: a deploy that forgot it would look healthy, and lose its data when it ends. */
+/**
+ * Reads `WEFT_STORE`. It has no default: a deploy that forgot it would look healthy, and lose its data when it ends.
+ */
 const fromEnvironment = Effect.filterOrFail(
   Config.withDefault(Config.String("WEFT_STORE"), ""),
   (url) => url.trim() !== "",
@@ -108,7 +111,8 @@ export const layer = (store: UrlOrSettings): Layer.Layer<Backend, StoreError> =>
 
 /**
  * Opens the store that the configuration names, by default in `WEFT_STORE`. Pass the `Config` of a URL, such as
- * `Config.Redacted("DATABASE_URL")`, or settings with a `Config` for each. A setting that is `undefined` has its default.
+ * `Config.Redacted("DATABASE_URL")`, or settings with a `Config` for each. A setting that is `undefined` has its
+ * default.
  *
  * - Errors: as `layer`, and `ConfigError` if the configuration is missing or invalid. There is no default store.
  * - Cost: as `layer`.

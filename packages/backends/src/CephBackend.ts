@@ -19,6 +19,7 @@ import { otherStore, requireKnownOptions } from "@weft/domain/internal/client"
 import { convertOptions } from "@weft/domain/internal/durations"
 import { DefaultLimits, givenLimits, type LimitOptions } from "@weft/domain/internal/DefaultLimits"
 
+/** The Ceph cluster and pool of a store, and its settings. */
 export interface Options extends Settings {
   /** Overrides the store's size and retention limits. docs/guide/limits.md lists them. */
   readonly limits?: LimitOptions | undefined

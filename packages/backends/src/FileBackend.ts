@@ -25,6 +25,7 @@ import * as SqliteError from "./internal/file/sqliteError.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
+/** The path of a file store, and its settings. */
 export interface Options {
   /**
    * Path of the file. Its directory must exist. The store also creates files next to it: `-wal`, `-shm`, `-wake`,

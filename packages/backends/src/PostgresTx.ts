@@ -48,8 +48,8 @@ export interface Options extends Tx.Options {
  * Fails with `SqlError`, or with `StoreError` for these reasons among others:
  * - `InvalidInput`: the store is not in the client's database, the isolation level is not READ COMMITTED, or the caller is
  *   already in `sql.withTransaction` or `Tx.transact`.
- * - `CommitUnknown`: the response to the commit was lost, and the store could not be asked for `commitGracePeriod`. After
- *   every other error, nothing was written.
+ * - `CommitUnknown`: the response to the commit was lost, and the store could not be asked for `commitGracePeriod`.
+ *   After every other error, nothing was written.
  *
  * - Conflicts: as `Tx.transact`, and those of your SQL.
  * - Cost: as many round trips as `sql.withTransaction`, and those for what the body reads from the store. The commit

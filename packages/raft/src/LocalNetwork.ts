@@ -17,6 +17,7 @@ export class LocalNetwork implements Transport {
   readonly isolated = new Set<NodeId>()
   private readonly nodes = new Map<NodeId, Endpoint>()
 
+  /** Connects one node until the scope ends. Fails with `Stopped` if a node with its name is already running. */
   open(endpoint: Endpoint): Effect.Effect<Connections, RaftError, Scope.Scope> {
     const { id } = endpoint
     const register = Effect.suspend(() => {

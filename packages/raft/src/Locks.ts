@@ -36,7 +36,11 @@ import { PersistentMap } from "./replicated/PersistentMap.ts"
 import { encodeChunks } from "./replicated/snapshots.ts"
 import { define, type Handle } from "./Replicated.ts"
 
-const Lock = Schema.Struct({ holder: Schema.String, token: Schema.Number })
+const Lock = Schema.Struct({
+  holder: Schema.String,
+  /** The fencing token of this grant. */
+  token: Schema.Number
+})
 
 /** The state of `table`. */
 export interface Table {
@@ -147,6 +151,7 @@ export interface Locks {
   readonly isAcquired: (lock: string) => Effect.Effect<boolean>
 }
 
+/** The settings of a lock holder. */
 export interface MakeOptions {
   /** The locks of a process are released when it has been gone for this long. At least 1 ms. Default 10 seconds. */
   readonly lease?: Duration.Input | undefined

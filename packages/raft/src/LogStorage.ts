@@ -109,6 +109,7 @@ export interface LogStorage {
   readonly durable: boolean
   /** The contents at opening. Read it before the first `persist`, which may free its entries. */
   readonly restored: Restored
+  /** The maximum sizes of an entry and of a snapshot chunk. */
   readonly limits: StorageLimits
 
   /**
@@ -144,7 +145,10 @@ export interface LogStorage {
 /** Opens the log of one node, and closes it with the scope. */
 export class LogStorageFactory extends Context.Service<
   LogStorageFactory,
-  { readonly open: Effect.Effect<LogStorage, LogStorageError, Scope.Scope> }
+  {
+    /** Opens the log until the scope ends. Fails with `LogStorageError`, such as `AlreadyOpen` or `NotALog`. */
+    readonly open: Effect.Effect<LogStorage, LogStorageError, Scope.Scope>
+  }
 >()("@weft/raft/LogStorageFactory") {}
 
 /** The successful result for `Done<void>`. */

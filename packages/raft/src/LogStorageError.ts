@@ -7,6 +7,7 @@ import { LogStorageReason } from "./storage/reasons.ts"
 export class LogStorageError extends Schema.TaggedError<LogStorageError>()("LogStorageError", {
   /** Path or name of the log. */
   storage: Schema.String,
+  /** The storage call that failed. */
   operation: Schema.Literals([
     "open",
     "persist",
@@ -17,6 +18,7 @@ export class LogStorageError extends Schema.TaggedError<LogStorageError>()("LogS
     "readEntries",
     "close"
   ]),
+  /** What happened, discriminated by `_tag`. */
   reason: LogStorageReason
 }) {
   /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */

@@ -25,6 +25,7 @@ interface Job {
   readonly answer: (failure: FailureReason | undefined) => void
 }
 
+/** The durability, capacity and limits of a simulated disk. */
 export interface MemoryDiskOptions {
   /** `auto`: a write is durable when the call returns. `manual`: when `sync` is called. Default `auto`. */
   readonly sync?: "auto" | "manual" | undefined
@@ -38,7 +39,9 @@ export interface MemoryDiskOptions {
 
 /** A simulated disk. Its contents survive `crash`, and it can simulate faults. */
 export class MemoryDisk {
+  /** Identifies the disk in errors. Default `memory`. */
   readonly name: string
+  /** The maximum sizes of an entry and of a snapshot chunk. */
   readonly limits: LogStorage.StorageLimits
   private currentImage: Images.Image = Images.emptyImage()
   private jobs: Array<Job> = []

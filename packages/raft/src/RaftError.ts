@@ -36,6 +36,7 @@ const refusalTexts: Record<Because, string> = {
 
 /** The request was refused. It had no effect and will have none. */
 export class Refused extends Schema.TaggedError<Refused>()("Refused", {
+  /** A code for the cause. `message` explains it, and says what to do. */
   because: Schema.Literals(Struct.keys(refusalTexts)),
   /** For a command of a replicated object that is too new: the members that can't read it, and what each lacks. */
   detail: Schema.optionalKey(Schema.String)
@@ -51,6 +52,7 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", {
 /** The payload of a command does not match its Schema. Nothing was sent. */
 export class InvalidPayload extends Schema.TaggedError<InvalidPayload>()("InvalidPayload", {
   command: Schema.String,
+  /** How the payload differs from the Schema. */
   detail: Schema.String
 }) {
   override get message(): string {
@@ -59,7 +61,10 @@ export class InvalidPayload extends Schema.TaggedError<InvalidPayload>()("Invali
 }
 
 /** The state machine refused the command: its `apply` threw an error. The state is unchanged, on all nodes. */
-export class CommandFailed extends Schema.TaggedError<CommandFailed>()("CommandFailed", { detail: Schema.String }) {
+export class CommandFailed extends Schema.TaggedError<CommandFailed>()("CommandFailed", {
+  /** The error that `apply` threw, as a string. */
+  detail: Schema.String
+}) {
   override get message(): string {
     return `the command failed and changed nothing: ${this.detail}`
   }
@@ -74,6 +79,7 @@ export class OutcomeUnknown extends Schema.TaggedError<OutcomeUnknown>()("Outcom
 
 /** The command took effect on a majority, but these voters have not confirmed in time that they have applied it. */
 export class NotApplied extends Schema.TaggedError<NotApplied>()("NotApplied", {
+  /** The names of the voters that have not confirmed. */
   nodes: Schema.Array(Schema.String)
 }) {
   override get message(): string {
@@ -85,6 +91,7 @@ export class NotApplied extends Schema.TaggedError<NotApplied>()("NotApplied", {
 /** No node responded at that address. The transport retries. */
 export class Unreachable extends Schema.TaggedError<Unreachable>()("Unreachable", {
   address: Schema.String,
+  /** The cause, as the transport reports it. */
   detail: Schema.String
 }) {
   override get message(): string {
@@ -93,7 +100,10 @@ export class Unreachable extends Schema.TaggedError<Unreachable>()("Unreachable"
 }
 
 /** The node has stopped, or could not start. */
-export class Stopped extends Schema.TaggedError<Stopped>()("Stopped", { detail: Schema.String }) {
+export class Stopped extends Schema.TaggedError<Stopped>()("Stopped", {
+  /** Why the node stopped or could not start. */
+  detail: Schema.String
+}) {
   override get message(): string {
     return this.detail
   }
@@ -115,7 +125,9 @@ export type RaftErrorReason = typeof RaftErrorReason.Type
 export class RaftError extends Schema.TaggedError<RaftError>()("RaftError", {
   /** Name of the node that reports the error. */
   node: Schema.String,
+  /** The kind of call that failed. */
   operation: Schema.Literals(["start", "propose", "read", "awaitAll", "transfer", "remove", "recover"]),
+  /** What happened, discriminated by `_tag`. */
   reason: RaftErrorReason
 }) {
   /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
@@ -128,6 +140,7 @@ export class RaftError extends Schema.TaggedError<RaftError>()("RaftError", {
 /** The transport cannot accept connections. */
 export class CannotListen extends Schema.TaggedError<CannotListen>()("CannotListen", {
   address: Schema.String,
+  /** The cause, as the transport reports it. */
   detail: Schema.String
 }) {
   override get message(): string {

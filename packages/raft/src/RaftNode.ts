@@ -62,6 +62,7 @@ import { type Times, timesOf } from "./node/times.ts"
 export type { NodeEvent } from "./node/NodeEvents.ts"
 export type { NodeStatus } from "./node/NodeStatus.ts"
 
+/** The settings of one node: its name, cluster, state machine, log storage and transport. */
 export interface Options extends Pick<
   RaftOptions,
   "id" | "announceCommits" | "founding" | "limits" | "leaseDriftBound" | "supports"
@@ -220,6 +221,8 @@ export interface RaftNode {
   /**
    * Reads the log and the snapshot from the disk, and replaces what is corrupted. Returns how many corrupted entries it
    * found; a corrupted snapshot counts as one. The node does this once a day.
+   *
+   * - Errors: `LogStorageError` if the storage fails, for example with `IoFailed`.
    */
   readonly scrub: Effect.Effect<number, LogStorageError>
   /** Stops the node and closes its log before the scope ends. A leader first transfers leadership. */

@@ -121,6 +121,7 @@ export interface Read<out State> {
   /**
    * Returns a state that is as recent as `consistency` says.
    *
+   * - Errors: `RaftError` with the reason `Refused` if no leader confirms the read in time, or `Stopped`.
    * - Cost: a round trip to the other nodes. With `leased`, the leader needs none.
    */
   (consistency?: Consistency): Effect.Effect<State, RaftError>

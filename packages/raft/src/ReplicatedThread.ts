@@ -27,6 +27,7 @@ import { isSame } from "./replicated/Shape.ts"
 import { startObjects } from "./replicated/startObjects.ts"
 import type { FromThread, Request, Results, ToThread } from "./replicated/threadMessages.ts"
 
+/** The module that runs a node in a thread, and the objects that it serves. */
 export interface Options<Objects extends Definitions> {
   /** The module that calls `serve`. */
   readonly module: URL
@@ -43,11 +44,23 @@ export interface Options<Objects extends Definitions> {
  */
 export interface ReplicatedThread<Objects extends Definitions>
   extends Omit<Replicated<Objects>, "node">, Pick<RaftNode, "switchVersion" | "transfer"> {
-  /** Fetches `RaftNode.status` from the thread. */
+  /**
+   * Fetches `RaftNode.status` from the thread.
+   *
+   * - Errors: `RaftError` with the reason `Stopped` if the thread has ended.
+   */
   readonly status: Effect.Effect<NodeStatus, RaftError>
-  /** Takes a snapshot and compacts the log now, as `RaftNode.compact` does. */
+  /**
+   * Takes a snapshot and compacts the log now, as `RaftNode.compact` does.
+   *
+   * - Errors: `RaftError` with the reason `Stopped` if the thread has ended.
+   */
   readonly compact: Effect.Effect<void, RaftError>
-  /** Waits until the thread has ended. Fails if the scope did not end it. */
+  /**
+   * Waits until the thread has ended. Fails if the scope did not end it.
+   *
+   * - Errors: `RaftError` with the reason `Stopped`.
+   */
   readonly stopped: Effect.Effect<void, RaftError>
 }
 
@@ -198,7 +211,11 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
   }
 })
 
-/** Runs a node in a thread as a service of your application, as `Replicated.layer` does in this thread. */
+/**
+ * Runs a node in a thread as a service of your application, as `Replicated.layer` does in this thread.
+ *
+ * - Errors: `RaftError` with the reason `Stopped` if the node can't start, or the thread has different objects.
+ */
 export const layer = <Id, Objects extends Definitions>(
   service: Context.Key<Id, ReplicatedThread<Objects>>,
   options: Options<Objects>

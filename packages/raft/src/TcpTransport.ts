@@ -39,6 +39,7 @@ import type { Connections, Endpoint, Transport } from "./Transport.ts"
 export type { Multicast } from "./tcp/multicast.ts"
 export type { Certificates, Secrets } from "./tcp/security.ts"
 
+/** The addresses, credentials and limits of a node's TCP connections. */
 export interface Options extends Secrets {
   /**
    * Where this node accepts connections: `host:port`, or `[host]:port` for IPv6. Port 0 takes a free one. Beyond this

@@ -15,6 +15,7 @@ import type { RaftError, Unreachable } from "./RaftError.ts"
 /** What a transport needs from its node. */
 export interface Endpoint {
   readonly id: NodeId
+  /** The name of the node's cluster. */
   readonly cluster: string
   /** The identity of the node's cluster, once it is known. Pass it along with each request. */
   readonly identity: () => number | undefined
@@ -54,6 +55,10 @@ export interface Connections extends NetPort {
 
 /** Connects nodes. One transport may serve several nodes, or only one: see the implementation. */
 export interface Transport {
-  /** Connects one node until the scope ends. */
+  /**
+   * Connects one node until the scope ends.
+   *
+   * - Errors: `RaftError` with the reason `Stopped` if the node can't be connected.
+   */
   readonly open: (endpoint: Endpoint) => Effect.Effect<Connections, RaftError, Scope.Scope>
 }

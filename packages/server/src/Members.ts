@@ -28,7 +28,7 @@ export interface Members {
   /**
    * Returns the members of the cluster, as the server sees them.
    *
-   * - Errors: `Unavailable` or `Denied`, as described at `Members`.
+   * - Errors: `Unavailable` if the server does not respond within 20 seconds. `Denied` if it refuses the caller.
    * - Cost: 1 call.
    */
   readonly list: Effect.Effect<Cluster, StoreError>
@@ -49,7 +49,7 @@ export interface Members {
   /**
    * Tells the server to take a snapshot and compact its log. Does not wait for it to finish.
    *
-   * - Errors: `Unavailable` or `Denied`, as described at `Members`.
+   * - Errors: `Unavailable` if the server does not respond within 20 seconds. `Denied` if it refuses the caller.
    * - Cost: 1 call. The server then writes all its data.
    */
   readonly snapshot: Effect.Effect<void, StoreError>

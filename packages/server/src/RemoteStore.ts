@@ -102,7 +102,7 @@ export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClie
     : connect(options)
 }
 
-/** The settings that may follow the URL of a server. */
+/** The settings that may follow the URL of a server. `Options` describes them. */
 export const UrlSettings = Settings.group({
   failoverTimeout: Settings.Duration,
   timeout: Settings.Duration,

@@ -70,7 +70,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
      * Adds a tuple. All waiting readers that match get it, and the first waiting taker that matches removes it. Never
      * waits.
      *
-     * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
+     * - Errors: `LimitExceeded` if the space has `maxTuples` tuples. `InvalidInput` if the tuple does not match the
+     *   Schema.
      * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
      * - Cost: 1 commit, with 1 write for the tuple and 1 per index. Also 1 read the first time, in a transaction, or
      *   with `maxTuples`.
@@ -101,7 +102,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Removes and returns the oldest match. Waits in order of arrival if there is none. An interrupted take removes
    * nothing.
    *
-   * - Errors: `Overloaded` if more than `maxWaiters` wait.
+   * - Errors: `Overloaded` if more than `maxWaiters` wait. `InvalidInput` for an invalid template. `Undecodable` if
+   *   this process can't read a tuple that may match.
    * - Conflicts: other takers of the same tuple.
    * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a few reads and a commit for a ticket, and no
    *   polling. A new tuple wakes one taker, which has it after 1 commit.
@@ -177,7 +179,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Removes and returns all current matches, oldest first.
    *
-   * - Errors: `LimitExceeded` if they don't fit into one transaction.
+   * - Errors: `LimitExceeded` if they don't fit into one transaction. `InvalidInput` for an invalid template.
+   *   `Undecodable` if this process can't read a tuple that may match.
    * - Conflicts: outs and takes of tuples that may match.
    * - Cost: as `readAll`, and for each tuple 1 write and 1 per index.
    */
@@ -208,6 +211,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * inside the scope, where it is a failure. It can't run inside a transaction.
    *
    * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
+   *   `Overloaded` beyond `maxWaiters`.
    * - Conflicts: as `take`.
    * - Cost: as `take`, a session for the process, and 1 commit to end the lease.
    */
@@ -241,6 +245,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Emits every new tuple that matches. A listener that falls behind by more than `listenerBuffer` gets `Missed`.
    * `Changes.listen` waits until the stream listens.
    *
+   * - Errors: `InvalidInput` for an invalid template. A tuple that this process can't read is emitted as `Missed`.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes every new tuple of the space.
    */
@@ -249,6 +254,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Returns the waiting takes and reads, oldest first. In a store, these are the takes of all processes, and the reads
    * of this one.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: takers that start or stop waiting.
    * - Cost: reads the ticket of each waiting taker.
    */
@@ -257,6 +263,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Removes and returns the tuples that were leased and returned too often. If they are numerous or large, it returns
    * only the first ones, so call this until it returns none.
    *
+   * - Errors: `Undecodable` if this process can't read the first dead letter.
    * - Conflicts: other writers of dead letters.
    * - Cost: reads and deletes each dead letter that it returns.
    */

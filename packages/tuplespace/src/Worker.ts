@@ -35,6 +35,7 @@ export class WorkerDefect extends Schema.TaggedError<WorkerDefect>()("WorkerDefe
 /** The worker was not started. */
 export class WorkerRefused extends Schema.TaggedError<WorkerRefused>()("WorkerRefused", {
   message: Schema.String,
+  /** The name of the worker. */
   worker: Schema.String,
   reason: Schema.Literals(["unknown worker", "invalid input", "too many workers", "closed"])
 }) {}
@@ -131,11 +132,17 @@ export const toTuple = <E extends { readonly _tag: string }>({
 /** Lets a worker start other workers. The supervisor that started the worker starts and supervises them too. */
 export class Evaluator extends Context.Service<
   Evaluator,
-  { readonly start: (worker: Any, input: unknown) => Effect.Effect<void, WorkerRefused> }
+  {
+    /** The untyped form of `Worker.start`. Fails with `WorkerRefused` if the worker can't start. */
+    readonly start: (worker: Any, input: unknown) => Effect.Effect<void, WorkerRefused>
+  }
 >()("@weft/tuplespace/Worker/Evaluator") {}
 
 /**
  * Starts another worker from within a worker. Returns once it has started. If it fails later, the space gets a tuple.
+ *
+ * - Errors: `WorkerRefused` for an unknown worker or an invalid input, beyond `maxWorkers`, or if the supervisor has
+ *   closed.
  */
 export const start = <W extends Any>(worker: W, input: InputOf<W>): Effect.Effect<void, WorkerRefused, Evaluator> =>
   Effect.flatMap(Evaluator, (evaluator) => evaluator.start(worker, input))

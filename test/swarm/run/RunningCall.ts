@@ -27,8 +27,8 @@ const modifiersByError: Readonly<Record<string, Call["modifiers"][number]>> = {
 }
 
 /**
- * A waiting call runs again whenever an entry that it has seen expires, even one that it has written itself. With a short
- * TTL that makes thousands of equal attempts, which would use up the steps of the search.
+ * A waiting call runs again whenever an entry that it has seen expires, even one that it has written itself. With a
+ * short TTL that makes thousands of equal attempts, which would use up the steps of the search.
  */
 const maxCheckedAttempts = 100
 

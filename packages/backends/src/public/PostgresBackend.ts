@@ -1,9 +1,9 @@
 /**
  * A store in a PostgreSQL database, for many processes on many machines.
  *
- * One procedure validates and applies a whole batch of commits in one round trip. Commits that arrive in the meantime go
- * into the next batch, and the batches of all processes share their syncs. One schema holds any number of stores, and those
- * of a process share their connections.
+ * One procedure validates and applies a whole batch of commits in one round trip. Commits that arrive in the meantime
+ * go into the next batch, and the batches of all processes share their syncs. One schema holds any number of stores,
+ * and those of a process share their connections.
  *
  * Needs the package `@effect/sql-pg` and PostgreSQL 15 or later, but no superuser and no extension.
  * docs/internals/POSTGRES.md says how it works.

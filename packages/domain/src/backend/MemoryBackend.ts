@@ -22,7 +22,9 @@ import type { StoreError } from "./StoreError.ts"
 import { sharedByCopies } from "./copies.ts"
 import { checkOptions } from "./input/knownOptions.ts"
 
+/** The settings of an in-memory store. */
 export interface Options {
+  /** Overrides the store's size and retention limits. docs/guide/limits.md lists them. */
   readonly limits?: LimitOptions | undefined
   /** The version to start from. `Version.make(n, 0)` starts epoch n, as after n losses of commits. */
   readonly version?: Version | undefined

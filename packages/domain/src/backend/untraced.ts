@@ -1,8 +1,8 @@
 /**
  * Marks Weft's background work, such as heartbeats and the loops of a worker, so that it makes no spans.
  *
- * Disabling the tracer would also silence the user's code that this work runs, such as the handler of a job. So the mark
- * names the span in which the work began, and doesn't apply inside any newer span.
+ * Disabling the tracer would also silence the user's code that this work runs, such as the handler of a job. So the
+ * mark names the span in which the work began, and doesn't apply inside any newer span.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

@@ -85,8 +85,8 @@ export interface Tenants<out E, out R, out D> {
   /**
    * Creates a tenant and its store. Does nothing if the tenant exists. If it fails or is killed, call it again.
    *
-   * - Errors: `InvalidInput` if the store has data or another tenant's marker. `NoSuchTenant` for a removed name.
-   *   `LimitExceeded` for a name of more than 255 characters.
+   * - Errors: `InvalidInput` if the store has data or another tenant's marker. `Denied` with the code `NoSuchTenant`
+   *   for a removed name. `LimitExceeded` for a name of more than 255 characters.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: opens the store. 1 commit there, and 2 in the directory.
    */
@@ -94,8 +94,8 @@ export interface Tenants<out E, out R, out D> {
   /**
    * Like `create`, for a store that exists. The tenant gets all its data, even if it was another tenant's.
    *
-   * - Errors: `InvalidInput` if the store is missing, has a directory, or is a partition. `NoSuchTenant` for a removed
-   *   name or store.
+   * - Errors: `InvalidInput` if the store is missing, has a directory, or is a partition. `Denied` with the code
+   *   `NoSuchTenant` for a removed name or store. `LimitExceeded` for a name of more than 255 characters.
    * - Conflicts: the tenant that had the store is refused from then on.
    * - Cost: as `create`.
    */
@@ -115,6 +115,7 @@ export interface Tenants<out E, out R, out D> {
   /**
    * The names of all tenants, in order.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: none.
    * - Cost: reads the directory in pages, and opens no tenant.
    */
@@ -122,6 +123,8 @@ export interface Tenants<out E, out R, out D> {
   /**
    * A tenant's store without the option `layer`, to check, migrate or export it.
    *
+   * - Errors: those of the backend. `Denied` with the code `NoSuchTenant` for a name that was never created, or was
+   *   removed. `InvalidInput` if the store is missing or not the tenant's.
    * - Cost: 1 read of the directory. Opens the store, and reads its marker.
    */
   readonly store: (name: string) => Layer.Layer<Store, E | StoreError, R | D>
@@ -129,6 +132,7 @@ export interface Tenants<out E, out R, out D> {
    * Makes some process open a tenant soon. Call it after you have added or resumed work without `get`, such as by
    * `store` or by SQL. The work may be due later. Only jobs and workflows keep the tenant open.
    *
+   * - Errors: `Denied` with the code `NoSuchTenant` for a name that was never created, or was removed.
    * - Conflicts: other changes of the tenant's wake-up.
    * - Cost: 3 reads and 1 commit in the directory.
    */

@@ -1,7 +1,7 @@
 /**
  * Options and limits of a Raft node. Each limit states its unit, its default and what happens when it is reached. A
- * *tick* is the core's unit of time (`tickInterval` of `RaftNode`). Here and in the rest of the core, "paper" is the Raft
- * paper of Ongaro and Ousterhout, and "thesis" is Ongaro's dissertation.
+ * *tick* is the core's unit of time (`tickInterval` of `RaftNode`). Here and in the rest of the core, "paper" is the
+ * Raft paper of Ongaro and Ousterhout, and "thesis" is Ongaro's dissertation.
  */
 import type { Configuration, NodeId } from "./Entry.ts"
 import type { Optional } from "./knownOptions.ts"

@@ -101,9 +101,11 @@ export interface ConfigurationAt {
 export interface SnapshotMeta {
   /** Last entry that the snapshot contains, and its term. */
   readonly index: Index
+  /** The term of the entry at `index`. */
   readonly term: Term
   /** Configuration in force at `index`, and the index of its entry. */
   readonly configuration: Configuration
+  /** The index of the entry that holds `configuration`. */
   readonly configurationIndex: Index
   /** Length of the snapshot's bytes. */
   readonly bytes: number

@@ -195,7 +195,9 @@ export interface RaftView {
   readonly failed: boolean
   /** Leader only: one element per peer. */
   readonly peers: ReadonlyArray<PeerView>
+  /** The number of this node's requests that have no response yet. */
   readonly requestsWaiting: number
+  /** The size of the entries that the log currently holds. */
   readonly logBytes: number
 }
 

@@ -76,6 +76,7 @@ export interface SnapshotCodec<State> {
   readonly element?: Codec
 }
 
+/** Describes a replicated object to `define`: its state, its commands, and how they are applied. */
 export interface Options<State, C extends Commands> {
   /** Describes the state, for snapshots. */
   readonly state: Codec<State> | SnapshotCodec<State>
@@ -104,9 +105,11 @@ export interface Options<State, C extends Commands> {
 
 /** A kind of object. Each node creates its own instance. */
 export interface Definition<out State, out C extends Commands> {
+  /** The declarations of the object's commands, by name. */
   readonly commands: C
   /** The code version that added the object. Default 0. */
   readonly since?: number
+  /** Creates an instance with the initial state. Weft calls it on each node. */
   readonly start: () => Instance<State>
 }
 

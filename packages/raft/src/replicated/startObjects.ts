@@ -20,8 +20,10 @@ import { encodeNotice } from "./Notice.ts"
 import { ObjectsMachine } from "./ObjectsMachine.ts"
 import { timesOf } from "../node/times.ts"
 
+/** The definitions of a cluster's replicated objects, by name. */
 export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>>
 
+/** The settings of a node, with its replicated objects in place of a state machine. */
 export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.Options, "machine"> {
   /** The objects of the cluster by name. A release may add to them, change their checks, and leave out unused ones. */
   readonly objects: Objects

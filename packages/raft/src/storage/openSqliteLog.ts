@@ -18,6 +18,7 @@ import * as LogStorage from "../LogStorage.ts"
 import { LogStorageError } from "../LogStorageError.ts"
 import { millisOption } from "../node/durations.ts"
 
+/** The path and the settings of a Raft log in a SQLite file. */
 export interface SqliteLogOptions {
   /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-ack` are created next to it. */
   readonly path: string

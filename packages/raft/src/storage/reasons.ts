@@ -4,7 +4,9 @@ import type { FailureReason } from "./FailureReason.ts"
 
 /** The file has a newer format than this version of Weft can read. Nothing was changed. */
 export class FormatNewer extends Schema.TaggedError<FormatNewer>()("FormatNewer", {
+  /** The format version of the file. */
   found: Schema.Number,
+  /** The newest format version that this release can read. */
   supported: Schema.Number
 }) {
   override get message(): string {
@@ -40,6 +42,7 @@ export class HardStateCorrupted extends Schema.TaggedError<HardStateCorrupted>()
 
 /** The disk or the file system failed. This handle cannot be used any more. */
 export class IoFailed extends Schema.TaggedError<IoFailed>()("IoFailed", {
+  /** The I/O operation that failed, or `full` if the disk has no space. */
   kind: Schema.Literals(["write", "sync", "full", "read", "open"]),
   detail: Schema.String
 }) {
@@ -65,7 +68,11 @@ export class Closed extends Schema.TaggedError<Closed>()("Closed", {}) {
 }
 
 /** The call breaks a rule of the contract, which is a bug in the caller. Nothing was changed. */
-export class Refused extends Schema.TaggedError<Refused>()("Refused", { rule: Schema.String, detail: Schema.String }) {
+export class Refused extends Schema.TaggedError<Refused>()("Refused", {
+  /** The rule of the `LogStorage` contract that the call broke. */
+  rule: Schema.String,
+  detail: Schema.String
+}) {
   override get message(): string {
     return `refused, nothing was written. Rule: ${this.rule} (${this.detail})`
   }

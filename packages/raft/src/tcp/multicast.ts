@@ -16,6 +16,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { parseAddress } from "../net/address.ts"
 
+/** Settings for discovering other nodes by UDP multicast. */
 export interface Multicast {
   /** IPv4 address and UDP port of the group, the same on all nodes. Default `239.11.11.11:55300`. */
   readonly group?: string | undefined

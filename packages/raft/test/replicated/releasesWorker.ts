@@ -339,7 +339,9 @@ class Run {
     })
   }
 
-  /** Does what "Divergence and recovery" in the guide says. Then all nodes answer, and have one state with all writes. */
+  /**
+   * Does what "Divergence and recovery" in the guide says. Then all nodes answer, and have one state with all writes.
+   */
   private followRunBook(isNew: boolean): Step {
     return Effect.gen({ self: this }, function* () {
       const failed = (text: string) => this.members.filter(({ failure }) => failure?.includes(text))

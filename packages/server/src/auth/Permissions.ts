@@ -21,6 +21,7 @@ export const Commit = Schema.Struct({
   user: Schema.optionalKey(Schema.String),
   /** The client id and the number of the transaction, as in `Store.changes`. Only for a commit to the raw store. */
   client: Schema.optionalKey(Schema.String),
+  /** The commit's sequence number within `client`. Only for a commit to the raw store. */
   sequence: Schema.optionalKey(Schema.Int),
   /** When the server received the commit, by its own clock, in milliseconds since 1970. */
   atMillis: Schema.Finite,

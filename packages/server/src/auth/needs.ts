@@ -95,8 +95,8 @@ export const covers = (permissions: Permissions, need: Need): boolean => {
 }
 
 /**
- * Words a need for an error: what the user may not do, and which field of `Permissions` would allow it. It does not reveal
- * the name of a collection, unless the client has sent that name itself.
+ * Words a need for an error: what the user may not do, and which field of `Permissions` would allow it. It does not
+ * reveal the name of a collection, unless the client has sent that name itself.
  */
 const describe = (need: Need): readonly [what: string, field: keyof Permissions] => {
   if (need.kind === "lock") {

@@ -59,7 +59,8 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
   const permissionsKey = encode([permissions.name, true, user])
   let known = unknownPermissions(user)
 
-  // Reads the present permissions. The web page calls this store from within transactions, which this read must not join.
+  // Reads the present permissions. The web page calls this store from within transactions, which this read must not
+  // join.
   const latest = Effect.map(permissions.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
@@ -78,13 +79,13 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
       const deniedKey =
         known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(storeError(denied(user, deniedKey)))
-      // A turn makes other writers wait, so check it against the present permissions. A user without the right gets no turn,
-      // but still gets its read.
+      // A turn makes other writers wait, so check it against the present permissions. A user without the right gets no
+      // turn, but still gets its read.
       const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, permissionsKey] })
       const cells = reply.cells.slice(0, -1)
-      // The read has also fetched the cell with the permissions. If that is unchanged, `known` is still right. A read of an
-      // older version (`at`) proves nothing about the present permissions, so then they are always read again.
+      // The read has also fetched the cell with the permissions. If that is unchanged, `known` is still right. A read
+      // of an older version (`at`) proves nothing about the present permissions, so then they are always read again.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
       const { access } = isSame ? known : yield* latest
       if ((reply.cells.at(-1)?.version ?? 0) === known.version) known.sameUpTo = Math.max(known.sameUpTo, reply.version)
@@ -234,8 +235,8 @@ const readableChanges = (
           if (isOfPermissions) met = change.version
           return !isOfPermissions || change.version <= version
         }
-        // Earlier permissions may have hidden changes since `from`. A client that keeps a snapshot or follows the queue of a
-        // lock by this stream would conclude that nothing has changed. So the stream begins with a gap.
+        // Earlier permissions may have hidden changes since `from`. A client that keeps a snapshot or follows the queue
+        // of a lock by this stream would conclude that nothing has changed. So the stream begins with a gap.
         const isIncomplete =
           request.onlyReadable === true && ((request.values !== false && stored === 0) || version > from)
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []

@@ -37,6 +37,8 @@ export interface Query<in P, out A, out E, out R> {
   /**
    * Streams the result, and each later one that differs, as `Tx.live` does. A client's stream continues after a lost
    * connection, on any server, and never emits a result older than the previous one.
+   *
+   * - Errors: the declared `error`, or `StoreError`. `Denied` without permission, or if `authorize` returns `false`.
    */
   readonly live: (payload: P) => Stream.Stream<A, E | StoreError, R>
 }

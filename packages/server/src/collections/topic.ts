@@ -86,7 +86,11 @@ export type RemoteSubscription<A> = Omit<Subscription<A, Remote>, "take">
 
 /** A topic on a client. Its subscriptions have no `take`. */
 export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscribe"> {
-  /** Like `DTopic.subscribe`, but returns a `RemoteSubscription`. */
+  /**
+   * Like `DTopic.subscribe`, but returns a `RemoteSubscription`.
+   *
+   * - Errors: `InvalidInput` for an invalid `from`. `Denied` without permission.
+   */
   readonly subscribe: (
     ...args: Parameters<DTopic<A, Remote>["subscribe"]>
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>

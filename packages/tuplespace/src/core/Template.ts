@@ -17,8 +17,11 @@ export interface Any {
 
 /** Matches the values of a Schema. */
 export class Is<out A> {
+  /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
   static readonly is = typeId(this, "Template.Is")
+  /** Tests one field of a tuple. */
   readonly matches: (value: unknown) => value is A
+  /** The Schema that `matches` was derived from, if there is one. */
   readonly schema: Schema.Constraint | undefined
   constructor(matches: (value: unknown) => value is A, schema?: Schema.Constraint) {
     this.matches = matches
@@ -28,7 +31,9 @@ export class Is<out A> {
 
 /** Matches the values for which a named predicate returns true. */
 export class Where<out Name extends string> {
+  /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
   static readonly is = typeId(this, "Template.Where")
+  /** The name of one of the space's `predicates`. */
   readonly predicate: Name
   constructor(predicate: Name) {
     this.predicate = predicate

@@ -30,6 +30,7 @@ export type Ending =
   | {
       readonly _tag: "Died"
       readonly message: string
+      /** The signal that killed a process. */
       readonly signal?: string | undefined
       readonly exitCode?: number | undefined
     }

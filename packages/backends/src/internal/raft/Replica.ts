@@ -3,6 +3,10 @@ import * as Context from "effect/Context"
 import type { RaftNode } from "@weft/raft/RaftNode"
 
 /** The node behind a store: changes the members of its cluster, and reports its state. */
-export class Replica extends Context.Service<Replica, { readonly node: RaftNode }>()(
-  "@weft/backends/RaftBackend/Replica"
-) {}
+export class Replica extends Context.Service<
+  Replica,
+  {
+    /** The Raft node that this process runs for the store. */
+    readonly node: RaftNode
+  }
+>()("@weft/backends/RaftBackend/Replica") {}

@@ -23,7 +23,10 @@ const slowPaddingMillis = 25
 export class Prober {
   private readonly open: () => Probe
   private readonly timeouts: Timeouts
-  /** The timer closes a probe that has had no response for `failoverTimeout`. It is not needed any more, or silent itself. */
+  /**
+   * The timer closes a probe that has had no response for `failoverTimeout`. It is not needed any more, or silent
+   * itself.
+   */
   private current: { readonly probe: Probe; readonly openedMillis: number; readonly timer: NodeJS.Timeout } | undefined
   private isClosed = false
 

@@ -21,6 +21,7 @@ export interface Summary {
 
 /** The progress of a backup or restore. A restore verifies the backup, clears the store, and writes to it. */
 export interface Progress {
+  /** A backup has only the phase `backup`. A restore goes through `verify`, `clear` and `write`. */
   readonly phase: "backup" | "verify" | "clear" | "write"
   /** Bytes of the backup that are done in this phase. */
   readonly bytes: number

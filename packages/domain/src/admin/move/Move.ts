@@ -31,6 +31,7 @@ export { Locations } from "../../stm/store/moves/Locations.ts"
  * The progress of a move. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled.
  */
 export interface Progress {
+  /** Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled. */
   readonly phase: "check" | "copy" | "compare" | "follow" | "fence" | "handOver"
   /** Cells that are done in this phase. */
   readonly cells: number

@@ -27,8 +27,8 @@ export const millisOption = (what: string, input: Duration.Input): number => {
 export const timerMaxMillis = 2 ** 31 - 1
 
 /**
- * Returns an option of a store or server in whole milliseconds. Throws `RangeError` unless it is from `least` to `most`.
- * By default, that is the range of a timer, beyond which Node fires immediately.
+ * Returns an option of a store or server in whole milliseconds. Throws `RangeError` unless it is from `least` to
+ * `most`. By default, that is the range of a timer, beyond which Node fires immediately.
  */
 export const wholeMillis = (name: string, input: Duration.Input, least = 1, most: number = timerMaxMillis): number => {
   const millis = signedMillis(input)
@@ -53,8 +53,8 @@ const shortUnits: Readonly<Record<string, string>> = { ms: "millis", s: "seconds
 export const durationSyntax = "a duration with a unit, such as 250ms, 5s, 2m, 1h or 7d"
 
 /**
- * Reads a duration in a URL, flag or environment variable: `5s`, or Effect's `5 seconds` and `Infinity`. Returns NaN for
- * other text. Only 0 needs no unit, because `30` could mean seconds as well as milliseconds.
+ * Reads a duration in a URL, flag or environment variable: `5s`, or Effect's `5 seconds` and `Infinity`. Returns NaN
+ * for other text. Only 0 needs no unit, because `30` could mean seconds as well as milliseconds.
  */
 export const millisOfText = (text: string): number => {
   if (text === "0") return 0

@@ -9,6 +9,7 @@ import type { Version } from "./Version.ts"
 /** A value and the version of the commit that wrote it. */
 export interface Cell {
   readonly value: Value
+  /** The version of the commit that wrote the value. */
   readonly version: Version
 }
 
@@ -24,6 +25,7 @@ export interface Entry {
  */
 export interface Range {
   readonly start: Key
+  /** The exclusive upper bound. */
   readonly end: Key
   readonly limit?: number | undefined
   readonly reverse?: boolean | undefined
@@ -120,6 +122,7 @@ export interface ReadCheck {
  */
 export interface RangeCheck {
   readonly start: Key
+  /** The exclusive upper bound. */
   readonly end: Key
   readonly version: Version
   readonly after?: number | undefined
@@ -146,6 +149,7 @@ export interface Delete {
 export interface DeleteRange {
   readonly _tag: "DeleteRange"
   readonly start: Key
+  /** The exclusive upper bound. */
   readonly end: Key
 }
 
@@ -339,7 +343,9 @@ export type Outcome =
  */
 export interface KeyChange {
   readonly key: Key
+  /** `undefined` if the key is absent, or if `ChangesRequest.values` leaves this cell out. */
   readonly before?: Cell | undefined
+  /** `undefined` if the key is absent, or if `ChangesRequest.values` leaves this cell out. */
   readonly after?: Cell | undefined
 }
 
@@ -374,8 +380,11 @@ export interface Progress {
  */
 export interface Gap {
   readonly _tag: "Gap"
+  /** The version after which commits are missing. */
   readonly from: Version
+  /** The version at which the stream continues. Read the state again at this version. */
   readonly to: Version
+  /** `trimmed`: the commits are too old. `overrun`: the stream was too slow. `epoch`: they may have been lost. */
   readonly reason: "trimmed" | "epoch" | "overrun"
   /** If set, only changes of keys with these prefixes are unknown (`collectionOf`). */
   readonly collections?: ReadonlyArray<Key> | undefined
@@ -387,6 +396,7 @@ export type Change = CommitRecord | Progress | Gap
 /** Keys from `start` (included) to `end` (excluded). With `suffix`, only those of them that end with it. */
 export interface FollowedRange {
   readonly start: Key
+  /** The exclusive upper bound. */
   readonly end: Key
   readonly suffix?: Key | undefined
 }

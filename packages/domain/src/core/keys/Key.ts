@@ -82,6 +82,7 @@ export const successor = (key: Key): Key => key + "\0"
 /** Keys from `start` to before `end`. */
 export interface KeySpan {
   readonly start: Key
+  /** The exclusive upper bound. */
   readonly end: Key
 }
 

@@ -11,7 +11,9 @@ export type Use = "read" | "write"
 
 /** Greatest tokens that have used a resource, -1 for none. */
 export interface Maxima {
+  /** The greatest token that has written the resource, or -1. */
   readonly write: number
+  /** The greatest token that has read the resource, or -1. */
   readonly read: number
 }
 

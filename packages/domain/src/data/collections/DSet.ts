@@ -51,6 +51,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns whether the element is in the set, and has not expired.
    *
+   * - Errors: `InvalidInput` if a value does not match the Schema.
    * - Conflicts: writers of the element.
    * - Cost: 1 read.
    */
@@ -79,6 +80,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Removes an element. Returns whether it was there.
    *
+   * - Errors: `InvalidInput` if a value does not match the Schema.
    * - Conflicts: writers of the element.
    * - Cost: 1 read, 1 write, 1 addition to the size.
    */
@@ -86,6 +88,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Removes elements. Returns how many were there.
    *
+   * - Errors: `InvalidInput` if a value does not match the Schema.
    * - Conflicts: writers of the elements.
    * - Cost: as `remove` for each element, with all reads in one round trip.
    */
@@ -93,7 +96,8 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns the elements in order.
    *
-   * - Errors: `InvalidInput` for a bound that does not match the keys.
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read an
+   *   element.
    * - Conflicts: writers in the range, up to the last element returned.
    * - Cost: 1 range, with all its elements in memory.
    */
@@ -101,7 +105,8 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns the lowest element of the range, or the highest if `reverse` is set. Returns `None` if the range is empty.
    *
-   * - Errors: `InvalidInput` for a bound that does not match the keys.
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read an
+   *   element.
    * - Conflicts: writers in the range, up to that element.
    * - Cost: 1 range of 1 element.
    */
@@ -109,7 +114,8 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Removes the element that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
    *
-   * - Errors: `InvalidInput` for a bound that does not match the keys.
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read an
+   *   element.
    * - Conflicts: writers in the range, up to that element.
    * - Cost: 1 range of 1 element, 1 write, 1 addition to the size.
    */
@@ -117,6 +123,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns the number of elements.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: added and removed elements.
    * - Cost: 1 read, and 1 for each expired element that is not deleted yet.
    */
@@ -124,6 +131,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Returns whether the set has no element.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: writers up to the first element.
    * - Cost: 1 range of 1 element.
    */
@@ -141,7 +149,8 @@ export interface DSet<in out A, out R = Store> {
    * Removes the elements within bounds, and returns how many. Outside a transaction it works in steps, each of which is
    * a short transaction.
    *
-   * - Errors: as `DMap.removeRange`.
+   * - Errors: `InvalidInput` without a bound, or with one that is `undefined`. `LimitExceeded` inside a transaction, if
+   *   the range has more than `deleteRangeKeys` elements.
    * - Conflicts: writers in the range, or in the part that a step removes.
    * - Cost: reads and deletes every element of the range.
    */
@@ -157,6 +166,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Streams every change in commit order. The element is the `key`, and there is no value.
    *
+   * - Errors: `InvalidInput` for an invalid `from`. Data that this process can't read is emitted as `Unreadable`.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
@@ -164,6 +174,7 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Streams a `Snapshot` of the elements in a range, then every change after it, as `DMap.follow` does.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
    */

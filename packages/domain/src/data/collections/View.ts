@@ -69,6 +69,7 @@ export interface View<in out A, out R = Store> {
   /**
    * Returns the value. Inside a transaction the commit validates it. Outside, this is its own transaction.
    *
+   * - Errors: those of the view's effect, such as `Undecodable`, and the common ones, such as `Unavailable`.
    * - Conflicts: writers of what that effect reads.
    * - Cost: no read if the copy is current. Otherwise, or after a write in the same transaction, it runs that effect.
    */
@@ -76,6 +77,7 @@ export interface View<in out A, out R = Store> {
   /**
    * What `View.current` runs.
    *
+   * - Errors: as `View.current`.
    * - Conflicts: none.
    * - Cost: as `View.current`.
    */

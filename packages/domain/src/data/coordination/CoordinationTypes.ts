@@ -52,6 +52,7 @@ export interface Semaphore<out R = never> {
   /**
    * Returns the number of permits that are not held, at least 0. The first waiter may need more than these.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: requests and releases of this semaphore.
    * - Cost: reads all its requests.
    */
@@ -105,6 +106,7 @@ export interface ModeLock<in out M extends string, out R = never> {
   /**
    * Returns all holders and waiters, in the order of their requests.
    *
+   * - Errors: `InvalidInput` if other processes use this lock with a different definition.
    * - Conflicts: requests and releases of this lock.
    * - Cost: reads all its requests.
    */
@@ -133,6 +135,7 @@ export interface Latch<out R = never> {
   /**
    * Returns what is left to count.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: counts and resets.
    * - Cost: 1 read.
    */
@@ -140,6 +143,7 @@ export interface Latch<out R = never> {
   /**
    * Waits until the latch is open. Each count wakes the waiters.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: counts and resets.
    * - Cost: 1 read after each count, and no polling.
    */
@@ -148,6 +152,7 @@ export interface Latch<out R = never> {
    * Closes the latch again, with its full count. Waiters keep waiting. A waiter can miss an opening that a reset
    * follows immediately.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Denied` and `CommitUnknown`.
    * - Conflicts: none.
    * - Cost: 1 write.
    */
@@ -185,6 +190,7 @@ export interface Barrier<out R = never> {
   /**
    * Returns the number of parties that wait.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: arrivals.
    * - Cost: 1 range of the arrivals.
    */
@@ -244,6 +250,7 @@ export interface Election<out R = never> {
   /**
    * Returns the current term, or `None` if there is no leader.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: the start and the end of a term.
    * - Cost: 2 reads.
    */
@@ -251,6 +258,7 @@ export interface Election<out R = never> {
   /**
    * Emits the current term and each later one, `None` while there is no leader. A slow reader skips to the newest.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: 2 reads at each change of the leader, and no polling.
    */

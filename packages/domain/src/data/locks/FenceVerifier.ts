@@ -20,6 +20,7 @@ export type { Maxima, Use } from "../../core/locks/FenceRules.ts"
 export class StaleToken extends Schema.TaggedError<StaleToken>()("StaleToken", {
   message: Schema.String,
   resource: Schema.String,
+  /** The fencing token that was refused. */
   token: Schema.Number
 }) {}
 

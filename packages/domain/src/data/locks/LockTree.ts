@@ -27,6 +27,7 @@ export class LockLost extends Schema.TaggedError<LockLost>()("LockLost", { messa
  */
 export class Deadlock extends Schema.TaggedError<Deadlock>()("Deadlock", {
   message: Schema.String,
+  /** The owners in the deadlock. Each waits for the next, and the last for the first. */
   cycle: Schema.Array(Schema.String)
 }) {}
 
@@ -39,6 +40,7 @@ export class AlreadyHeld extends Schema.TaggedError<AlreadyHeld>()("AlreadyHeld"
 /** The lock did not become free in time. The request got no lock. */
 export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout", {
   message: Schema.String,
+  /** The request's `timeout`. */
   timeoutMillis: Schema.Number,
   /**
    * Whether the request was waiting for other holders when its time ran out. Reports count that as an expected error.
@@ -49,6 +51,7 @@ export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout"
 
 /** Any failure of a lock. Catch one reason with `Effect.catchReason("LockError", "Deadlock", ...)`. */
 export class LockError extends Schema.TaggedError<LockError>()("LockError", {
+  /** What happened, discriminated by `_tag`. */
   reason: Schema.Union([LockLost, Deadlock, AlreadyHeld, LockTimeout])
 }) {
   /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
@@ -95,7 +98,7 @@ export interface Held<in P = Path, out R = never> extends Hold<R> {
    * Extends the lock. Waits for conflicting locks that are already held, but goes ahead of requests that are still
    * waiting. If two holders upgrade the same path, the second fails with `Deadlock`.
    *
-   * - Errors: `LockError` (`LockLost`, `Deadlock`). `InvalidInput` for an invalid path.
+   * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`). `InvalidInput` for an invalid path.
    * - Conflicts: holders of locks that exclude the new claims.
    * - Cost: 2 commits.
    */
@@ -255,6 +258,7 @@ export interface Tree<in P = Path, out R = never> {
   /**
    * Returns all holders and waiters, in path order.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: none with the locks, which it only reads.
    * - Cost: reads every request of the tree.
    */

@@ -19,6 +19,7 @@ import { Owner } from "../../stm/reports/ProcessName.ts"
  */
 export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost", {
   message: Schema.String,
+  /** The id of the session. */
   session: Schema.String
 }) {
   /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */

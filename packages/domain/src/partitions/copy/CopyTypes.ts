@@ -45,6 +45,7 @@ export interface CopyOptions<C extends Collections, P extends Collections> {
 
 /** The progress of `copyFrom`. It reads the source in each phase, and repeats `check` if the source has changed. */
 export interface CopyProgress {
+  /** `check` comes first, and is repeated if the source has changed. */
   readonly phase: "check" | "copy"
   readonly collection: string
   /** The entries of all collections that this phase has handled. */

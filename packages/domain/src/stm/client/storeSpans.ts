@@ -44,7 +44,9 @@ export const forkSpan = (caller: Context.Context<never>, traced: Effect.Effect<v
 /** Only a transaction of one operation is known to use one collection. */
 export const collectionOf = ({ operation }: RunningTransaction): string | undefined => operation?.opening?.name
 
-/** Reads for a transaction, in a span unless the cache has the result. Without a tracer, it adds no step to the read. */
+/**
+ * Reads for a transaction, in a span unless the cache has the result. Without a tracer, it adds no step to the read.
+ */
 export const tracedRead = (
   backend: Backend["Service"],
   transaction: RunningTransaction,

@@ -27,6 +27,7 @@ const describe = ({ cause, keys, ranges }: Conflict): string => {
 export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("RetriesExhausted", {
   /** The `label` option, or the name given to `Tx.fn`. */
   label: Schema.UndefinedOr(Schema.String),
+  /** The conflict that ended the last attempt. */
   conflict: ConflictSchema
 }) {
   override get message(): string {
@@ -43,6 +44,7 @@ export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("Re
 export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()("TransactionTimeout", {
   /** The `label` option, or the name given to `Tx.fn`. */
   label: Schema.UndefinedOr(Schema.String),
+  /** How many attempts had started before the timeout. */
   attempts: Schema.Number,
   /**
    * Whether it was waiting for a change that did not come, as a long poll does. Reports count that as an expected error.

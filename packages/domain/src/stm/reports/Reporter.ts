@@ -2,8 +2,8 @@
  * Writes what this process has done to the store, for the dashboard and `weft problems`. `Store.ts` starts it for an
  * engine. docs/internals/REPORTS.md has the whole picture.
  *
- * A `Tally` counts the calls under one name. Every `reportInterval`, the reporter writes all tallies as one *report*. Now
- * and then it also *rolls up*: it adds the reports of all processes to the history in the store (`rollUp.ts`).
+ * A `Tally` counts the calls under one name. Every `reportInterval`, the reporter writes all tallies as one *report*.
+ * Now and then it also *rolls up*: it adds the reports of all processes to the history in the store (`rollUp.ts`).
  *
  * A report is a commit of its own that reads nothing. So it can't conflict, and a store that refuses it refuses nothing
  * else. It is a best effort: one that fails is dropped.
@@ -121,8 +121,8 @@ export class Reporter {
   }
 
   /**
-   * Sends a report at the end of each period, until no tally is active. Periods end at multiples of `reportInterval`, as
-   * the time steps of the history do. So each report lies within one step.
+   * Sends a report at the end of each period, until no tally is active. Periods end at multiples of `reportInterval`,
+   * as the time steps of the history do. So each report lies within one step.
    */
   private readonly run: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
     const { engine, reportMillis } = this

@@ -86,7 +86,7 @@ const withPayload = (workflow: Workflow.Any, row: Row) =>
  * The stream ends, and contains each execution at most once, whatever you do with them. It omits any that enters the
  * state after its first element. It is not a snapshot, so an execution whose state changes meanwhile may be missing.
  *
- * - Errors: `StoreError`.
+ * - Errors: `InvalidInput` if the `WorkflowEngine` is not Weft's. An unreadable payload is `None`, not an error.
  * - Cost: a few round trips for each 100 executions. Except for `ended`, it reads and keeps the ids of all executions
  *   in the state before it returns the first.
  */
@@ -109,7 +109,7 @@ export const list = <W extends Workflow.Any>(
  * Returns the state and the payload of one execution, as `list` does. Returns `None` if no execution has this id, or if
  * it has expired. Joins your transaction.
  *
- * - Errors: `StoreError`.
+ * - Errors: `InvalidInput` if the `WorkflowEngine` is not Weft's. An unreadable payload is `None`, not an error.
  * - Cost: a few reads.
  */
 export const get = <W extends Workflow.Any>(

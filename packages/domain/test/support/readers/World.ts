@@ -32,7 +32,8 @@ type Process = Context.Context<Store>
 
 /**
  * The engine ends a writer's wait for priority after these times. Here it doesn't, so a writer that waits for a paused reader
- * hangs. `keyHoldTime` stays: each transaction queues for a contended key before the engine can know that it only reads.
+ * hangs. `keyHoldTime` stays: each transaction queues for a contended key before the engine can know that it only
+ * reads.
  */
 const endlessWaits = { maxPriorityTime: 2 ** 30, priorityLease: 2 ** 30 }
 

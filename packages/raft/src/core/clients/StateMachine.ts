@@ -3,7 +3,9 @@ import type { Index, Term } from "../Entry.ts"
 
 /** The log position and code version with which a command is applied. */
 export interface ApplyContext {
+  /** The index of the command's log entry. */
   readonly index: Index
+  /** The term in which that entry was appended. */
   readonly term: Term
   /** Code version in force. */
   readonly version: number

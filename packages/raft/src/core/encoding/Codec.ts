@@ -39,6 +39,7 @@ const HAS_CLUSTER = 128
 /** Bit of the first byte: `Message.stamp`, which has the identity of the cluster, follows after the name. */
 const HAS_STAMP = 64
 
+/** Serializes a message for a transport. `decodeMessage` reads it back. */
 export const encodeMessage = (message: Message): Uint8Array => {
   const writer = new Writer(MESSAGE_SIZE_HINT)
   writeMessage(writer, message)

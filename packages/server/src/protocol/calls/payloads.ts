@@ -75,8 +75,8 @@ export const structOf = (payload: Payload): Schema.Top =>
   isSchema(payload) && classOf(payload) === undefined ? payload : Schema.Struct(fieldsOf(payload))
 
 /**
- * Returns the Schema by which a payload is sent. `Schema.Struct({})` lets any field pass unnoticed. So a payload without
- * fields gets one that no value has, and is then checked like other structs.
+ * Returns the Schema by which a payload is sent. `Schema.Struct({})` lets any field pass unnoticed. So a payload
+ * without fields gets one that no value has, and is then checked like other structs.
  */
 export const argumentsOf = (payload: Payload): Schema.Constraint => {
   const isEmpty = Object.keys(fieldsOf(payload)).length === 0

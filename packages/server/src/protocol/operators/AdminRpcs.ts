@@ -32,6 +32,7 @@ export type Member = typeof Member.Type
 
 /** The state of a Raft node. */
 export const Cluster = Schema.Struct({
+  /** The name of the cluster, if it has one. */
   name: Schema.optionalKey(Schema.String),
   /** Distinguishes this cluster from all others. It changes with each recovery. */
   identity: Schema.optionalKey(Schema.String),

@@ -19,8 +19,8 @@ const OfPort = Context.Reference<Unauthenticated | undefined>("@weft/server/Unau
 })
 
 /**
- * Returns a server that closes each connection after one response, or after `handshakeTimeout`. Give its routes `context`,
- * so that they can `keepOpen` a WebSocket.
+ * Returns a server that closes each connection after one response, or after `handshakeTimeout`. Give its routes
+ * `context`, so that they can `keepOpen` a WebSocket.
  */
 export const limitedHttpServer = Effect.fnUntraced(function* (
   limits: ConnectionLimits

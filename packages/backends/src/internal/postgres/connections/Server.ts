@@ -295,7 +295,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
 })
 
 /**
- * Repeats an attempt with a backoff, until it has failed for longer than `outageTimeoutMillis` allows for its last failure.
+ * Repeats an attempt with a backoff, until it has failed for longer than `outageTimeoutMillis` allows for its last
+ * failure.
  */
 const retried = <Row>(
   attempt: () => Attempt,

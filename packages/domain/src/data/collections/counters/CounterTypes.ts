@@ -20,6 +20,7 @@ export interface ByKey<in out K, out R = Store> {
   /**
    * Returns the number of a key, or 0 if it has none.
    *
+   * - Errors: `InvalidInput` if the key does not match its Schema.
    * - Conflicts: writers of this counter.
    * - Cost: 2 reads in one round trip.
    */
@@ -36,6 +37,7 @@ export interface ByKey<in out K, out R = Store> {
    * Adds `delta`, and returns the number right after this addition.
    *
    * - Errors: `Undecodable` with the code `ResultOfWrite`, if the addition was applied, but an outage lost the sum.
+   *   `InvalidInput` if the number or the result is not a safe integer.
    * - Conflicts: as `add`, because the store's response has the sum. Inside a transaction, and so on the server of a
    *   client, it reads the counter, and conflicts with its writers.
    * - Cost: as `add`.
@@ -45,6 +47,7 @@ export interface ByKey<in out K, out R = Store> {
    * Removes the counter of a key, with its expiry time. A counter that additions have brought to 0 still takes up
    * space.
    *
+   * - Errors: `InvalidInput` if the key does not match its Schema.
    * - Conflicts: as `add`.
    * - Cost: 1 read, 1 or 3 writes.
    */
@@ -52,7 +55,7 @@ export interface ByKey<in out K, out R = Store> {
   /**
    * Returns the keys of a range with their numbers, in key order.
    *
-   * - Errors: `InvalidInput` for a bound that does not match the keys.
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read a key.
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range, and 1 read for each counter, in two round trips.
    */

@@ -79,7 +79,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the entries in order. Later changes do not affect the result.
    *
-   * - Errors: `Undecodable` if this process can't read a value.
+   * - Errors: `Undecodable` if this process can't read a value. `InvalidInput` for a bound that does not match the
+   *   keys.
    * - Cost: 1 range of `offset` + `limit` cells, with all its entries in memory. In an index, also 1 read per entry
    *   returned.
    *
@@ -102,7 +103,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the values of the entries that `entries` would return.
    *
-   * - Errors: `Undecodable` if this process can't read a value.
+   * - Errors: `Undecodable` if this process can't read a value. `InvalidInput` for a bound that does not match the
+   *   keys.
    * - Cost: as `entries`.
    *
    * @example
@@ -125,6 +127,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * Returns the keys of the entries that `entries` would return. These are keys of the map, even in an index. Does not
    * decode the values.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read a key.
    * - Conflicts: in a map, as `entries`. In an index, writers that add or remove an index key in the range, up to the
    *   last key read. Also those that change the map's first expiry time.
    * - Cost: 1 range of `offset` + `limit` cells. An index reads their entries only while an expired one awaits its
@@ -134,7 +137,8 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the first entry that `entries` would return, or `None`. With `reverse`, that is the highest one.
    *
-   * - Errors: `Undecodable` if this process can't read a value.
+   * - Errors: `Undecodable` if this process can't read a value. `InvalidInput` for a bound that does not match the
+   *   keys.
    * - Cost: 1 range of `offset` + 1 cells. In an index, also 1 read.
    *
    * @example
@@ -162,6 +166,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    *
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map while it counts, as for every
    *   `readOnly` transaction. Inside a transaction without `readOnly`, it continues if the counted cells are unchanged.
+   *   `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: as `keys`.
    * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few
    *   pages. Only inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an
@@ -194,6 +199,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * page. If an entry has a key during all that time, you get it exactly once for that key.
    *
    * - Errors: `InvalidInput` for a cursor of another map or index, or from before a change that rebuilt the index.
+   *   `Undecodable` if this process can't read a value.
    * - Conflicts: as `entries`, for the page and the next entry.
    * - Cost: reads `limit` + 1 entries, or the entries up to `untilCursor`.
    *
@@ -227,7 +233,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
    * have written or what has expired since the start, provided that all earlier reads are unchanged.
    *
    * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only the entries
-   *   that the stream has not reached yet count.
+   *   that the stream has not reached yet count. `Undecodable` if this process can't read a value.
    * - Conflicts: none outside a transaction. Inside, as `entries`, for the pages that it has read.
    * - Cost: as `entries`, for each page. Outside a transaction, it also reads the changes that commit meanwhile.
    */
@@ -286,6 +292,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Whether the key is there. Does not decode the value.
    *
+   * - Errors: `InvalidInput` if a key does not match its Schema.
    * - Conflicts: writers of the key.
    * - Cost: 1 read.
    *
@@ -315,7 +322,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Returns the value and the version of its commit, which `compareAndSet` expects. An entry with a TTL also has
    * `expiresAtMillis`.
    *
-   * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
+   * - Errors: `Undecodable` if this process can't read the value. `InvalidInput` if the same transaction has written
+   *   the value, which has no version yet.
    * - Conflicts: writers of the key.
    * - Cost: 1 read.
    */
@@ -349,7 +357,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Like `set`, and returns the previous value, or `None` if there was none.
    *
    * - Errors: `Undecodable` if this process can't read the previous value, or sees only a part of it. Use `set` to
-   *   replace such a value.
+   *   replace such a value. `InvalidInput` if the key or the new value does not match its Schema. `NotUnique` if it
+   *   violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write. A new key also adds to the size.
    */
@@ -381,7 +390,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Returns the value of a key. If there is none, sets the given one and returns it.
    *
-   * - Errors: `Undecodable` if this process can't read the stored value, and those of `set`.
+   * - Errors: `Undecodable` if this process can't read the stored value. `InvalidInput` if the key or the new value
+   *   does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
    */
@@ -391,6 +401,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * earlier write of the same transaction changes the version, too. Keeps the expiry time as `modify` does.
    *
    * - Errors: `InvalidInput` if a key or value does not match its Schema. `NotUnique` if it violates a unique index.
+   *   `Undecodable` if this process can't read the stored value, or sees only a part of it.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
    */
@@ -435,6 +446,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Removes keys, including those whose values this process cannot read. Returns how many there were.
    *
+   * - Errors: `InvalidInput` if a key does not match its Schema.
    * - Conflicts: writers of the keys.
    * - Cost: as `remove` for each key, with all reads in one round trip.
    */
@@ -444,7 +456,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * TTL.
    *
    * - Errors: `KeyNotFound` if the key is absent or has expired. Unless you catch it, the whole transaction writes
-   *   nothing.
+   *   nothing. `Undecodable` if this process can't read the stored value, or sees only a part of it. `InvalidInput` if
+   *   the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    *
@@ -474,7 +487,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Replaces an existing value with the result of `f` and returns the previous one. Keeps its expiry time unless
    * `options` has a TTL. Returns `None` and writes nothing if the key is absent. If it must be there, use `update`.
    *
-   * - Errors: `Undecodable` if this process can't read the stored value, and those of `set`.
+   * - Errors: `Undecodable` if this process can't read the stored value, or sees only a part of it. `InvalidInput` if
+   *   the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    *
@@ -500,7 +514,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the expiry time
    * as `modify` does.
    *
-   * - Errors: `Undecodable` if this process can't read the stored value, and those of `set`.
+   * - Errors: `Undecodable` if this process can't read the stored value, or sees only a part of it. `InvalidInput` if
+   *   the key or the new value does not match its Schema. `NotUnique` if it violates a unique index.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    */
@@ -512,7 +527,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure.
    *
-   * - Errors: `InvalidInput` for a bound that does not match the keys.
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read a key.
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range, with all its entries in memory.
    */
@@ -522,7 +537,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Removes the entry that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
    *
-   * - Errors: `Undecodable` if this process can't read a value.
+   * - Errors: `Undecodable` if this process can't read a value. `InvalidInput` for a bound that does not match the
+   *   keys.
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range of 1 entry, 1 write, 1 addition to the size.
    */
@@ -530,6 +546,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Returns the number of keys.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: added and removed keys, but not updates.
    * - Cost: 1 read, and 1 for each expired entry that is not deleted yet.
    *
@@ -552,6 +569,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Returns whether the map has no entry.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: writers up to the first key.
    * - Cost: 1 range of 1 entry.
    */
@@ -594,6 +612,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   /**
    * Streams every change in commit order, from now on or after a version.
    *
+   * - Errors: `InvalidInput` for an invalid `from`. Data that this process can't read is emitted as `Unreadable`.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
@@ -605,6 +624,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * process can't read is replaced by one that it can, the entry is `Added`. While the store is being restored, the
    * stream waits.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
    *
@@ -741,7 +761,8 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> extends R
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. Those
    * whose index keys are unknown for this reason come last, whatever the bounds and the limit.
    *
-   * - Errors: `InvalidInput` for a bound that does not match the keys.
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't index an
+   *   entry. `SchemaMismatch` if `of` has changed without a new `version`.
    * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
    */
@@ -753,6 +774,8 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> extends R
    * enters the range is `Added`. One that leaves it or expires is `Deleted`. A slow consumer gets one difference for
    * several commits.
    *
+   * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't index an
+   *   entry. `SchemaMismatch` if `of` has changed without a new `version`.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: it is a live query, so each change within the range costs a read of the whole range.
    */
@@ -765,7 +788,8 @@ export interface UniqueIndex<in out I, in out K, in out V, out R = Store> extend
    * Returns the entry with this index key, or `None`.
    *
    * - Errors: `NotUnique` if several entries have the key (see `unique`), and `InvalidInput` if one of its `fields` is
-   *   `null`. In both cases, `entries({ equals: key })` returns all entries with the key.
+   *   `null`. In both cases, `entries({ equals: key })` returns all entries with the key. `Undecodable` if this process
+   *   can't read the value.
    * - Conflicts: writers that add or remove this index key, and writers of the entry.
    * - Cost: 1 index cell, and 1 read.
    */
@@ -860,6 +884,7 @@ export interface MapTotal<in out I, out R = Store> {
    * Returns the keys that have entries, in their order, each with its count and its sum.
    *
    * - Errors: `Undecodable` if this process can't count an entry. `InvalidInput` if the stored entries overflow a sum.
+   *   `InvalidInput` for a bound that does not match the keys.
    * - Conflicts: writers that change a count in the range, or a sum that it returns.
    * - Cost: 1 range, and 1 read per key. The range also has keys whose entries have gone in the last minutes.
    */

@@ -14,6 +14,8 @@ const age = Metric.gauge("weft_job_oldest_age_millis", {
 /**
  * Sets the gauges `weft_jobs` and `weft_job_oldest_age_millis` of a queue, from its `counts` and `oldestAgeMillis`. Repeat
  * it in one process. `/metrics` of a server does this for all queues of its store.
+ *
+ * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
  */
 export const reportMetrics = <R>(
   jobs: Pick<DJobs<unknown, unknown, R>, "name" | "counts" | "oldestAgeMillis">

@@ -242,6 +242,8 @@ const methodsOf = <C>(
 /**
  * Runs the jobs that `handler` sends to this thread, until the worker's process ends the thread. Call it in the
  * thread's entry file. Provide it the services of `run`, and those that the queue's Schemas need.
+ *
+ * - Errors: `WorkerError` if the thread can't communicate with its process.
  */
 export const serve = <A, B, C, E, R, B2 extends B = B>(
   queue: DJobs<A, B, any, any, C>,

@@ -8,7 +8,9 @@ type State = typeof JobSchemas.State.Type
 
 /** A time range that includes `from` and excludes `before`. */
 interface Period {
+  /** The inclusive start. Default: no lower bound. */
   readonly from?: DateTime.DateTime.Input | undefined
+  /** The exclusive end. Default: no upper bound. */
   readonly before?: DateTime.DateTime.Input | undefined
 }
 
@@ -55,6 +57,7 @@ export interface BulkOptions<out E = never, out R = never> {
 
 /** The job with this id, its children, their children and so on, in whichever queues they are. */
 interface Flow {
+  /** The id of a job. Selects it and all its descendants, in any queue. */
   readonly flow: string
 }
 

@@ -12,12 +12,16 @@ const Max = Schema.Int.check(Schema.isGreaterThan(0))
  * A queue's runtime settings. A limit that is missing comes from the options of `make`. `null` means no limit.
  */
 export const Controls = Schema.Struct({
+  /** Whether `pause` is in effect. For `hold`, see `heldUntilMillis`. */
   isPaused: Schema.Boolean,
   /** When the pause started by `hold` ends, in milliseconds since 1970. */
   heldUntilMillis: Schema.optionalKey(Schema.Finite),
+  /** The limit on active jobs across all processes, as set by `setLimits`. `null` means no limit. */
   maxActive: Schema.optionalKey(Schema.NullOr(Max)),
+  /** The limit on job starts, as set by `setLimits`. `null` means no limit. */
   rateLimit: Schema.optionalKey(Schema.NullOr(Rate))
 })
+/** The runtime settings of a queue or a group, as `controls` returns them. */
 export type Controls = typeof Controls.Type
 
 /** Limits that override the options of `make`. `null` means no limit. */
@@ -41,6 +45,7 @@ export interface QueueControls<out R> {
    * Pauses the queue. No job becomes active after this has committed. Active jobs continue, and so do `add` and
    * schedules.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Denied` and `CommitUnknown`.
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write.
    */
@@ -48,6 +53,7 @@ export interface QueueControls<out R> {
   /**
    * Ends a pause, whether `pause` or `hold` started it.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Denied` and `CommitUnknown`.
    * - Conflicts: other changes of the controls.
    * - Cost: 1 read, at most 1 write.
    */
@@ -72,6 +78,7 @@ export interface QueueControls<out R> {
   /**
    * Returns whether the queue is paused or held, and what `setLimits` has set.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: changes of the controls.
    * - Cost: 1 read.
    */
@@ -96,12 +103,14 @@ export interface JobGroup<out R = Store> {
    * Pauses the group. None of its jobs becomes active after this has committed. Active jobs continue, and so does
    * `add`.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` for a group key that `add` would refuse.
    * - Cost: 1 read, 1 range, 1 write, and the move of each waiting job.
    */
   readonly pause: Effect.Effect<void, StoreError, R>
   /**
    * Ends a pause and a hold of the group.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` for a group key that `add` would refuse.
    * - Cost: as `pause`.
    */
   readonly resume: Effect.Effect<void, StoreError, R>
@@ -116,19 +125,21 @@ export interface JobGroup<out R = Store> {
    * Overrides the rate limit that the group's jobs were added with. `null` means no limit. If you leave out
    * `rateLimit`, the limit of the jobs applies again.
    *
-   * - Errors: `InvalidInput` unless each maximum is a whole number of at least 1.
+   * - Errors: `InvalidInput` for an invalid `rateLimit`, and for `maxActive`, which a group does not have.
    * - Cost: as `pause`.
    */
   readonly setLimits: (limits: Pick<Limits, "rateLimit">) => Effect.Effect<void, StoreError, R>
   /**
    * Returns whether the group is paused or held, and what `setLimits` has set.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` for a group key that `add` would refuse.
    * - Cost: 1 read.
    */
   readonly controls: Effect.Effect<Controls, StoreError, R>
   /**
    * Returns how many jobs of the group are in each state, for the jobs that are not done.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` for a group key that `add` would refuse.
    * - Conflicts: every change of the state of such a job.
    * - Cost: 3 ranges. It reads a cell for each job that has a permit, has a delay, or waits for children.
    */

@@ -9,14 +9,24 @@ export const State = Schema.Literals(states)
 
 export const Counts = Schema.Record(State, Schema.Int)
 
-export const JobRef = Schema.Struct({ queue: Schema.String, id: Schema.String })
+export const JobRef = Schema.Struct({
+  /** The name of the job's queue. */
+  queue: Schema.String,
+  id: Schema.String
+})
 
 export const GroupCounts = Schema.Record(Schema.Literals(["waiting", "delayed", "blocked", "active"]), Schema.Int)
 
 /** At most `max` starts within any `perMillis`. */
 export const Rate = Schema.Struct({ max: Schema.Int.check(Schema.isGreaterThan(0)), perMillis: Schema.Finite })
 
-export const Group = Schema.Struct({ key: Schema.String, concurrency: Schema.Int, rateLimit: Schema.optional(Rate) })
+export const Group = Schema.Struct({
+  key: Schema.String,
+  /** How many jobs of the group may be active concurrently. */
+  concurrency: Schema.Int,
+  /** At most `max` jobs of the group start per `perMillis`. */
+  rateLimit: Schema.optional(Rate)
+})
 
 export const OnChildFailure = Schema.Literals(["wait", "continue"])
 
@@ -26,6 +36,7 @@ export const OnDuplicate = Schema.Literals(["keep", "replace", "debounce"])
 
 export const Added = Schema.Struct({
   id: Schema.String,
+  /** What happened to the value. With `kept`, it was dropped. With `next`, it runs after the job with this id. */
   outcome: Schema.Literals(["added", "kept", "replaced", "debounced", "next"])
 })
 
@@ -89,17 +100,26 @@ export const failureOf = <F extends Schema.Constraint>(error: F) =>
   })
 
 const event = {
+  /** The id of the job. */
   id: Schema.String,
+  /** The time of the commit by the store's clock, in milliseconds since 1970. */
   atMillis: Schema.Number,
+  /** The version of the commit. With `index` and `origin`, it forms the position to resume from. */
   version: Schema.Int,
+  /** The event's position within its commit. */
   index: Schema.Int,
+  /** The id of the commit. */
   origin: Schema.Struct({ client: Schema.String, sequence: Schema.Int })
 }
 
 export const JobEvent = Schema.Union([
   Schema.TaggedStruct("Added", { ...event, state: State }),
   Schema.TaggedStruct("Waiting", event),
-  Schema.TaggedStruct("Delayed", { ...event, readyMillis: Schema.Number }),
+  Schema.TaggedStruct("Delayed", {
+    ...event,
+    /** When the job is due, in milliseconds since 1970. */
+    readyMillis: Schema.Number
+  }),
   Schema.TaggedStruct("Blocked", event),
   Schema.TaggedStruct("Started", event),
   Schema.TaggedStruct("Progress", { ...event, progress: Schema.Json }),

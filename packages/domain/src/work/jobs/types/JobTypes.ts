@@ -151,13 +151,16 @@ export type JobEvent = typeof JobSchemas.JobEvent.Type
  */
 export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
   message: Schema.String,
+  /** The id of the job. */
   id: Schema.String
 }) {}
 
 /** A handler ran longer than its `timeout`, and was interrupted. The attempt has failed. */
 export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut", {
   message: Schema.String,
+  /** The id of the job. */
   id: Schema.String,
+  /** The `timeout` that applied to this attempt. */
   timeoutMillis: Schema.Number
 }) {}
 
@@ -188,7 +191,8 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
    * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
    *
-   * - Errors: `JobLost` if the job no longer belongs to this run.
+   * - Errors: `JobLost` if the job no longer belongs to this run. `InvalidInput` or `LimitExceeded` if the result can't
+   *   be stored.
    * - Conflicts: changes of this job, such as a cancel. For a job with a group or parents, also changes of those.
    * - Cost: 1 read, 1 write. Ids, groups, parents and jobs that are kept add more.
    *
@@ -231,7 +235,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    *
    * **In a race with `complete`**, the first commit wins, and the other call fails with `JobLost`.
    *
-   * - Errors: `JobLost` if the job no longer belongs to this run.
+   * - Errors: `JobLost` if the job no longer belongs to this run. `InvalidInput` for an invalid delay.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
@@ -337,7 +341,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Like `add`, but also reports what happened if a job with the id existed.
    *
-   * - Errors: as `add`.
+   * - Errors: `InvalidInput` or `LimitExceeded`, as for `add`.
    * - Conflicts: as `add`.
    * - Cost: as `add`.
    */
@@ -346,7 +350,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and
    * children in one round trip, and up to two more if such jobs wait or run.
    *
-   * - Errors: as `add`. `LimitExceeded` if the jobs don't fit into one transaction.
+   * - Errors: `InvalidInput` as for `add`. `LimitExceeded` as for `add`, or if the jobs don't fit into one transaction.
    * - Conflicts: as `add`, for each job.
    * - Cost: as `add` for each job, in one commit.
    */
@@ -373,6 +377,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * after its commit, so wait outside of the transaction that adds it.
    *
    * - Errors: `NoJobResult` if the job is dead, cancelled or gone, or was added from SQL and refused by the queue.
+   *   `Undecodable` if this process can't read the result, or has a `result` Schema and the worker stored none.
    * - Conflicts: changes of the job.
    * - Cost: 1 read at each change of the job, and no polling.
    */
@@ -484,7 +489,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Each job has its own `run`, attempts and backoff, and counts toward limits and its group. The shortest `timeout`
    * of its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
    *
-   * - Errors: `InvalidInput` for a `size` above 1,000.
+   * - Errors: `InvalidInput` for a `size` that is not from 1 to 1,000, or an invalid `concurrency` or `grace`.
    * - Conflicts: as `worker`.
    * - Cost: as `worker`. One commit takes or completes up to 128 jobs, and each failure has a commit of its own.
    */
@@ -586,6 +591,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Returns the attempts of a job that failed or crashed, in their order: the first one and the latest 49. They
    * stay as long as the job does, even after `retry`.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` if the id is not a valid key.
    * - Conflicts: new failures of the job, and its removal.
    * - Cost: 1 range.
    */
@@ -595,6 +601,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Emits a `Gap` if the store has discarded some commits. Events are derived from the store's changes, so they need no
    * writes. They report the outcome of each transaction, not its steps.
    *
+   * - Errors: `InvalidInput` for an invalid `from`.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed.
    */
@@ -606,6 +613,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * To stay cheap, it looks only at the first 16 priorities that have jobs. For groups, it reads up to 2,048 jobs whose
    * turn in their group has come, and looks at the 128 groups with the oldest of these.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: none.
    * - Cost: 1 round trip for the delayed jobs, 1 for each priority, and 1 for groups.
    */
@@ -634,6 +642,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Returns how many jobs are in each state.
    *
+   * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: every change of a job's state.
    * - Cost: 4 reads, 1 range of the active jobs.
    *
@@ -695,6 +704,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * completed job, or returns `false` if the queue has not kept it. If it is the removal, `run.complete` fails with
    * `JobLost`, so its transaction stores nothing.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` if the id is not a valid key.
    * - Conflicts: changes of the job.
    * - Cost: 2 reads, 2 or 3 writes, at most 2 additions.
    */
@@ -746,6 +756,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * **In a race with the end of a run**, the first commit wins. If the job is still active, this returns `false`, and
    * causes no further run. To get one more run in any case, `add` a job with the same id.
    *
+   * - Errors: `InvalidInput` or `LimitExceeded` if the id is not a valid key.
    * - Conflicts: changes of the job.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
    */

@@ -7,6 +7,8 @@ import * as Schema from "effect/Schema"
  */
 export class NoJobResult extends Schema.TaggedError<NoJobResult>()("NoJobResult", {
   message: Schema.String,
+  /** The id of the job. */
   id: Schema.String,
+  /** Why there is no result. A job that is `gone` may have completed. */
   state: Schema.Literals(["dead", "cancelled", "refused", "gone"])
 }) {}

@@ -34,6 +34,7 @@ export interface DeclaredSchedule<out A> extends RepeatOptions {
 
 /** A schedule as `schedules` returns it. Times are in milliseconds since 1970. */
 export interface JobSchedule<out A> {
+  /** The id given to `repeat` or `declareSchedules`. Pass it to `remove` to end the schedule. */
   readonly id: string
   /** The value that the schedule's jobs get. `None` only together with `unreadable`. */
   readonly value: Option.Option<A>
@@ -45,6 +46,7 @@ export interface JobSchedule<out A> {
   readonly startMillis: number | undefined
   /** The `end` option, in milliseconds since 1970. */
   readonly endMillis: number | undefined
+  /** What the schedule does when it is due and its last job is not done. */
   readonly overlap: Overlap
   /** The priority of its jobs. A lower number starts first. */
   readonly priority: number
