@@ -1,5 +1,5 @@
 /**
- * `npm run screenshots -- [--cluster] [FOLDER] [VIEW...]`: photographs the web page of the billing example in Debian's
+ * `npm run screenshots -- [--cluster] [FOLDER] [VIEW...]`: photographs the dashboard of the billing example in Debian's
  * Chromium, on a desktop and a phone, light and dark. With `--cluster`, the store is three servers of which one is killed.
  * The exit code is 1 if the page reports an error, or a view is too wide or has nothing to show. Needs `apt install chromium`.
  */

@@ -1,5 +1,5 @@
 /**
- * Puts into the built modules what they would otherwise load from files: the code of worker threads, and the web page.
+ * Puts into the built modules what they would otherwise load from files: the code of worker threads, and the dashboard.
  * A bundler follows only imports, so it would leave such files behind.
  */
 import { readFileSync, rmSync, writeFileSync } from "node:fs"

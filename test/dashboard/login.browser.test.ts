@@ -1,4 +1,4 @@
-/** The login to the web page in Chromium, with `weft serve` started as the guide does it. */
+/** The login to the dashboard in Chromium, with `weft serve` started as the guide does it. */
 import { execFileSync, spawn } from "node:child_process"
 import { once } from "node:events"
 import { createServer } from "node:http"

@@ -1,4 +1,4 @@
-/** A person searches a map by its values on the web page, and lists it in the order of an index, in Chromium. */
+/** A person searches a map by its values on the dashboard, and lists it in the order of an index, in Chromium. */
 import { execFileSync } from "node:child_process"
 import { join } from "node:path"
 import { Array, ManagedRuntime, Redacted, Schema } from "effect"
@@ -78,7 +78,7 @@ const start = async (collections: ReadonlyArray<typeof customers>) => {
   }
 }
 
-describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map on the web page", () => {
+describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map on the dashboard", () => {
   it("is searched in steps, and listed in any order", { timeout: 900_000 }, async () => {
     const { errors, find, keys, open, photograph, press, see, service, tab } = await start([])
     await service.runPromise(customers.setMany(all))

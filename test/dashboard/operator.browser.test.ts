@@ -1,4 +1,4 @@
-/** The person on call does the usual tasks on the web page of the billing example, in Chromium, with few clicks. */
+/** The person on call does the usual tasks on the dashboard of the billing example, in Chromium, with few clicks. */
 import { execFileSync } from "node:child_process"
 import { mkdtempSync, rmSync } from "node:fs"
 import { createServer } from "node:http"

@@ -1,6 +1,6 @@
 /**
  * A hostile user sends generated requests, well-formed and not, to the raw and the typed RPCs of a server: 1,500 on each
- * store, or 100,000 in full size. It has rights only to what is called `mine`.
+ * store, or 100,000 in full size. It has permissions only to what is called `mine`.
  */
 import * as fs from "node:fs"
 import * as os from "node:os"
@@ -197,7 +197,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])
   expect(eve.successes.get("Store.commit")).toBeGreaterThan(requests / 100)
 
-  // Once the user has lost its rights, none of its locks is left.
+  // Once the user has lost its permissions, none of its locks is left.
   yield* Effect.andThen(eve.close, Fiber.interruptAll(holders))
   const lockAll = Lock.write("/").withLock(Effect.void)
   yield* Effect.provideContext(Effect.andThen(permissions.remove("eve"), lockAll), admin)

@@ -1,4 +1,4 @@
-/** The law of readers behind a server: as server queries, and for a user whose rights are narrow, or change midway. */
+/** The law of readers behind a server: as server queries, and for a user whose permissions are narrow, or change midway. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import * as RpcServer from "effect/rpc/RpcServer"
@@ -102,7 +102,7 @@ describe("a user who may read only some collections", () => {
   it.live("misses no entry of a collection that is revoked midway, and granted again", () =>
     Effect.gen(function* () {
       const { grant, world } = yield* asUser(readable)
-      // The rounds let the server's streams catch up with the rights and the writes.
+      // The rounds let the server's streams catch up with the permissions and the writes.
       const reads = playRounds(world, some, 2, { restarts: false })
       const fault = Effect.all([grant(some), reads, world.writeMany(30, others), reads, grant(readable)])
       yield* throughFault(world, { before: some, after: readable, fault })

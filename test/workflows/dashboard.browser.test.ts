@@ -1,4 +1,4 @@
-/** The person on call finds out on the web page why executions have stopped, and ends or resumes them, in Chromium. */
+/** The person on call finds out on the dashboard why executions have stopped, and ends or resumes them, in Chromium. */
 import { execFileSync } from "node:child_process"
 import { Context, Effect, Layer, Redacted } from "effect"
 import { HttpServer } from "effect/http/HttpServer"

@@ -1,4 +1,4 @@
-/** Shows the store on a web page while the program runs. In a module of its own, because it takes a while to load. */
+/** Shows the store in the dashboard while the program runs. In a module of its own, because it takes a while to load. */
 import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import * as Console from "effect/Console"

@@ -4,7 +4,7 @@ import * as Layer from "effect/Layer"
 import * as Backends from "@weft/backends/Backends"
 import { Store } from "@weft/domain/Store"
 
-/** Serves the web page of the open store, and prints its address. */
+/** Serves the dashboard of the open store, and prints its address. */
 export const dashboard = Layer.unwrap(
   Effect.map(
     Effect.promise(() => import("./dashboard.ts")),

@@ -44,7 +44,7 @@ const count = (batch: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply
     const isChained = [...batch[i]!.reads, ...batch[i]!.ranges].some(({ after }) => after !== undefined)
     if (reply._tag === "Committed") tally[isChained ? "chained" : "committed"]++
     else if (reply._tag === "TooOld") tally.TooOld++
-    // Only servers deny something. A machine knows no rights.
+    // Only servers deny something. A machine knows no permissions.
     else if (reply._tag === "Refused") tally[reply.reason === "LimitExceeded" ? reply.reason : "InvalidInput"]++
     else if (reply.dependsOn !== undefined) tally.dependsOn++
     else tally[reply.keys.length > 0 ? "keys" : reply.ranges.length > 0 ? "ranges" : "again"]++

@@ -59,7 +59,7 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
   const permissionsKey = encode([permissions.name, true, user])
   let known = unknownPermissions(user)
 
-  // Reads the present permissions. The web page calls this store from within transactions, which this read must not
+  // Reads the present permissions. The dashboard calls this store from within transactions, which this read must not
   // join.
   const latest = Effect.map(permissions.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0

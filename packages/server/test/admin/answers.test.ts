@@ -1,4 +1,4 @@
-/** What the web page answers about jobs, data and processes, and what it costs. */
+/** What the dashboard answers about jobs, data and processes, and what it costs. */
 import { assert, describe, it } from "@effect/vitest"
 import { Array, Clock, DateTime, Deferred, Effect, Fiber, Layer, Logger, Option, Schema } from "effect"
 import { DJobs, DMap, DTopic, Migrations, Sessions, Store } from "@weft/domain"

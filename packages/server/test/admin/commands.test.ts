@@ -1,4 +1,4 @@
-/** The commands that answer the questions of the web page, for an administrator and for a user who may only read. */
+/** The commands that answer the questions of the dashboard, for an administrator and for a user who may only read. */
 import { Effect, Layer, Logger, Redacted, Schema } from "effect"
 import { expect, it } from "vitest"
 import { DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"

@@ -1,4 +1,4 @@
-/** The web page: its files, who may use it, and the calls behind it, over a real HTTP server. */
+/** The dashboard: its files, who may use it, and the calls behind it, over a real HTTP server. */
 import { get } from "node:http"
 import { assert, describe, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"

@@ -1,4 +1,4 @@
-/** How the web page writes values in its tables. */
+/** How the dashboard writes values in its tables. */
 import { expect, it } from "vitest"
 import { fieldOrder } from "../../dashboard/fieldOrder.ts"
 import { inList, shortIds, summary } from "../../dashboard/format.ts"

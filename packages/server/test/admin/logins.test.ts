@@ -1,4 +1,4 @@
-/** The logins of the web page end, and tokens can't be guessed fast. */
+/** The logins of the dashboard end, and tokens can't be guessed fast. */
 import { assert, it } from "@effect/vitest"
 import { Array, Effect, Logger, Option, Redacted } from "effect"
 import * as HttpServerRequest from "effect/http/HttpServerRequest"

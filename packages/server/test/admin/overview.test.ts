@@ -1,4 +1,4 @@
-/** The state that the web page shows. */
+/** The state that the dashboard shows. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -1,4 +1,4 @@
-/** Who may see and change what on the web page, and the page in another HTTP server. */
+/** Who may see and change what on the dashboard, and the page in another HTTP server. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Logger, Option, Redacted, Schema, Stream } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"

@@ -1,4 +1,4 @@
-/** The web page and the command line hide `Redacted` fields until they are asked, and never lose one. */
+/** The dashboard and the command line hide `Redacted` fields until they are asked, and never lose one. */
 import { Effect, Layer, Logger, Option, Redacted, Schema } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { expect, it } from "vitest"

@@ -1,4 +1,4 @@
-/** Serves the web page over a real HTTP server, and calls it as a browser or a program does. */
+/** Serves the dashboard over a real HTTP server, and calls it as a browser or a program does. */
 import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { Effect, Layer } from "effect"

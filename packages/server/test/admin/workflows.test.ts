@@ -1,4 +1,4 @@
-/** What the command line, the web page and the metrics say about workflows, and what they can do to them. */
+/** What the command line, the dashboard and the metrics say about workflows, and what they can do to them. */
 import * as path from "node:path"
 import { Clock, Effect, Layer, Metric, Redacted } from "effect"
 import { expect, it } from "vitest"

@@ -1,4 +1,4 @@
-/** A function or a query runs with the server's rights, so its `StoreError` may quote what its caller can't read. */
+/** A function or a query runs with the server's permissions, so its `StoreError` may quote what its caller can't read. */
 import { Effect, Layer, Logger, Queue, Redacted, References, Schema, Stream } from "effect"
 import { RpcTest } from "effect/rpc"
 import { expect, it } from "vitest"

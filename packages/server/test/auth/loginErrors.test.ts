@@ -1,4 +1,4 @@
-/** A function runs with the server's rights. So its `StoreError` may quote data that an end user must not see. */
+/** A function runs with the server's permissions. So its `StoreError` may quote data that an end user must not see. */
 import { inspect } from "node:util"
 import { Effect, Layer, Logger, Redacted, References, Schema, Stream } from "effect"
 import { expect, it } from "vitest"

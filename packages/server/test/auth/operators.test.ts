@@ -228,7 +228,7 @@ it("the audit log has what the server changes when a user's session ends", () =>
       expect(yield* commit([{ ...request(), writes }])).toMatchObject([{ _tag: "Committed" }])
       yield* permissions.remove("shop").pipe(as(admin))
       yield* until(Effect.map(mapOf("shop-stock").has("tea"), (has) => !has)).pipe(as(admin))
-      // The cleanup may come before the removal of the rights, or after it.
+      // The cleanup may come before the removal of the permissions, or after it.
       expect(yield* audit.values({ limit: 1_000 }).pipe(as(admin))).toContainEqual(
         expect.objectContaining({ collections: ["shop-stock"], cleanupOf: ["shop"] })
       )

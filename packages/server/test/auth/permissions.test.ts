@@ -1,4 +1,4 @@
-/** Users try to go beyond their rights. */
+/** Users try to go beyond their permissions. */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

@@ -1,4 +1,4 @@
-/** The server sweeps the subject of a reminder with its own rights, so a user may name only its own collections. */
+/** The server sweeps the subject of a reminder with its own permissions, so a user may name only its own collections. */
 import { expect, it } from "vitest"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { encode } from "@weft/domain/core/keys/KeyCodec"

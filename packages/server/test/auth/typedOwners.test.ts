@@ -144,7 +144,7 @@ describe("a user of typed RPCs", () => {
         })
         expect(yield* holdsKey((yield* typed("ada"))["both.call"]({ args: {} }))).toBe(false)
         expect(yield* holdsKey((yield* typed("admin"))["both.call"]({ args: {} }))).toBe(true)
-        // The key has a queue now. A user's live query runs like this, and its first read is not that of the rights.
+        // The key has a queue now. A user's live query runs like this, and its first read is not that of the permissions.
         expect(yield* holdsKey(inServer(Effect.provideService(both({}), IsYielding, true)))).toBe(false)
         expect(marks).toBe(0)
       })

@@ -129,7 +129,7 @@ describe("a user of a store", () => {
         const { adaOn, backend, mayRead } = yield* served
         const on = (used: Backend["Service"]) => Effect.provide(Store.layer(Layer.succeed(Backend, used)))
         const allowed = adaOn({})
-        // A server checks rights outside its client's transaction.
+        // A server checks permissions outside its client's transaction.
         const outside = <A, E>(self: Effect.Effect<A, E>) =>
           Effect.updateContext(self, (context: Context.Context<never>) => Context.omit(Transaction)(context))
         const ada = Backend.of({ ...allowed, read: (asked) => outside(allowed.read(asked)) })
@@ -215,7 +215,7 @@ describe("a user of a store", () => {
             Stream.runCollect
           )
         expect(keysOf(seen)).toEqual([price])
-        // Her rights are newer than `from`. A waiter for a lock must not take the changes that they hide for none.
+        // Her permissions are newer than `from`. A waiter for a lock must not take the changes that they hide for none.
         expect(seen[0]).toMatchObject({ _tag: "Gap" })
         expect((yield* Effect.flip(Stream.runDrain(adaOn({}).changes(request)))).reason._tag).toBe("Denied")
       })
@@ -246,7 +246,7 @@ describe("a user of a store", () => {
       Effect.gen(function* () {
         const { adaOn, mayRead } = yield* served
         yield* mayRead("prices")
-        // The last range of each request has the user's rights.
+        // The last range of each request has the user's permissions.
         for (const hasPermissions of [false, true]) {
           const ada = adaOn({
             changes: ({ ranges = [] }) => {

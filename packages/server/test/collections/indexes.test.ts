@@ -1,4 +1,4 @@
-/** Indexes over RPC: declarations by fields, typed prefixes, the order of fields, and rights. */
+/** Indexes over RPC: declarations by fields, typed prefixes, the order of fields, and permissions. */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

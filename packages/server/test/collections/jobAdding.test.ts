@@ -25,7 +25,7 @@ const collections = {
 const { jobs, plain } = Collections.remote(collections)
 const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
 
-/** Serves the queues. Returns a client of a user who may write `jobs`, and only read `plain`, and one with all rights. */
+/** Serves the queues. Returns a client of a user who may write `jobs`, and only read `plain`, and one with all permissions. */
 const serve = Effect.gen(function* () {
   const served = StoreServer.layerWith(collections, { port: 0, token, users: { ada } })
   const { address } = Context.get(

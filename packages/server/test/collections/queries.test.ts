@@ -1,4 +1,4 @@
-/** Queries and `follow` over RPC: results, errors, rights, and streams that go on at another server. */
+/** Queries and `follow` over RPC: results, errors, permissions, and streams that go on at another server. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

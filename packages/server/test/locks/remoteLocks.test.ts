@@ -1,4 +1,4 @@
-/** What is special about locks over RPC: round trips, lost messages, leases, fences and rights. */
+/** What is special about locks over RPC: round trips, lost messages, leases, fences and permissions. */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"

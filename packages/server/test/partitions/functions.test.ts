@@ -1,4 +1,4 @@
-/** Functions that name their partition: one outcome, rights, the audit log, and what they refuse. */
+/** Functions that name their partition: one outcome, permissions, the audit log, and what they refuse. */
 import { Clock, Effect, Fiber, Layer, Redacted, Schema, Stream } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"

@@ -1,4 +1,4 @@
-/** What a server of collections does around each call: rights of users, a limit for each connection, and defects. */
+/** What a server of collections does around each call: permissions of users, a limit for each connection, and defects. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

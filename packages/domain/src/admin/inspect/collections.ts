@@ -1,5 +1,5 @@
 /**
- * Reads for the web page and the command line that no handle offers: the kinds of all collections, the children of a
+ * Reads for the dashboard and the command line that no handle offers: the kinds of all collections, the children of a
  * job, and the job groups that are paused or limited.
  */
 import * as Effect from "effect/Effect"

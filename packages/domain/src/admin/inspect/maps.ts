@@ -1,5 +1,5 @@
 /**
- * Reads the indexes, the index builds and the Schemas of a map, for the web page and the command line. These tools open
+ * Reads the indexes, the index builds and the Schemas of a map, for the dashboard and the command line. These tools open
  * a map by `Catalog`, from what the store records. So they lack the application's code, which computes the index keys
  * and migrates the values.
  */

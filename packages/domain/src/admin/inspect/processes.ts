@@ -1,5 +1,5 @@
 /**
- * Lists the processes that have a session in a store, and the locks that they hold or wait for. The web page and the
+ * Lists the processes that have a session in a store, and the locks that they hold or wait for. The dashboard and the
  * command line show them.
  */
 import type * as Effect from "effect/Effect"

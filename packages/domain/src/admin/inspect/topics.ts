@@ -1,5 +1,5 @@
 /**
- * Reads the newest messages of a topic, and how far its subscriptions are behind, for the web page and the command
+ * Reads the newest messages of a topic, and how far its subscriptions are behind, for the dashboard and the command
  * line. It changes the position of no subscription.
  */
 import * as Effect from "effect/Effect"

@@ -8,7 +8,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 /** The port of a server, unless it is given. */
 export const defaultPort = 7411
 
-/** The port of its web page and its metrics. */
+/** The port of its dashboard and its metrics. */
 export const defaultHttpPort = 7412
 
 export interface Server {

@@ -1,4 +1,4 @@
-/** Puts a problem into one line of text, which is the same on the web page and in `weft problems`. */
+/** Puts a problem into one line of text, which is the same on the dashboard and in `weft problems`. */
 import type { Problem } from "./AdminAnswers.ts"
 
 const nouns: Partial<Record<Problem["subject"], string>> = { job: "jobs", space: "tuples", subscription: "subscriber" }

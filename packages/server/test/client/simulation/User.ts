@@ -51,7 +51,7 @@ export class User {
   /** Its streams that are open. One that is refused opens again, until `followsAgain` is cleared. */
   following = 0
   followsAgain = true
-  /** Whether it has lost its token or its rights at some time, and when it last got its rights back. */
+  /** Whether it has lost its token or its permissions at some time, and when it last got its permissions back. */
   wasRefused = false
   permissionsMillis = Number.NEGATIVE_INFINITY
   private readonly world: World

@@ -1,4 +1,4 @@
-/** Shows a value as JSON, for people and their scripts: on the command line and in the web page. */
+/** Shows a value as JSON, for people and their scripts: on the command line and in the dashboard. */
 import * as Formatter from "effect/Formatter"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
