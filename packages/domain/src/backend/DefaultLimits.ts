@@ -29,7 +29,10 @@ export interface LimitOptions extends Counts {
 /** Returns the limits in the form that is stored and sent. Throws `RangeError` for an unknown name or an invalid time. */
 export const givenLimits = (options: LimitOptions = {}): Partial<Limits> => {
   const { recentMillis: _, ...names } = defaults
-  checkOptions("A store", { limits: options }, { limits: { ...names, logRetention: true } })
+  // The `capabilities.limits` of another store have every limit, with `recentMillis` in the place of `logRetention`.
+  const isResolved = Object.keys(defaults).every((name) => name in options)
+  const given: LimitOptions = { ...options, ...(isResolved && { recentMillis: undefined }) }
+  checkOptions("A store", { limits: given }, { limits: { ...names, logRetention: true } })
   const { logRetention, ...counts } = options
   const limits = Object.fromEntries(Object.entries(counts).filter(([, limit]) => limit !== undefined))
   return logRetention === undefined

@@ -11,7 +11,8 @@ import {
   JobSchemas,
   limitOptionNames,
   type QueueControls,
-  requireKnownOptions
+  requireKnownOptions,
+  withoutPause
 } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { type Stub, rpc } from "./Kind.ts"
@@ -54,7 +55,7 @@ const controlsOf = (send: Send, group: string | undefined): QueueControls<Remote
   setLimits: (limits) => {
     const { maxActive, rateLimit } = limits
     return Effect.andThen(
-      requireKnownOptions("`setLimits`", limits, limitOptionNames),
+      requireKnownOptions("`setLimits`", withoutPause(limits), limitOptionNames),
       rateLimit
         ? Effect.flatMap(sentRate(rateLimit), (rateLimit) => send("setLimits", { group, maxActive, rateLimit }))
         : send("setLimits", { group, maxActive, rateLimit })

@@ -41,6 +41,14 @@ type Advice = Readonly<Record<string, string>>
 
 const listed = (names: object): string => `Valid options: ${Object.keys(names).toSorted().join(", ")}`
 
+/**
+ * Whether a write or a remote function is used as a handler, as in `queue.process(set.add)`. Its second argument is then
+ * a run, a dead job or a delivery. `jobs.add` rejects these, because the new job would take the ID of the old one.
+ */
+const isHandlerArgument = (options: object, names: object): boolean =>
+  ("timeToLive" in names || "idempotencyKey" in names) &&
+  (("id" in options && "attempts" in options) || ("stamp" in options && "deliveries" in options))
+
 /** Describes the first unknown option. One that is `undefined` counts as left out. */
 const refusalOf = (
   subject: string,
@@ -50,12 +58,15 @@ const refusalOf = (
   path = ""
 ): string | undefined => {
   // `Effect.forEach(values, set.add)` passes an index in the place of the options.
-  if (typeof options !== "object") return undefined
+  if (typeof options !== "object" || options === null) return undefined
   for (const name in options) {
     const value: unknown = options[name as never]
     if (value === undefined) continue
-    if (!Object.hasOwn(names, name))
+    if (!Object.hasOwn(names, name)) {
+      // A `BackendConfig` and an instance of a tagged class have a tag beside their options.
+      if (name === "_tag" || isHandlerArgument(options, names)) continue
       return `${subject} has no option \`${path}${name}\`. ${advice?.[name] ?? listed(names)}`
+    }
     const inner: unknown = names[name as never]
     if (typeof inner !== "object") continue
     const refusal = refusalOf(subject, value, inner!, undefined, `${path}${name}.`)

@@ -12,7 +12,7 @@ import * as Gates from "../stored/limits/gates.ts"
 import { finiteMillis, groupOf, rateOf } from "../stored/newJob.ts"
 import { readInSteps } from "../stored/pages.ts"
 import type { JobGroup } from "../types/ControlTypes.ts"
-import { limitOptionNames } from "../types/optionNames.ts"
+import { limitOptionNames, withoutPause } from "../types/optionNames.ts"
 import type { JobQueue } from "./JobQueue.ts"
 
 const countsOf = (tx: TxView, cells: JobCells, group: string) => {
@@ -59,7 +59,7 @@ export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string
       change("setLimits", (before) => {
         if ("maxActive" in limits && limits.maxActive !== undefined)
           throw invalidInput("A group has no maxActive. Nothing was done. Add its jobs with a `concurrency` instead")
-        checkCallOptions("`setLimits` of a group", limits, { rateLimit: limitOptionNames.rateLimit })
+        checkCallOptions("`setLimits` of a group", withoutPause(limits), { rateLimit: limitOptionNames.rateLimit })
         return { ...before, rateLimit: limits.rateLimit && rateOf(limits.rateLimit) }
       }),
     controls: base.operation("group.controls", (tx) => {

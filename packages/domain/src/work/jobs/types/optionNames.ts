@@ -2,6 +2,13 @@
 
 export const limitOptionNames = { maxActive: true, rateLimit: { max: true, per: true } }
 
+/** Drops the pause from `{ ...controls, rateLimit }`, which is how a caller changes one limit and keeps the other. */
+export const withoutPause = <T extends object>(limits: T): T => ({
+  ...limits,
+  isPaused: undefined,
+  heldUntilMillis: undefined
+})
+
 export const jobsOptionNames = {
   ...limitOptionNames,
   value: true,

@@ -14,7 +14,7 @@ import type { Value } from "../../../../core/values/Value.ts"
 import { nowMillisAfter } from "../../../../data/expiry/FutureTimes.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Controls, Limits, QueueControls } from "../../types/ControlTypes.ts"
-import { limitOptionNames } from "../../types/optionNames.ts"
+import { limitOptionNames, withoutPause } from "../../types/optionNames.ts"
 import { finiteMillis, rateOf } from "../newJob.ts"
 
 /** Returns the key of the controls. It is a wake key on the scheduler's channel, to which workers listen anyway. */
@@ -74,7 +74,7 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
       }),
     setLimits: (limits) =>
       change("setLimits", ({ maxActive: _1, rateLimit: _2, ...before }, tx) => {
-        checkCallOptions("`setLimits`", limits, limitOptionNames)
+        checkCallOptions("`setLimits`", withoutPause(limits), limitOptionNames)
         const given = checked(limits)
         if (given.rateLimit) onRate(tx, given.rateLimit.max)
         return { ...before, ...given }
