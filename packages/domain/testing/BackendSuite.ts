@@ -42,6 +42,7 @@ import { appendLaws, counterLaws, limitLaws } from "./backend/writeLaws.ts"
 import { chooseSeed } from "./Prng.ts"
 import { isFullScale } from "./scale.ts"
 import { wholeMillis } from "../src/backend/input/durations.ts"
+import { checkOptions } from "../src/backend/input/knownOptions.ts"
 
 /** A store that can be closed and opened again. */
 export interface Location<E = unknown> {
@@ -112,6 +113,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
  * and which do not apply to the store.
  */
 export const suite = <E>(name: string, options: Options<E>): void => {
+  checkOptions("BackendSuite.suite", options, { layer: true, methods: true, themes: true, scale: true, timeout: true })
   describe(name, () => {
     const tally: Tally = { run: 0, notApplicable: [] }
     afterAll(() => {

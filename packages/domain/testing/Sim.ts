@@ -18,6 +18,7 @@ import { SimulatedTimeSlices, TimeSlices } from "../src/data/sessions/TimeSlices
 import { fromRandom, SessionNames } from "../src/backend/SessionNames.ts"
 import { Prng } from "./Prng.ts"
 import { millisOption } from "../src/backend/input/durations.ts"
+import { checkOptions } from "../src/backend/input/knownOptions.ts"
 
 /** Options of `make`. */
 export interface Options {
@@ -86,6 +87,7 @@ export class Sim implements Scheduler.Scheduler {
   private nextDeadline = Number.POSITIVE_INFINITY
 
   constructor(options: Options = {}) {
+    checkOptions("Sim.make", options, { seed: true, taskDuration: true, onIdle: true, idleIterations: true })
     this.seed = options.seed ?? 0
     this.prng = options.seed === undefined ? undefined : new Prng(options.seed)
     this.onIdle = options.onIdle ?? (() => false)

@@ -35,6 +35,7 @@ import { withStoreClock } from "./internal/withStoreClock.ts"
 import { Prng } from "./Prng.ts"
 import { Sim } from "./Sim.ts"
 import { wholeMillis } from "../src/backend/input/durations.ts"
+import { checkOptions } from "../src/backend/input/knownOptions.ts"
 
 /** Options of `run` and `search`. */
 export interface Options {
@@ -113,9 +114,21 @@ const maxCutMillis = 30_000
 export const run = (options: Options & { readonly seed: number }): Promise<Report> => simulate(options, identity)
 
 const simulate = async (
-  options: Options & { readonly seed: number },
+  options: Options & { readonly seed: number; readonly runs?: number | undefined },
   logged: (cluster: Effect.Effect<Report, unknown>) => Effect.Effect<Report, unknown>
 ): Promise<Report> => {
+  // `run` accepts `runs`, so that the options of a search can replay its failure.
+  checkOptions("SimCluster", options, {
+    node: true,
+    check: true,
+    nodes: true,
+    kills: true,
+    cuts: true,
+    network: true,
+    timeout: true,
+    seed: true,
+    runs: true
+  })
   const { seed } = options
   const sim = new Sim({ seed })
   const exit = await sim.run(Effect.exit(logged(Effect.scoped(runCluster(options, sim)))))

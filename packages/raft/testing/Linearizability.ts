@@ -18,6 +18,7 @@ import { type History, type Operation, validate } from "./linearizability/Histor
 import type { Model } from "./linearizability/Model.ts"
 import { type Found, type Limits, search, type Spent } from "./linearizability/search.ts"
 import { timelineHtml } from "./linearizability/timeline.ts"
+import { checkOptionNames } from "../src/core/knownOptions.ts"
 
 export * from "./linearizability/History.ts"
 export { illegal, type Illegal, type Model, type Value, valueKey } from "./linearizability/Model.ts"
@@ -59,6 +60,12 @@ export const check = <S, I, O>(
   history: History<I, O>,
   limits: Partial<Limits> = {}
 ): Verdict<I, O> => {
+  checkOptionNames("Linearizability.check", limits, {
+    maxSteps: true,
+    maxConfigurations: true,
+    timeout: true,
+    now: true
+  })
   validate(history)
   const bounds = { ...defaultLimits, ...limits }
   const spent: Spent = { steps: 0, startedAt: bounds.now?.() ?? 0 }

@@ -38,6 +38,7 @@ const served = <E>(test: Effect.Effect<void, E, Remote | Store>) => {
 
 describe.each([
   ["local handles", local],
+  // The handles differ only in the service that they need, and `served` provides both.
   ["remote handles", remote as unknown as typeof local]
 ])("%s", (_, { bookings, jobs, queue, set }) => {
   it("a write can be a handler", () =>

@@ -14,10 +14,12 @@ import * as RedisBackend from "@weft/backends/RedisBackend"
 import * as Weft from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { checkOptions } from "@weft/domain/internal/client"
+import { BackendSuite, FaultyBackend, Sim, SimCluster } from "@weft/domain/testing"
 import * as RaftNode from "@weft/raft/RaftNode"
 import * as Replicated from "@weft/raft/Replicated"
 import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
+import { Linearizability } from "@weft/raft/testing"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Api from "../../src/Api.ts"
@@ -31,6 +33,7 @@ import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { runWeft } from "../support/runWeft.ts"
 
 const { Coordination, DJobs, DMap, Lock, Store, Tx } = Weft
 const value = Schema.String
@@ -39,6 +42,7 @@ const index = { key: value, of: (text: string) => [text] }
 const call = { payload: {}, success: Schema.Void, run: () => Effect.void }
 const authenticate = () => Effect.undefined
 const url = "ws://127.0.0.1:1"
+const remote = Collections.remote({ coordination: Coordination.make() })
 const wrong: any = { uniqe: true }
 
 const constructors: Record<string, () => unknown> = {
@@ -91,6 +95,14 @@ const constructors: Record<string, () => unknown> = {
   "Collections.layerHandlers": () => Collections.layerHandlers({}, wrong),
   "Client.layer": () => Client.layer({}, url, wrong),
   "BrowserClient.layer": () => BrowserClient.layer({}, url, wrong),
+  "Sim.make": () => Sim.make(wrong),
+  "SimCluster.run": () => Effect.promise(() => SimCluster.run(wrong)),
+  "FaultyBackend.make": () => FaultyBackend.make(wrong),
+  "BackendSuite.suite": () => BackendSuite.suite("a", wrong),
+  "Linearizability.check": () => Linearizability.check({} as never, [], wrong),
+  "a remote semaphore": () => remote.coordination.semaphore("a", wrong),
+  "a remote latch": () => remote.coordination.latch("a", wrong),
+  "a remote barrier": () => remote.coordination.barrier("a", wrong),
   "an index": () => DMap.indexed("a", { ...entries, indexes: { text: { ...index, ...wrong } } }),
   "an aggregate": () => DMap.indexed("a", { ...entries, totals: { text: { ...index, ...wrong } } }),
   "an index in an API": () => Api.map("a", { ...entries, indexes: { text: { ...index, ...wrong } } }),
@@ -126,6 +138,28 @@ it("the error names the option, where it is, and the valid ones", () => {
   expect(constructors["the rate limit of jobs"]).toThrow(
     "DJobs.make has no option `rateLimit.uniqe`. Valid options: max, per"
   )
+})
+
+it.each([
+  ["file:none/a?", ["pollMillis", "limits.recentMillis"]],
+  ["postgres://127.0.0.1:1/a?", ["pollMillis", "replyMillis", "patienceMillis", "limits.recentMillis"]],
+  ["redis://127.0.0.1:1?", ["replyMillis", "patienceMillis", "failoverMillis"]],
+  ["ceph://127.0.0.1:1/a?", ["replySeconds"]],
+  [
+    "raft://a=127.0.0.1:0?id=a&",
+    ["failoverMillis", "openMillis", "tickMillis", "leaderWaitMillis", "founderWaitMillis"]
+  ],
+  ["weft://127.0.0.1:1?", ["failoverMillis"]]
+])("%s rejects a setting with a unit in its name", async (start, names) => {
+  for (const name of names) {
+    const opened = Effect.scoped(Layer.build(Backends.layer(`${start}${name}=500`)))
+    await expect(Effect.runPromise(opened)).rejects.toThrow(name.replace("limits.", ""))
+  }
+})
+
+it.each(["--max-queue-millis", "--handshake-millis", "--failover-millis"])("weft serve rejects %s", async (flag) => {
+  const { errors } = await runWeft({})("serve", "memory", flag, "500")
+  expect(errors).toContain(`Unrecognized flag: ${flag}`)
 })
 
 it("the options of a declaration can be spread", () => {

@@ -17,7 +17,7 @@ import { fits } from "../../core/values/ShapeOrder.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { mismatchOf } from "../../data/schema/Comparison.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
-import { rangeOf } from "../../data/schema/KeyRange.ts"
+import { pageOptionNames, rangeOf } from "../../data/schema/KeyRange.ts"
 import { restoreSchema } from "../../data/schema/restoreSchema.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
@@ -69,7 +69,11 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const prefix = cellPrefix(base.meta, "by", generation)
         const page: Index["page"] = (options) =>
           base.operation("index", (inner) => {
-            const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options)
+            const { cells, pageOf } = planPage(
+              { label, prefix },
+              rangeOf(prefix, indexKey, options, pageOptionNames),
+              options
+            )
             const pending = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
             inner.prefetch([registry.listKey], [pending, cells])
             if (registry.stateOf(inner, id) !== "ready" || inner.range(pending).length > 0)

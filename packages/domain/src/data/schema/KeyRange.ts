@@ -72,7 +72,7 @@ export interface Range<K> extends Bounds<K> {
   readonly reverse?: boolean | undefined
 }
 
-/** The names in a range. A page passes its cursors along with them. */
+/** The names in a range. */
 export const rangeOptionNames = {
   equals: true,
   from: true,
@@ -82,10 +82,11 @@ export const rangeOptionNames = {
   prefix: true,
   limit: true,
   offset: true,
-  reverse: true,
-  cursor: true,
-  untilCursor: true
+  reverse: true
 }
+
+/** Only a page has cursors. Any other read would ignore them, and start from the beginning. */
+export const pageOptionNames = { ...rangeOptionNames, cursor: true, untilCursor: true }
 
 /** A range of stored keys. Its reader must drop the first `offset` rows, which `limit` includes. */
 export interface SelectedRange extends Commit.Range {
@@ -110,11 +111,16 @@ const checkOrder = <K>({ label, unorderedParts }: KeyOf<K>, range: Range<K>): vo
 /**
  * Returns the range of stored keys under `items`. Throws `StoreError` (`InvalidInput`) if a bound is not a valid key.
  */
-export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefined): SelectedRange => {
+export const rangeOf = <K>(
+  items: Key,
+  key: KeyOf<K>,
+  range: Range<K> | undefined,
+  names = rangeOptionNames
+): SelectedRange => {
   let start = items
   let end = prefixEnd(items)
   if (range === undefined) return { start, end }
-  checkCallOptions("A range", range as Range<K> & { cursor?: unknown; untilCursor?: unknown }, rangeOptionNames)
+  checkCallOptions("A range", range, names)
   if (key.unorderedParts > 0) checkOrder(key, range)
   const startAtLeast = (bound: Key) => void (bound > start && (start = bound))
   const endAtMost = (bound: Key) => void (bound < end && (end = bound))

@@ -13,6 +13,7 @@ import type * as C from "@weft/domain/Coordination"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import {
   alwaysFailing,
+  checkDeclaration,
   checkOptions,
   type CoordinationDescription,
   countOption,
@@ -128,26 +129,37 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
   return {
     mutex: (name, options) => lock(name, false, options),
     readWriteLock: (name, options) => ({ name, read: lock(name, true, options), write: lock(name, false, options) }),
-    semaphore: (name, { permits }) => ({
-      name,
-      permits: countOption("permits", name, permits),
-      take: (weight = 1, options) =>
-        anyLock(
-          queue("modes", `semaphore "${name}"`),
-          (fields) => send("take", { name, permits, weight, ...fields }),
-          options
-        ),
-      available: afterReleases(connection, send("available", { name, permits }))
-    }),
+    semaphore: (name, options) => {
+      checkDeclaration("Coordination.semaphore", options, { permits: true })
+      const { permits } = options
+      return {
+        name,
+        permits: countOption("permits", name, permits),
+        take: (weight = 1, asked) =>
+          anyLock(
+            queue("modes", `semaphore "${name}"`),
+            (fields) => send("take", { name, permits, weight, ...fields }),
+            asked
+          ),
+        available: afterReleases(connection, send("available", { name, permits }))
+      }
+    },
     modes: (name, modes) => modeLock(calls, name, modes),
-    latch: (name, { count }) => ({
-      name,
-      countDown: (by = 1) => send("countDown", { name, count, by }),
-      count: send("count", { name, count: countOption("count", name, count) }),
-      await: beginWait(connection, send("awaitLatch", { name, count })),
-      reset: send("resetLatch", { name, count })
-    }),
-    barrier: (name, { parties }) => barrier(calls, name, parties),
+    latch: (name, options) => {
+      checkDeclaration("Coordination.latch", options, { count: true })
+      const { count } = options
+      return {
+        name,
+        countDown: (by = 1) => send("countDown", { name, count, by }),
+        count: send("count", { name, count: countOption("count", name, count) }),
+        await: beginWait(connection, send("awaitLatch", { name, count })),
+        reset: send("resetLatch", { name, count })
+      }
+    },
+    barrier: (name, options) => {
+      checkDeclaration("Coordination.barrier", options, { parties: true })
+      return barrier(calls, name, options.parties)
+    },
     election: (name) => election(calls, name)
   }
 }
@@ -158,13 +170,13 @@ const toolOf = (all: C.Coordination<Remote>, tool: Tool): unknown => {
     case "readWriteLock":
       return all[tool.kind](tool.name, tool.request)
     case "semaphore":
-      return all.semaphore(tool.name, tool)
+      return all.semaphore(tool.name, { permits: tool.permits })
     case "modes":
       return all.modes(tool.name, tool.modes)
     case "latch":
-      return all.latch(tool.name, tool)
+      return all.latch(tool.name, { count: tool.count })
     case "barrier":
-      return all.barrier(tool.name, tool)
+      return all.barrier(tool.name, { parties: tool.parties })
     case "election":
       return all.election(tool.name)
   }

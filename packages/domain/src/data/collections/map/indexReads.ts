@@ -13,7 +13,7 @@ import { noReads, type Reads } from "../../../core/commits/Reads.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { type Range, readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
+import { pageOptionNames, type Range, readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { attemptOf, transact } from "../../../stm/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
@@ -236,7 +236,7 @@ const indexSource = <K, V>(indexes: MapIndexes<K, V>, name: string): EntrySource
   },
   readPage: (options, use) => {
     const planOf = (index: IndexCells<K, V>) => {
-      const range = selectCells(index, options)
+      const range = selectCells(index, options, pageOptionNames)
       return { ...planPage({ label: index.label, prefix: index.cells }, range, options), gaps: range.gaps }
     }
     return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {

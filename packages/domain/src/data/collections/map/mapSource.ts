@@ -9,7 +9,7 @@ import { storeNow } from "../../../backend/time/storeTime.ts"
 import { isExpired } from "../../../core/values/ValueMetadata.ts"
 import { isPlain } from "../../schema/json/unknownJson.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import { type Range, rangeOf } from "../../schema/KeyRange.ts"
+import { pageOptionNames, type Range, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../../stm/store/scan.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -36,7 +36,7 @@ export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource
       base.checkedOperation(label, (tx) => use(itemsOf(tx, range, slice).map((item) => item.key))),
     readPage: (options, use) =>
       base.operation("page", (tx) => {
-        const { cells, pageOf } = planPage(pageSource, rangeOf(base.items, key, options), options)
+        const { cells, pageOf } = planPage(pageSource, rangeOf(base.items, key, options, pageOptionNames), options)
         return use(tx, pageOf(liveItems(base, tx, cells)))
       }),
     cellsOf: (_, range) => [rangeOf(base.items, key, range)],

@@ -9,14 +9,18 @@ import type { Range as CellRange } from "../../../core/commits/Commit.ts"
 import type { Key, Part } from "../../../core/keys/Key.ts"
 import { encodeTuplePrefix } from "../../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
-import { type Range, rangeOf, type SelectedRange } from "../../schema/KeyRange.ts"
+import { type Range, rangeOf, rangeOptionNames, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { rangeWithin } from "./IndexRegistry.ts"
 
 /** Returns the cells that a range of an index or a total selects. Throws like `rangeOf`. */
-export const selectCells = (index: IndexCells<any, any>, range: Range<unknown> | undefined): SelectedRange => {
+export const selectCells = (
+  index: IndexCells<any, any>,
+  range: Range<unknown> | undefined,
+  names = rangeOptionNames
+): SelectedRange => {
   const { cells, key, nullableFields } = index
-  const selected = rangeOf(cells, key, range)
+  const selected = rangeOf(cells, key, range, names)
   if (range === undefined || nullableFields.length === 0) return selected
   const encodeAll = (bounds: ReadonlyArray<unknown>) =>
     bounds.flatMap((bound) => (bound === undefined ? [] : [key.encodeBound(cells, bound)]))
