@@ -13,6 +13,7 @@ export const others: Record<string, string> = {
   "It needs a workflow engine. See manage.test.ts and patches.test.ts of the workflows.": `
     WeftWorkflow.get WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.resume`,
   "The user implements it, or only Weft calls it.": `
+    Owner.awaitChanges
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse
     Inbox.watch Transport.open Worker.run WorkerRuntime.run`,
   "It uses no store of its caller. Like any other effect, it runs with each attempt.": `
@@ -23,6 +24,8 @@ export const others: Record<string, string> = {
     RaftNode.stop RaftNode.stopped RaftNode.switchVersion RaftNode.transfer Recovery.recover Replicated.drop
     Replicated.recover ReplicatedThread.compact ReplicatedThread.serve ReplicatedThread.status
     ReplicatedThread.stopped Started.ended Started.stop Tokens.generate Tokens.hash WorkerHost.serve Workers.running`,
+  "Only its type is exported, which the reports do not show.": `
+    DJobs.Controls Members.Cluster`,
   "It is no operation: it makes a handle, a backend or a Layer, or is a plain value or function.": `
     Api.barrier Api.bytes Api.coordination Api.counter Api.countersByKey Api.doc Api.election Api.fn Api.implement
     Api.jobs Api.latch Api.list Api.locks Api.map Api.mutex Api.of Api.priorityQueue Api.query Api.queue

@@ -14,6 +14,7 @@ const others: Record<string, string> = {
   "PartitionsClass.merge": "See cases.simulation.test.ts.",
   "PartitionsClass.worker": "See cases.simulation.test.ts.",
   "PostgresTx.transact": "It waits by Tx.retry.",
+  "Tenants.names": "It reads the directory once, and fails in an outage like any read.",
   "Tx.transactWith": "It waits by Tx.retry."
 }
 

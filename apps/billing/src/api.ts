@@ -44,7 +44,7 @@ export const Api = HttpApi.make("billing").add(
   )
 )
 
-/** A wrong cursor is a 400, and an outage a 503. All else is logged as a defect, and is a 500. */
+/** A wrong cursor is a 400, and an outage a 503. Anything else is logged as a defect, and is a 500. */
 const toStatus = Effect.fnUntraced(function* (error: StoreError) {
   if (error.reason._tag === "InvalidInput") return yield* new HttpApiError.BadRequest()
   if (!error.isRetryable) return yield* Effect.die(error)

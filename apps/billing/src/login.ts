@@ -1,4 +1,4 @@
-/** Customers log in by a link that they get in a mail. The link sets a cookie with a signed token. */
+/** Customers log in with a link that they get by email. The link sets a cookie with a signed token. */
 import { randomBytes } from "node:crypto"
 import { Config, Effect, Layer, Redacted, Schema } from "effect"
 import { HttpRouter, HttpServerRequest, HttpServerResponse } from "effect/http"
@@ -31,7 +31,7 @@ const verify = (token: string, audience: Use) =>
   )
 
 export const login = Login.make({
-  // `undefined`: the visitor is not logged in. A failure would mean that the page should try again.
+  // `undefined`: the visitor is not logged in. A failure would mean that the client should try again.
   authenticate: Effect.fnUntraced(function* ({ cookies }) {
     const verified = yield* Effect.option(verify(cookies["login"] ?? "", "cookie"))
     if (verified._tag === "None") return undefined

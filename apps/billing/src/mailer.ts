@@ -9,7 +9,7 @@ export class Mailer extends Context.Service<
   Mailer,
   { readonly send: (mail: typeof Mail.Type) => Effect.Effect<void, MailRejected> }
 >()("Mailer") {
-  /** Only logs. Replace it by a Layer that calls your mail service. */
+  /** Only logs. Replace it with a Layer that calls your mail service. */
   static readonly layerLog = Layer.succeed(Mailer, {
     send: ({ subject, to }) => Effect.log(`mail to ${to}: ${subject}`)
   })

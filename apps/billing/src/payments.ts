@@ -18,7 +18,7 @@ export class Cards extends Context.Service<
   Cards,
   { readonly charge: (charge: Charge) => Effect.Effect<void, CardDeclined> }
 >()("Cards") {
-  /** Only logs. Replace it by a Layer that calls your payment provider. */
+  /** Only logs. Replace it with a Layer that calls your payment provider. */
   static readonly layerLog = Layer.succeed(Cards, {
     charge: ({ cents, customerId }) => Effect.log(`charge customer ${customerId}: ${dollars(cents)}`)
   })

@@ -3,7 +3,7 @@ import { Config } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { Store } from "@weft/domain"
 
-const address = Config.String("WEFT_STORE").pipe(Config.withDefault("file:billing.weft"))
+const url = Config.String("WEFT_STORE").pipe(Config.withDefault("file:billing.weft"))
 
-export const backend = Backends.layerConfig(address)
+export const backend = Backends.layerConfig(url)
 export const storeLayer = Store.layer(backend)
