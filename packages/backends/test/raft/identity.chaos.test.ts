@@ -145,7 +145,7 @@ describe("a lost majority", () => {
       lose("b", "c")
       const briefly = { leaderWaitTimeout: 1500, openTimeout: 1 }
       const refusals = yield* Effect.all([refusal("b", briefly), refusal("c", briefly)], { concurrency: 2 })
-      for (const text of refusals) assert.include(text, 'It waits for node "a" at a (does not answer)')
+      for (const text of refusals) assert.include(text, 'It is waiting for node "a" at a (is not responding)')
     }).pipe(Effect.scoped)
   )
 
