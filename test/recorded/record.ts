@@ -12,7 +12,11 @@ const chosen = process.argv.slice(2)
 for (const [name, { record }] of Object.entries<Recording>(recordings)) {
   if (chosen.length > 0 && !chosen.includes(name)) continue
   const quiet = Effect.provideService(Effect.scoped(record), References.MinimumLogLevel, "Error")
-  const bytes = gzipSync(await Effect.runPromise(quiet), { level: 9 })
+  const recording = Buffer.from(await Effect.runPromise(quiet))
+  // Failed jobs and steps store their stack frames.
+  if (recording.includes(import.meta.dirname))
+    throw new Error(`The recording ${name} has a path of this machine. Use npm run record, which captures no stacks.`)
+  const bytes = gzipSync(recording, { level: 9 })
   mkdirSync(dirname(pathOf(version, name)), { recursive: true })
   writeFileSync(pathOf(version, name), bytes)
   await checkRecording(version, name)
