@@ -162,7 +162,7 @@ it.each([false, true])("logs the frames of a failure. The caller may see defects
     Effect.gen(function* () {
       const { log, services } = yield* start(seesDefects)
       yield* Effect.gen(function* () {
-        for (const kind of kinds.literals.filter((each) => !seesDefects || each !== "hidden")) {
+        for (const kind of kinds.literals) {
           const live = first(remote.read.live({ kind }))
           for (const call of [
             remote.write({ kind }),
@@ -173,7 +173,7 @@ it.each([false, true])("logs the frames of a failure. The caller may see defects
             const stack = yield* stackOf(call)
             expect(log.splice(0).join("\n"), kind).toMatch(located)
             // Clients share the run of a live query, so none gets its defect.
-            if (seesDefects && call !== live) expect(stack).toMatch(located)
+            if (seesDefects && call !== live && kind !== "hidden") expect(stack).toMatch(located)
             else expect(stack).not.toMatch(/likeRpcs|inner/)
           }
         }

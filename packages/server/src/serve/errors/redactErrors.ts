@@ -106,9 +106,17 @@ export const redactErrors = (label: string): RedactErrors => {
 /** Returns a function that fails with an error, as the current caller may see it. */
 export const failForCaller = (label: string, maySee: MaySee = unlessEndUser) => {
   const redact = redactErrors(label)
+  // An error reaches its caller without frames. Invalid input inside a function is a bug, so the log must locate it.
+  const logIfBug = (error: unknown, cause: Cause.Cause<unknown> = Cause.empty) =>
+    StoreError.is(error) && error.reason._tag === "InvalidInput" && formatFrames(cause) !== ""
+      ? redact(error, cause)
+      : Effect.void
   return <E>(error: E, cause?: Cause.Cause<unknown>): Effect.Effect<never, E | StoreError> =>
     Effect.flatMap(
-      Effect.orElseSucceed(maySee(error), () => false),
-      (sees) => (sees ? Effect.fail(error) : Effect.flip(redact(error, cause)))
+      Effect.andThen(
+        Effect.logDebug(`${label} failed`, cause ?? error),
+        Effect.orElseSucceed(maySee(error), () => false)
+      ),
+      (sees) => (sees ? Effect.andThen(logIfBug(error, cause), Effect.fail(error)) : Effect.flip(redact(error, cause)))
     )
 }
