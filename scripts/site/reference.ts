@@ -24,7 +24,8 @@ const parts =
 
 /** The modules that most applications import, by subject. The reference begins with them. */
 const mainModules: Readonly<Record<string, ReadonlyArray<string>>> = {
-  Transactions: ["domain/Store", "domain/Tx"],
+  // A module that has a namespace gets a folder.
+  Transactions: ["domain/Store/index", "domain/Tx"],
   Data: ["domain/DMap", "domain/DCounter", "domain/DRef", "domain/Migrations"],
   Stores: ["backends/Backends", "backends/FileBackend", "backends/PostgresBackend"],
   RPC: ["server/StoreServer", "server/Client", "server/Collections", "server/ServerFunction"],
@@ -33,7 +34,7 @@ const mainModules: Readonly<Record<string, ReadonlyArray<string>>> = {
   Jobs: ["domain/DJobs"]
 }
 
-const linkTo = (module: string): string => `[\`${module.split("/").at(-1)}\`](@weft/${module}.md)`
+const linkTo = (module: string): string => `[\`${module.split("/")[1]}\`](@weft/${module}.md)`
 
 /** Puts the list of these modules where `tools/reference.md` marks its place. */
 const withMainModules = (page: string): string =>
