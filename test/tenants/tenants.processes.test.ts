@@ -96,7 +96,7 @@ const forSample = <A, E, R>(each: (tenant: string, index: number) => Effect.Effe
 onPostgres("the guide's application for many tenants", ({ url }) => {
   const backendOf = (namespace: string) => PostgresBackend.layer({ url: url(), namespace })
   class Shared extends Store.named<Shared>()("shared") {}
-  class Orgs extends Tenants.Service<Orgs>()("Tenants", {
+  class Orgs extends Tenants.Service<Orgs>()("Orgs", {
     directory: Shared,
     backend: (tenant) => backendOf(`tenant-${tenant}`)
   }) {}
