@@ -145,7 +145,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       await see("No entry matches")
     })
     expect(await service.runPromise(customers.by.email.entries({ equals: "new@example.com" }))).toEqual([
-      [117, { name: markup, email: "new@example.com" }]
+      [117, { name: markup, email: "new@example.com", daysToPay: 14 }]
     ])
     const id = "0193f2a4-7b1c-7def-8a90-1b2c3dc2a4f1"
     await service.runPromise(logins.set(id, { name: "Ada", password: Redacted.make("hunter2") }))
