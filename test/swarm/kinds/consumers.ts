@@ -21,6 +21,14 @@ interface Item {
 
 type Items = Array<Item>
 
+/** Keeps items without a position sorted, before all others. Each order of their offers then leads to the same state. */
+const addUnordered = ({ data }: Model<Items>, ...values: ReadonlyArray<string>): void => {
+  for (const value of values) {
+    const before = data.findLastIndex((item) => item.isInOrder !== true && item.value < value)
+    data.splice(before + 1, 0, { value })
+  }
+}
+
 /** Removes the items that Weft has returned, if it was right to return them. Otherwise returns what was due. */
 const take = (model: Model<Items>, min: number, max: number, template: Template = [null, null]) => {
   const matching = model.data.filter(({ tuple }) => tuple === undefined || matches(template, tuple))
@@ -77,7 +85,7 @@ export const consumedQueue = kind<DQueue.DQueue<Value>, Items>({
     "DQueue.offer with a delay": ofQueue.write(
       [value, oneOf(20, 900)],
       (h, value, delay) => Effect.asVoid(h.offer(value, { delay })),
-      ({ data }, value) => void data.push({ value })
+      (m, value) => addUnordered(m, value)
     ),
     "DQueue.take": ofQueue.write(
       [],
@@ -171,7 +179,7 @@ export const consumedJobs = kind<DJobs.DJobs<Value>, Items>({
     "DJobs.add": ofJobs.write(
       [value, jobOptions],
       (h, ...args) => Effect.asVoid(h.add(...args)),
-      ({ data }, value) => void data.push({ value })
+      (m, value) => addUnordered(m, value)
     ),
     "DJobs.addMany as a flow": ofJobs.write(
       [value, value],
@@ -182,7 +190,7 @@ export const consumedJobs = kind<DJobs.DJobs<Value>, Items>({
             { value: parent, children: [h.ref(textOf(child))] }
           ])
         ),
-      ({ data }, ...values) => void data.push(...values.map((value) => ({ value })))
+      addUnordered
     ),
     "DJobs.process": ofJobs.write(
       [],
