@@ -16,6 +16,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { assert, describe } from "@effect/vitest"
+import { Lease } from "../../../src/data/sessions/SessionEnd.ts"
 import { lawsFor, type Options } from "./lawsFor.ts"
 
 type Store = PersistedQueue.PersistedQueueStore["Service"]
@@ -36,7 +37,10 @@ const isWaiting = (fiber: Fiber.Fiber<unknown, unknown>) =>
 /** Registers the tests with vitest. */
 export const suite = (name: string, options: Options<PersistedQueue.PersistedQueueStore>): void => {
   describe(`${name} > PersistedQueueStore`, () => {
-    const law = lawsFor(PersistedQueue.PersistedQueueStore, options)
+    // A jump of the test's clock could otherwise end a lease before its renewal, which counts as an attempt.
+    const withLongLease = Effect.provideService(Lease, "365 days")
+    const register = lawsFor(PersistedQueue.PersistedQueueStore, { processes: withLongLease(options.processes) })
+    const law: Law = (title, run) => register(title, (a, b) => withLongLease(run(a, b)))
     deliveryLaws(law)
     retryLaws(law)
     idLaws(law)

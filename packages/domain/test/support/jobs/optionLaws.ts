@@ -112,7 +112,11 @@ export const optionLaws: ReadonlyArray<Law> = [
         { max: 1, per: 1, burst: 2 }
       ]
       yield* expectRefusal(jobs.add(0, { group }), "InvalidInput", /no option `group.limit`/)
-      yield* expectRefusal(jobs.repeat("r", 1_000, 0, { group: { key: "g", rateLimit } }), "InvalidInput", /`group.rateLimit.burst`/)
+      yield* expectRefusal(
+        jobs.repeat("r", 1_000, 0, { group: { key: "g", rateLimit } }),
+        "InvalidInput",
+        /`group.rateLimit.burst`/
+      )
       yield* expectRefusal(jobs.change("a", shared), "InvalidInput", /no option `keepResult`/)
     })
   }
