@@ -106,6 +106,22 @@ test("a process whose round trips outlast priorityLease does not starve", functi
   yield* Effect.timeout(far.run(increment), "1 minute")
 })
 
+test("the priority of a partitioned process expires although some reads fail", function* () {
+  const open = farStore()
+  let [isPartitioned, reads] = [false, 0]
+  const lost = Effect.fail(unavailable("The request was lost."))
+  const holder = yield* open({
+    wrap: (far) => ({ ...far, commit: (requests) => (isPartitioned ? lost : far.commit(requests)) })
+  })
+  const lossy = yield* open({
+    wrap: (far) => ({ ...far, read: (request) => (++reads % 20 === 0 ? lost : far.read(request)) })
+  })
+  yield* Effect.forkScoped(holder.run(Store.runLocked(Effect.never)))
+  yield* Effect.sleep(100)
+  isPartitioned = true
+  yield* Effect.timeout(lossy.run(Effect.eventually(Store.runLocked(numbers.set(0, 0)))), "3 seconds")
+})
+
 test("a long writer beside a busy one of the same map does not read all its cells again after each fetch", function* () {
   const server = MemoryBackend.make()
   let cells = 0

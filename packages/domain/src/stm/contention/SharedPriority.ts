@@ -59,6 +59,8 @@ export class SharedPriority {
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
   private readonly cells: KeySpan
   private seen = new Map<Key, SeenCell>()
+  /** Like `seen`, but a failed read does not empty it. Otherwise no cell would become overdue on a lossy link. */
+  private lastSeen = this.seen
   /** The turns that other processes have or want by a cell. */
   private foreignTurns: ReadonlyArray<Footprint> = []
   /** The store's version when the cells were last read. */
@@ -122,7 +124,7 @@ export class SharedPriority {
         return Effect.void
       },
       onFailure: (): Effect.Effect<void> => {
-        this.seen.clear()
+        this.seen = new Map()
         this.publishFootprints()
         this.watching = false
         return Effect.void
@@ -161,14 +163,14 @@ export class SharedPriority {
   private updateSeen(entries: ReadonlyArray<Entry>, now: bigint): void {
     const seen = new Map<Key, SeenCell>()
     for (const { cell, key } of entries) {
-      const before = this.seen.get(key)
+      const before = this.lastSeen.get(key)
       if (before?.cell.version === cell.version) seen.set(key, before)
       else {
         const content = fromValue(cell.value)
         if (content !== undefined) seen.set(key, { key, cell, ...content, sinceNanos: now })
       }
     }
-    this.seen = seen
+    this.seen = this.lastSeen = seen
     this.publishFootprints()
     if (seen.size > 0) this.startWatching()
   }
