@@ -162,7 +162,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   for (const [name, work] of Object.entries(unfit))
     test(`writers that ${name} hardly take turns`, function* () {
       const { measure } = yield* start(12, work)
-      expect((yield* measure(500)).turns).toBeLessThan(0.1)
+      expect((yield* measure(1_000)).turns).toBeLessThan(0.1)
     })
 
   test("a process stops taking turns when the others have left", function* () {
