@@ -60,8 +60,8 @@ const withoutClock = (server: Backend["Service"], route: FarStore.Route): Backen
   return { ...remote, capabilities: { ...remote.capabilities, clock: undefined } }
 }
 
-export const makeProcesses = ({ oneWayMillis = 1, storeClock, ...options }: Options = {}) => {
-  const server = MemoryBackend.make(options)
+export const makeProcesses = ({ limits, oneWayMillis = 1, storeClock, version }: Options = {}) => {
+  const server = MemoryBackend.make({ limits, version })
   const isOver = Deferred.makeUnsafe<void>()
   let trueClock: Clock.Clock | undefined
   const openWith = Effect.fnUntraced(function* (aheadMillis: number) {
