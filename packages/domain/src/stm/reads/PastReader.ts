@@ -67,6 +67,11 @@ export class PastReader implements HeldReads {
   /** Set from the loss of a snapshot until the reads are confirmed at a newer version. Meanwhile, no fiber reads. */
   private lost: { readonly loss: SnapshotLoss; readonly oneCheck: Semaphore.Semaphore } | undefined = undefined
   private checks = 0
+  /**
+   * The reads that have failed by the loss of a snapshot. Each check fetches them all, because a suspended operation
+   * runs again from its start, and would otherwise never get past its first read.
+   */
+  private failedReads: Reads = noReads
   private isClosed = false
   private readonly cells = new Map<Key, Cell | undefined>()
   private readonly ranges = new Map<string, ReadonlyArray<Entry>>()
@@ -218,6 +223,7 @@ export class PastReader implements HeldReads {
         if (this.isClosed || this.checks !== checks) return Effect.void
         if (loss?.error !== error) return sizeOf(ahead) > 0 && isBatchRefused(error) ? Effect.void : Effect.fail(error)
         if (!mayCheckReads(attempt, loss)) return this.end(loss)
+        this.failedReads = concat(this.failedReads, missing)
         this.lost ??= { loss, oneCheck: Semaphore.makeUnsafe(1) }
         return Effect.void
       }
@@ -234,8 +240,8 @@ export class PastReader implements HeldReads {
 
   /**
    * Called after the snapshot was lost. Reads the whole read set again, and moves the attempt to the present if nothing
-   * has changed. The first reply of this check fixes the new version. That request also fetches the `wanted` reads, so
-   * the attempt makes progress even if each new snapshot is lost at once.
+   * has changed. The first reply of this check fixes the new version. That request also fetches the `wanted` reads and
+   * `failedReads`, so the attempt makes progress even if each new snapshot is lost at once.
    */
   private check(loss: SnapshotLoss, wanted: Reads): Effect.Effect<void, StoreError> {
     const { attempt, source } = this
@@ -253,10 +259,14 @@ export class PastReader implements HeldReads {
         fetched = [reads, reply]
         return reply
       })
-    const read = (reads: Reads) =>
-      this.held === last
-        ? Effect.catchIf(readFirst(concat(reads, wanted)), isBatchRefused, () => readFirst(reads))
-        : this.held!.read(source, reads)
+    const readWithWanted = (reads: Reads): Effect.Effect<ReadReply, StoreError> => {
+      const failed = distinct(this.failedReads, wanted)
+      return Effect.catchIf(readFirst(concat(reads, concat(wanted, failed))), isBatchRefused, () => {
+        this.failedReads = noReads
+        return sizeOf(failed) > 0 ? readWithWanted(reads) : readFirst(reads)
+      })
+    }
+    const read = (reads: Reads) => (this.held === last ? readWithWanted(reads) : this.held!.read(source, reads))
     return Effect.matchEffect(areUnchanged(journal, read), {
       onSuccess: (isUnchanged) => {
         if (this.isClosed) return Effect.void

@@ -123,3 +123,35 @@ it("an attempt that has lost its snapshot goes on exactly if its reads are uncha
     })
   situations.assertAllReached()
 })
+
+it.each([
+  { maxRepeatedKeys: Infinity, inOneOperation: true },
+  { maxRepeatedKeys: 1, inOneOperation: false }
+])("an attempt makes progress although each snapshot is lost at once: %o", ({ inOneOperation, maxRepeatedKeys }) =>
+  new Sim({ seed: 1, idleIterations: 1 }).run(
+    Effect.gen(function* () {
+      const model = new ModelStore(6)
+      const server = MemoryBackend.of(model.machine)
+      // The version of an absent key is unknown, so each of these reads needs the undo log.
+      const absentKeys = Array.from({ length: 5 }, (_, i) => `absent\0${i}`)
+      let isBusy = false
+      const read: Backend["Service"]["read"] = (request) =>
+        Effect.suspend(() => {
+          const { version } = model.machine
+          if (isBusy) while (model.machine.remembers(version)) model.write("busy\0", "Set")
+          const repeated = request.keys.length - new Set(request.keys).size
+          return repeated > maxRepeatedKeys ? Effect.fail(tooLarge) : server.read(request)
+        })
+      const { run } = yield* FarStore.openProcess(FarStore.remote({ ...server, read }), { reportInterval: 0 })
+      const body = Effect.gen(function* () {
+        yield* raw.run((tx) => quietKeys.map((key) => tx.get(key)))
+        yield* Effect.sleep(60)
+        isBusy = true
+        if (inOneOperation) yield* raw.run((tx) => absentKeys.map((key) => tx.get(key)))
+        else for (const key of absentKeys) yield* raw.get(key)
+        return (yield* Tx.attempt).number
+      })
+      deepStrictEqual(yield* run(Tx.transact(body)), 1)
+    }).pipe(Effect.scoped, Effect.orDie)
+  )
+)
