@@ -7,7 +7,7 @@ import { afterAll, expect, it } from "vitest"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Situations } from "../../packages/domain/test/support/Situations.ts"
-import { type Plan, planOf, timesOf } from "./plan.ts"
+import { lostMillisOf, type Plan, planOf, timesOf } from "./plan.ts"
 import { play, refusal } from "./play.ts"
 import { concurrency, table } from "./table.ts"
 
@@ -50,7 +50,9 @@ const expectRecovery = async (plan: Plan) => {
   expect(new Set(numbers).size, "distinct numbers").toBe(numbers.length)
   // What a dead consumer has taken returns only after the lease of its session.
   const taken = dead !== undefined && "consume" in table[plan.row] ? concurrency : 0
-  const late = alive.filter(({ at, endedAt }) => endedAt > Math.max(at, recoveredAt) + normal)
+  const late = alive.filter(
+    ({ at, bodyMillis, endedAt }) => endedAt > Math.max(at, recoveredAt) + normal + lostMillisOf(plan, bodyMillis)
+  )
   expect(late.length, `late requests of ${alive.length}, in ${JSON.stringify(plan)}`).toBeLessThanOrEqual(taken)
   expect(audit.faults).toEqual([])
   if (dead === undefined && plan.disturbance !== "pause") expect(audit.expired, "turns that nobody has ended").toBe(0)

@@ -2,6 +2,7 @@
 import { Array } from "effect"
 import { turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import { Prng } from "@weft/domain/testing/Prng"
+import { fewLosses } from "../../packages/domain/src/stm/contention/nextMove.ts"
 import { type Row, table } from "./table.ts"
 
 export const roundTripMillis = 2
@@ -75,6 +76,14 @@ export const timesOf = (plan: Plan) => {
   const normal = 200 + round + 8 * usual + 3 * rare
   return { backlog, disturbedAt, gap, normal, recoveredAt, endAt: recoveredAt + Math.max(500, 40 * gap) }
 }
+
+/**
+ * The time that a slow body among fast ones may spend on lost attempts, even without a backlog. Only losses earn it
+ * protection, and the two kinds count separately: `fewLosses` within its process for local priority, and two to other
+ * processes for a turn.
+ */
+export const lostMillisOf = ({ body }: Plan, bodyMillis: number = bodies[body].rare): number =>
+  bodyMillis > bodies[body].usual ? (fewLosses + 2) * bodyMillis : 0
 
 /** Requests arrive at random, whether or not the earlier ones have ended. */
 export const arrivalsOf = (plan: Plan, random: Prng) => {

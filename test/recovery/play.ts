@@ -18,7 +18,7 @@ import { layerConnection } from "../../packages/server/test/client/simulation/co
 import { Network } from "../../packages/server/test/client/simulation/Network.ts"
 import { World } from "../../packages/server/test/client/simulation/World.ts"
 import { open } from "../outages/stage.ts"
-import { arrivalsOf, type Plan, roundTripMillis, timesOf } from "./plan.ts"
+import { arrivalsOf, lostMillisOf, type Plan, roundTripMillis, timesOf } from "./plan.ts"
 import { type Row, slowElsewhere, type Step, table } from "./table.ts"
 import { TurnAudit } from "./TurnAudit.ts"
 
@@ -27,6 +27,7 @@ type Run = (step: Step) => Effect.Effect<unknown, unknown>
 
 export interface Outcome {
   readonly at: number
+  readonly bodyMillis: number
   readonly process: number
   /** `Infinity` while the request is open. */
   endedAt: number
@@ -34,8 +35,11 @@ export interface Outcome {
   failure?: string
 }
 
-/** After a history, one process makes so many requests alone. It must need no turn for their second half. */
-const loneRequests = 40
+/**
+ * After a history, one process makes so many requests alone for each hot key, because a key cools by its own needless
+ * turns. The process must need no turn for their second half.
+ */
+const loneRequestsPerKey = 40
 
 export const refusal = "A test has refused the batch"
 
@@ -124,17 +128,22 @@ const startProcesses = Effect.fnUntraced(function* (sim: Sim, plan: Plan, links:
 })
 
 /** Returns how many turns a process still asks for after the others have become quiet. */
-const turnsAlone = Effect.fnUntraced(function* (audit: TurnAudit, request: (index: number) => ReturnType<Run>) {
+const turnsAlone = Effect.fnUntraced(function* (
+  audit: TurnAudit,
+  loneRequests: number,
+  request: (index: number) => ReturnType<Run>
+) {
   let before = 0
   for (let index = 0; index < loneRequests; index++) {
-    if (index === loneRequests / 2) before = audit.asked
+    if (index === Math.floor(loneRequests / 2)) before = audit.asked
     yield* Effect.ignore(request(index))
   }
   return audit.asked - before
 })
 
 const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
-  const { background, call, consume, prepare }: Row = table[plan.row]
+  const { background, call, consume, keyShare = 1, prepare }: Row = table[plan.row]
+  const loneRequests = Math.ceil(loneRequestsPerKey / keyShare)
   const [random, links, times] = [new Prng(plan.seed).fork(), new Links(sim), timesOf(plan)]
   const arrivals = arrivalsOf(plan, random)
   const processes = yield* startProcesses(sim, plan, links, random.fork())
@@ -158,7 +167,7 @@ const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
   for (const { at, ...request } of arrivals) {
     yield* Effect.sleep(Math.max(at - now(), 0))
     const process = anyAlive()
-    const outcome: Outcome = { at, process: process.index, endedAt: Infinity }
+    const outcome: Outcome = { at, bodyMillis: request.bodyMillis, process: process.index, endedAt: Infinity }
     outcomes.push(outcome)
     const noted = Effect.matchCause(process.call(call(request)), {
       onSuccess: (number) => (consume ? undefined : report(request.id, number)),
@@ -166,7 +175,7 @@ const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
     })
     yield* Effect.forkScoped(noted)
   }
-  yield* Effect.sleep(times.normal)
+  yield* Effect.sleep(times.normal + lostMillisOf(plan))
   const { audit, dead } = links
   const result = { audit, dead, outcomes: structuredClone(outcomes) }
   yield* links.afterwards.open
@@ -175,7 +184,7 @@ const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
   if (consume) return { ...result, turnsAlone: 0 }
   const last = anyAlive()
   const lone = (index: number) => last.call(call({ id: arrivals.length + index, bodyMillis: 0 }))
-  return { ...result, turnsAlone: yield* turnsAlone(audit, lone) }
+  return { ...result, turnsAlone: yield* turnsAlone(audit, loneRequests, lone) }
 })
 
 export const play = (plan: Plan) => {

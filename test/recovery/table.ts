@@ -24,6 +24,8 @@ export interface Row {
   readonly roundTrips: number
   /** A wait of each body before it reads the hot data. The members of a turn share it, but each turn takes so long. */
   readonly leadMillis?: number
+  /** The share of the requests that use each hot key, if there are several. */
+  readonly keyShare?: number
 }
 
 const sold = DMap.make("sold", { key: Int, value: Int })
@@ -87,6 +89,7 @@ const mostlyReading = (read: Step): Row => {
 export const table = {
   "one key": { roundTrips: 0, call: buy },
   "two of five keys, without a name": {
+    keyShare: 2 / 5,
     roundTrips: 0,
     call: ({ bodyMillis, id }) =>
       Tx.transact(Effect.zipWith(count(id % 5, 0), count((id + 1) % 5, bodyMillis), (before) => 5 * before + (id % 5)))
