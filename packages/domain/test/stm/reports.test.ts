@@ -265,6 +265,35 @@ describe("the history", () => {
     })
   )
 
+  it.effect("expires in a process that rarely reports, even if chance never picks it for a rollup", () =>
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const { run } = yield* open(server)
+      const work = (name: string) =>
+        Effect.andThen(
+          run(
+            Tx.fn(name)(function* () {
+              yield* stock.set("apples", 1)
+            })()
+          ),
+          TestClock.adjust(2 * reportInterval)
+        )
+      const storedNames = () =>
+        server
+          .sync!.range({ start: shared.reports, end: prefixEnd(shared.reports) })
+          .filter(({ key }) => key !== Cells.rollupsKey)
+          .flatMap(({ cell }) => Stats.fromValue(cell.value)!.stats.map(({ name }) => name))
+      yield* work("old")
+      assert.deepStrictEqual(storedNames(), ["old"])
+      yield* TestClock.adjust("15 days")
+      yield* work("new")
+      assert.deepStrictEqual(new Set(storedNames()), new Set(["new"]))
+      // The next rollup is left to chance again.
+      yield* work("new")
+      assert.lengthOf(server.sync!.range(Cells.newReports), 1)
+    }).pipe(Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 }))
+  )
+
   it.effect("of a week takes at most 20 MB for 100 names, and has each of them in each step", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()

@@ -44,6 +44,12 @@ const maxLockNames = 32
  */
 const reportsPerRollup = 8
 
+/**
+ * A process that has not tried a rollup for this time, in milliseconds, does so after its next report. Only rollups
+ * remove expired reports, and chance alone may take months if reports are rare.
+ */
+const maxRollupGapMillis = 3_600_000
+
 /** How long a store that closes waits for its last report, in milliseconds. */
 const closeMillis = 500
 
@@ -68,12 +74,15 @@ export class Reporter {
   private readonly sent = Latch.makeUnsafe(true)
   private isRunning = false
   private deniedUntilMillis = -Infinity
+  /** When this process last decided to roll up, or else when it started. */
+  private lastRollupMillis: number
   /** Called after a transaction has queued its commit. Set while a report waits for one. */
   onCommit: (() => void) | undefined = undefined
 
   constructor(engine: Engine, reportMillis: number) {
     this.engine = engine
     this.reportMillis = reportMillis
+    this.lastRollupMillis = engine.nowMillis()
   }
 
   /** Returns the tally of a named transaction. */
@@ -153,11 +162,14 @@ export class Reporter {
     this.engine.fork(Effect.map(inBackground(Effect.sleep(this.reportMillis / 4)), end))
   })
 
-  /** Decides by chance whether to roll up now. A process that is connected as a user of a server may not. */
-  private readonly mustRollUp: Effect.Effect<boolean> = Effect.map(
-    Random.next,
-    (random) => this.engine.user === undefined && random < 1 / reportsPerRollup
-  )
+  /** Decides whether to roll up now. A process that is connected as a user of a server may not. */
+  private readonly mustRollUp: Effect.Effect<boolean> = Effect.map(Random.next, (random) => {
+    if (this.engine.user !== undefined) return false
+    const nowMillis = this.engine.nowMillis()
+    const isDue = random < 1 / reportsPerRollup || nowMillis - this.lastRollupMillis >= maxRollupGapMillis
+    if (isDue) this.lastRollupMillis = nowMillis
+    return isDue
+  })
 
   /**
    * Makes a report of the active tallies, and resets them. Forgets the tallies that were idle since the last report.
