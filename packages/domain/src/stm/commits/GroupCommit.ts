@@ -45,6 +45,7 @@ import {
 } from "./PendingCommit.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
 import { UnknownOutcomes } from "./UnknownOutcomes.ts"
+import { VersionGaps } from "./VersionGaps.ts"
 
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
@@ -83,6 +84,7 @@ export class GroupCommit {
   private inFlight: Array<Batch> = []
   /** Number of their commits. */
   private sentCount = 0
+  private readonly gaps = new VersionGaps()
   /** The highest version that a read has shown. */
   private noticedVersion: Version = -1
   private isRecording = false
@@ -586,6 +588,7 @@ export class GroupCommit {
       this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length
       this.recordOutcomes(batch.commits, batch.answers)
+      this.gaps.answered(batch.last.position)
       removeFirst(this.inFlight)
       this.onResponse?.()
       this.notifyAll(batch.commits)
@@ -647,13 +650,15 @@ export class GroupCommit {
    * commits may be among them.
    */
   isLocalSince(base: Version, now: Version, unanswered = this.sentCount): boolean {
-    return this.engine.foreignVersion <= base && now <= this.engine.lastVersion + unanswered
+    return this.gaps.mayBeOwn(base, unanswered) && now <= this.engine.lastVersion + unanswered
   }
 
   private recordOutcome(pending: PendingCommit, resolution: Resolution): void {
     pending.resolve(resolution)
     if (pending.writes.length === 0) return
     if (resolution._tag === "Committed") {
+      const { position } = this.inFlight.at(-1)?.last ?? pending
+      this.gaps.committed(resolution.version, this.engine.lastVersion, this.sentCount, position)
       this.engine.recordCommit(resolution.version)
       this.engine.stats.commits++
       this.speculativeReads.committed(pending, resolution.version)

@@ -1,0 +1,40 @@
+/**
+ * Tracks the versions that the commits of this engine have skipped, to tell whether a conflict is local. A gap alone
+ * does not prove that another process has committed: the store may have applied a later batch of this engine first.
+ * This affects fairness, never correctness.
+ */
+import type { Version } from "../../core/commits/Version.ts"
+
+export class VersionGaps {
+  /** The newest version that counts as another engine's. */
+  private foreign: Version = -1
+  /** Each skipped version, with the position of the last commit in flight that may have made it. */
+  private readonly open = new Map<Version, number>()
+
+  /**
+   * Notes a commit at `version`, where `last` was the newest so far. `unanswered` further commits are in flight, up to
+   * `position`.
+   */
+  committed(version: Version, last: Version, unanswered: number, position: number): void {
+    this.open.delete(version)
+    if (version - last - 1 > unanswered) this.foreign = version - 1
+    else for (let skipped = last + 1; skipped < version; skipped++) this.open.set(skipped, position)
+  }
+
+  /** Called when all commits up to `position` have their outcomes. */
+  answered(position: number): void {
+    for (const [version, lastPosition] of this.open) {
+      if (lastPosition > position) return
+      this.open.delete(version)
+      this.foreign = Math.max(this.foreign, version)
+    }
+  }
+
+  /** Whether `unanswered` commits of this engine can account for all gaps after `base`. */
+  mayBeOwn(base: Version, unanswered: number): boolean {
+    if (this.foreign > base) return false
+    let count = 0
+    for (const version of this.open.keys()) if (version > base) count++
+    return count <= unanswered
+  }
+}
