@@ -15,5 +15,21 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     env: { WEFT_SEED: "13", WEFT_HISTORIES: "1" }
   },
   // Calls of `jobs.process` in several processes conflict for longer than the test had allowed.
-  { file: "test/arrivals/law.simulation.test.ts", env: { WEFT_SEED: "3" }, testName: "jobs.process" }
+  { file: "test/arrivals/law.simulation.test.ts", env: { WEFT_SEED: "3" }, testName: "jobs.process" },
+  // An operation of several reads started over after each lost snapshot.
+  { file: "packages/domain/test/stm/past/overlappingReaders.simulation.test.ts", env: { WEFT_SEED: "898152621" } },
+  // Chance alone decided on rollups, so reports outlived their retention.
+  { file: "test/year/year.simulation.test.ts", env: { WEFT_SEED: "898152518" }, testName: "lasting processes" },
+  // Reordered batches made local conflicts count as foreign.
+  {
+    file: "packages/domain/test/stm/verify/starvation.simulation.test.ts",
+    env: { WEFT_SEED: "898152519" },
+    testName: "delays, in one process"
+  },
+  // A slow body loses more attempts, and each of several hot keys cools later, than the test had allowed.
+  ...["898152524", "898152529"].map((seed) => ({
+    file: "test/recovery/law.simulation.test.ts",
+    env: { WEFT_SEED: seed, WEFT_HISTORIES: "1" },
+    testName: "replay"
+  }))
 ]
