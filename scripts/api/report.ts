@@ -17,10 +17,11 @@ export interface Name {
 export const namesOf = (path: string, report: string): ReadonlyArray<Name> => {
   const list = new RegExp(`^declare namespace ${basename(path)}(?:_\\d+)? {\\s+export {([^}]*)}`, "m").exec(report)?.[1]
   if (list === undefined) throw new Error(`The reports in api/ do not have ${path}. Run npm run api.`)
+  // Of a name from another package, a report has only the import. No type starts with a lowercase letter.
   const values = new Set(report.match(/(?<=^(?:const|function) )\w+/gm))
   return list.split(",").map((entry) => {
     const [local = "", name = local] = entry.trim().split(" as ")
-    return { name, isValue: values.has(local) }
+    return { name, isValue: values.has(local) || /^[a-z]/.test(name) }
   })
 }
 
