@@ -128,8 +128,10 @@ export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.S
 
 const transactional = (storage: Storage, store: Store.Shape): Storage => ({
   ...storage,
-  // Effect polls these.
-  unprocessedMessages: (...args) => untraced(storage.unprocessedMessages(...args)),
+  // Effect polls these. Its messages respond through `this.saveReply`, which must be the one below.
+  unprocessedMessages(...args) {
+    return untraced(storage.unprocessedMessages.apply(this, args))
+  },
   repliesFor: (requests) => untraced(storage.repliesFor(requests)),
   saveRequest: (message) =>
     CurrentSaved.use((saved) => {
