@@ -2,11 +2,12 @@
  * Calls each feature from each place where an application's code runs. A call takes effect exactly once, also if its
  * place runs it again. Or it is refused, takes no effect, and its advice can be followed in that place.
  */
-import * as fs from "node:fs"
+import { basename } from "node:path"
 import { Cause, Effect, Exit } from "effect"
 import { expect, it } from "vitest"
 import { until } from "@weft/domain/test/until"
 import { run } from "../../packages/server/test/support/served.ts"
+import { publicModules } from "../../scripts/api/modules.ts"
 import { type Feature, features, others, type Step } from "./features.ts"
 import { type Place, places } from "./places.ts"
 import { Failures } from "./served.ts"
@@ -54,10 +55,9 @@ it.for(places)("each feature works in $name, or is refused with an advice for th
 )
 
 it("each public module has a row, or a reason why it needs none", () => {
-  const modules = ["domain", "server", "tuplespace"].flatMap((name) => {
-    const report = fs.readFileSync(new URL(`../../api/${name}.txt`, import.meta.url), "utf8")
-    return Array.from(report.matchAll(/^@weft\/\w+\/(?:\w+\/)?(\w+) /gm), ([, module]) => module!)
-  })
+  const modules = publicModules()
+    .filter(({ home, isMain }) => !isMain && ["domain", "server", "tuplespace"].includes(home))
+    .map(({ path }) => basename(path))
   const known = [
     ...features.map(({ name }) => name.split(":")[0]!),
     ...Object.values(others).flatMap((names) => names.trim().split(/\s+/))
