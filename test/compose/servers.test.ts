@@ -101,7 +101,7 @@ it.for(Object.entries({ Store, Billing }))("a route refuses a request that carri
     const host = yield* http(HttpRouter.provideRequest(ofTenant)(StoreServer.layerRoute(api, options)))
     const call = Collections.remote(api).visits.add(1)
     const { reason } = yield* Effect.flip(Effect.provide(call, Client.layer(api, `ws://${host}/weft`)))
-    expect(reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(`another ${key.key}`) })
+    expect(reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(`a different ${key.key}`) })
     expect(yield* visits.get).toBe(0)
   }).pipe(Effect.provide([newStore(), Billing.layer(MemoryBackend.layer())]), run)
 )
