@@ -3,7 +3,8 @@
  *
  * Commands that are called at the same time share a log entry. Each entry has a number in a session (thesis 6.3). If
  * its response is lost, it is sent again under this number, and the cluster returns the stored response instead of
- * applying it again.
+ * applying it again. That stops when all its callers have been interrupted, because the entry would take effect after
+ * the commands that they have sent since.
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -85,8 +86,8 @@ export class CommandSender {
   private readonly preparing = Semaphore.makeUnsafe(1)
   /** Commands that no entry contains yet, each with the function that takes its response. */
   private readonly waiting = new Map<OutgoingCommand, (response: EntryResponse) => void>()
-  /** Commands in entries without a response. */
-  private sentCommands = 0
+  /** Commands in entries without a response, each with the function to call if its caller is interrupted. */
+  private readonly sent = new Map<OutgoingCommand, () => void>()
   private session: Session | undefined
   private scheduled = false
 
@@ -108,11 +109,14 @@ export class CommandSender {
   /** Returns the encoded outcome of a command. */
   send(call: OutgoingCommand): EntryResponse {
     return Effect.callback((resume) => {
-      if (this.waiting.size + this.sentCommands >= this.options.maxOpenCommands) return resume(this.refused("Busy"))
+      if (this.waiting.size + this.sent.size >= this.options.maxOpenCommands) return resume(this.refused("Busy"))
       this.waiting.set(call, resume)
       this.schedule()
       // If the caller is interrupted before the command is in an entry, the command is dropped and never takes effect.
-      return Effect.sync(() => this.waiting.delete(call))
+      return Effect.sync(() => {
+        this.waiting.delete(call)
+        this.sent.get(call)?.()
+      })
     })
   }
 
@@ -127,7 +131,7 @@ export class CommandSender {
     // All fibers that are due now add their commands first.
     queueMicrotask(() => {
       this.scheduled = false
-      while (this.waiting.size > 0 && this.hasRoom()) Effect.runForkWith(this.context)(this.sendEntry(this.takeCalls()))
+      while (this.waiting.size > 0 && this.hasRoom()) this.sendEntry(this.takeCalls())
     })
   }
 
@@ -136,7 +140,7 @@ export class CommandSender {
    * entry is in flight, because sending it sets up both (`prepare`).
    */
   private hasRoom(): boolean {
-    if (this.session === undefined || this.machine.agreement.agreed === undefined) return this.sentCommands === 0
+    if (this.session === undefined || this.machine.agreement.agreed === undefined) return this.sent.size === 0
     const { nextSequence, openSequences } = this.session
     const [oldest = nextSequence] = openSequences
     return nextSequence - oldest < this.options.maxOpenEntries
@@ -161,19 +165,24 @@ export class CommandSender {
       taken.set(call, resume)
       this.waiting.delete(call)
     }
-    this.sentCommands += taken.size
     return taken
   }
 
-  private sendEntry(taken: ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void>): Effect.Effect<void> {
+  private sendEntry(taken: ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void>): void {
     const calls = [...taken.keys()]
     const responses = Effect.gen({ self: this }, function* () {
       const now = yield* Clock.currentTimeMillis
       const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
       return decodeOutcomes(yield* inRealTime(this.transmit(encodeCommands(calls, now, seed), calls)))
     })
-    return Effect.map(Effect.exit(responses), (exit) => {
-      this.sentCommands -= calls.length
+    const fiber = Effect.runForkWith(this.context)(responses)
+    let callers = calls.length
+    const leave = () => {
+      if (--callers === 0) fiber.interruptUnsafe()
+    }
+    for (const call of calls) this.sent.set(call, leave)
+    fiber.addObserver((exit) => {
+      for (const call of calls) this.sent.delete(call)
       let at = 0
       for (const [call, resume] of taken) {
         if (Exit.isSuccess(exit)) resume(Effect.succeed(exit.value[at++]!))
