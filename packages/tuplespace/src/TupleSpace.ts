@@ -3,14 +3,14 @@
  * wait for a tuple that matches a template, and `take` also removes it. `LocalTupleSpace` implements it within one
  * process, and `StoreTupleSpace` in a store.
  */
-import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type { SetOptions } from "@weft/domain/DSet"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { TupleHint } from "@weft/domain/internal/client"
+import type { CallbackArgument, TupleHint } from "@weft/domain/internal/client"
 import type { Match, Predicates, Template } from "./core/Template.ts"
 
 export { any, is, where } from "./core/Template.ts"
@@ -94,9 +94,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
      * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
      * ```
      */
-    (tuple: T, options?: { readonly timeToLive?: Duration.Input | undefined }): Effect.Effect<void, StoreError, R>
-    /** For `Effect.forEach(tuples, space.out)`, which also passes an index. */
-    (tuple: T): Effect.Effect<void, StoreError, R>
+    (this: never, tuple: T, argument: CallbackArgument & SetOptions): Effect.Effect<void, StoreError, R>
+    (tuple: T, options?: SetOptions): Effect.Effect<void, StoreError, R>
   }
   /**
    * Removes and returns the oldest match. Waits in order of arrival if there is none. An interrupted take removes

@@ -33,7 +33,10 @@ export type { Builder, Conflict, Policy } from "./kernel/TransactOptions.ts"
  * A Layer can't add an error to their types. So when this policy ends, a transaction fails with `StoreError`: the reason
  * is `Unavailable`, and its `cause` is `RetriesExhausted`. Heartbeats and the store's other background work ignore it.
  */
-export const layer = (policy: Policy): Layer.Layer<never> => Layer.succeed(ProgramPolicy, policy)
+export const layer = (policy: Policy): Layer.Layer<never> => {
+  checkOptions("RetryPolicy.layer", { retry: policy }, { retry: true })
+  return Layer.succeed(ProgramPolicy, policy)
+}
 
 /** Retries at most `retries` times, without adding a delay. */
 export const times = (retries: number): Policy => Schedule.recurs(retries)

@@ -12,18 +12,23 @@ type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
     : never
 }
 
+/** A string from the environment, such as "false", would count as true. */
+const switches = ["acceptRecomputedState", "allowIncomplete", "announceCommits", "dryRun", "observer", "stepped"]
+
 const check = (subject: string, options: object | undefined, names: object, path: string): void => {
   for (const [name, value] of Object.entries(options ?? {})) {
     if (value !== undefined && !Object.hasOwn(names, name)) {
       const valid = Object.keys(names).toSorted().join(", ")
       throw new RangeError(`${subject} has no option \`${path}${name}\`. Valid options: ${valid}`)
     }
+    if (value !== undefined && switches.includes(name) && typeof value !== "boolean")
+      throw new RangeError(`${subject} expects \`${path}${name}\` to be true or false`)
     const inner: unknown = Reflect.get(names, name)
     if (typeof inner === "object" && typeof value === "object") check(subject, value, inner!, `${path}${name}.`)
   }
 }
 
-/** Throws `RangeError` for an option that is not among the keys of `names`. */
+/** Throws `RangeError` for an option that is not among the keys of `names`, or a switch that is no boolean. */
 export const checkOptionNames = <T extends object, N extends object>(
   subject: string,
   options: T | undefined,

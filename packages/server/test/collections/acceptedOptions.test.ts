@@ -60,6 +60,7 @@ describe.each([
   it("a new job never takes the ID of a run", () =>
     Effect.gen(function* () {
       yield* jobs.add("a")
+      // @ts-expect-error The compiler refuses it, too.
       expect((yield* Effect.flip(jobs.process(jobs.add))).message).toContain("no option")
     }).pipe(served))
 

@@ -1,6 +1,7 @@
 /**
- * Refuses unknown options. The compiler misses them in an object that is spread or shared, and Node runs TypeScript
- * without the compiler. An ignored `uniqe: true` would store duplicates.
+ * Refuses unknown options, and values of the wrong kind (`optionKinds.ts`). The compiler misses unknown options in an
+ * object that is spread or shared, and Node runs TypeScript without the compiler. An ignored `uniqe: true` would store
+ * duplicates.
  *
  * Each check takes the valid names as the keys of an object, such as `{ concurrency: true, rateLimit: { max: true } }`.
  * An inner object has the names of nested options. Other values don't matter, so an object of defaults works, too. The
@@ -9,6 +10,7 @@
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../errors.ts"
 import type { StoreError } from "../StoreError.ts"
+import { optionKinds } from "./optionKinds.ts"
 
 /**
  * The options `T`, for a function that infers the type `O` of what it is given. The compiler then refuses an unknown option
@@ -42,14 +44,29 @@ type Advice = Readonly<Record<string, string>>
 const listed = (names: object): string => `Valid options: ${Object.keys(names).toSorted().join(", ")}`
 
 /**
- * Whether a write or a remote function is used as a handler, as in `queue.process(set.add)`. Its second argument is then
- * a run, a dead job or a delivery. `jobs.add` rejects these, because the new job would take the ID of the old one.
+ * The second argument that a write ignores if it is used as a callback: the index of `Effect.forEach(values, set.add)`,
+ * or the run, dead job or delivery of `queue.process(set.add)`. Any other object would be read as options, so such a
+ * callback does not compile.
+ *
+ * The overload that takes this argument has `this: never`, so that the call `set.add(value, 5000)` does not match it.
+ * It comes first, because the compiler explains a wrong call by the last overload. It intersects this type with
+ * the options, so that an implementation needs only the other signature.
+ */
+export type CallbackArgument =
+  | number
+  | string
+  | { readonly id: string; readonly attempts: number }
+  | { readonly stamp: unknown; readonly deliveries: number }
+
+/**
+ * Whether a write or a remote function has got a `CallbackArgument`. `jobs.add` rejects those that are objects, because
+ * the new job would take the ID of the old one.
  */
 const isHandlerArgument = (options: object, names: object): boolean =>
   ("timeToLive" in names || "idempotencyKey" in names) &&
   (("id" in options && "attempts" in options) || ("stamp" in options && "deliveries" in options))
 
-/** Describes the first unknown option. One that is `undefined` counts as left out. */
+/** Describes the first invalid option. One that is `undefined` counts as left out. */
 const refusalOf = (
   subject: string,
   options: unknown,
@@ -68,6 +85,10 @@ const refusalOf = (
       return `${subject} has no option \`${path}${name}\`. ${advice?.[name] ?? listed(names)}`
     }
     const inner: unknown = names[name as never]
+    const kind = optionKinds.get(name)
+    // The `store` of a tenant or a partition has the options of that store.
+    if (kind !== undefined && !kind.includes(value) && !(typeof inner === "object" && typeof value === "object"))
+      return `${subject} expects \`${path}${name}\` to be ${kind.description}`
     if (typeof inner !== "object") continue
     const refusal = refusalOf(subject, value, inner!, undefined, `${path}${name}.`)
     if (refusal !== undefined) return refusal
@@ -75,7 +96,7 @@ const refusalOf = (
   return undefined
 }
 
-/** Throws `RangeError` for an unknown option of a constructor or a layer. */
+/** Throws `RangeError` for an invalid option of a constructor or a layer. */
 export const checkOptions: OptionCheck<void> = (subject, options, names, advice) => {
   const refusal = refusalOf(subject, options, names, advice)
   if (refusal !== undefined) throw new RangeError(refusal)
@@ -87,13 +108,13 @@ export const checkDeclaration: OptionCheck<void> = (subject, options, names, adv
 
 const refusedCall = (refusal: string): StoreError => invalidInput(`${refusal}. Nothing was done`)
 
-/** Throws `StoreError` (`InvalidInput`) for an unknown option, inside an operation. */
+/** Throws `StoreError` (`InvalidInput`) for an invalid option, inside an operation. */
 export const checkCallOptions: OptionCheck<void> = (subject, options, names, advice) => {
   const refusal = refusalOf(subject, options, names, advice)
   if (refusal !== undefined) throw refusedCall(refusal)
 }
 
-/** Fails with `StoreError` (`InvalidInput`) for an unknown option. */
+/** Fails with `StoreError` (`InvalidInput`) for an invalid option. */
 export const requireKnownOptions: OptionCheck<Effect.Effect<void, StoreError>> = (subject, options, names, advice) => {
   const refusal = refusalOf(subject, options, names, advice)
   return refusal === undefined ? Effect.void : Effect.fail(refusedCall(refusal))

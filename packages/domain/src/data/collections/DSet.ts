@@ -13,6 +13,7 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { Hint } from "../../backend/input/hints.ts"
 import { boundFields, unlessUndefined } from "../../backend/selections.ts"
+import type { CallbackArgument } from "../../backend/input/knownOptions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
@@ -65,9 +66,8 @@ export interface DSet<in out A, out R = Store> {
      * - Conflicts: writers of the element. Adding one that is there writes nothing, unless its expiry time changes.
      * - Cost: 1 read. For a new element also 1 write, and 1 addition to the size.
      */
+    (this: never, value: A, argument: CallbackArgument & SetOptions): Effect.Effect<boolean, StoreError, R>
     (value: A, options?: SetOptions): Effect.Effect<boolean, StoreError, R>
-    /** This overload is for `Effect.forEach(values, tags.add)`, which passes an index as the second argument. */
-    (value: A): Effect.Effect<boolean, StoreError, R>
   }
   /**
    * Adds elements. Returns how many are new.

@@ -37,6 +37,8 @@ export const inPartition = <P, A, E>(
   call: (payload: P) => Effect.Effect<A, E, any>
 ): ((payload: P) => Effect.Effect<A, E | StoreError, any>) => {
   if (partition === undefined) return call
+  if (typeof partition !== "object")
+    throw new RangeError(`${JSON.stringify(name)} expects \`partition\` to be an object with \`of\` and \`by\``)
   if (store !== undefined)
     throw new RangeError(`${JSON.stringify(name)} has the options \`partition\` and \`store\`. Leave out \`store\``)
   return (payload) =>

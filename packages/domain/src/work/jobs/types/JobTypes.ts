@@ -164,6 +164,9 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
   timeoutMillis: Schema.Number
 }) {}
 
+/** Keeps `jobs.process(other.add)` from compiling. The new job would take the ID of the run that is passed to it. */
+type NoRun = { readonly attempts?: never }
+
 /**
  * One run of a job, for its handler. It keeps the job's store, even where the handler provides another one. In a
  * transaction of another store, its operations die with `StoreMismatch`.
@@ -334,9 +337,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
      * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
      * ```
      */
-    (value: A, options?: AddOptions): Effect.Effect<string, StoreError, R>
-    /** This overload is for `Effect.forEach(values, jobs.add)`, which passes an index as the second argument. */
-    (value: A): Effect.Effect<string, StoreError, R>
+    (this: never, value: A, index: number & AddOptions): Effect.Effect<string, StoreError, R>
+    (value: A, options?: AddOptions & NoRun): Effect.Effect<string, StoreError, R>
   }
   /**
    * Like `add`, but also reports what happened if a job with the id existed.
@@ -345,7 +347,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Conflicts: as `add`.
    * - Cost: as `add`.
    */
-  readonly submit: (value: A, options?: AddOptions) => Effect.Effect<Added, StoreError, R>
+  readonly submit: (value: A, options?: AddOptions & NoRun) => Effect.Effect<Added, StoreError, R>
   /**
    * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and
    * children in one round trip, and up to two more if such jobs wait or run.
