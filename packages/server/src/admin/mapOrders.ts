@@ -6,14 +6,15 @@
  * they are read as they are stored.
  */
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { hasSecretAt } from "@weft/domain/core/values/Secrets"
 import type * as DMap from "@weft/domain/DMap"
-import { Description, InspectMaps, JsonCodec, toJsonBy } from "@weft/domain/internal"
-import { inAnyOrder } from "@weft/domain/internal/client"
+import { Description, InspectMaps, JsonCodec, toJsonBy, toJsonIn } from "@weft/domain/internal"
+import { inAnyOrder, runSchema, type SchemaContext } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { Bounds, Part } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -35,13 +36,12 @@ const parse = (text: string): unknown =>
  * Turns a search text into the bounds of a read. The text is a prefix for keys that are strings, the first parts for
  * keys that are tuples, and the whole key for all others. Returns `undefined` if no key of this Schema can match.
  */
-const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
+const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Bounds<any> | undefined => {
   if (text === "") return {}
   const { ast } = schema
   if (SchemaAST.isString(ast) && ast.encoding === undefined) return { prefix: text }
   const decode = (each: Schema.Constraint, json: unknown) =>
-    // The cast is safe: when a map is made, `Check` ensures that the Schemas of its keys need no services.
-    Schema.decodeUnknownOption(JsonCodec.of(each as AnySchema))(json)
+    Exit.getSuccess(runSchema(Schema.decodeUnknownEffect(JsonCodec.of(each))(json), context))
   const typed = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
   if (SchemaAST.isArrays(ast)) {
     const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
@@ -90,10 +90,10 @@ export interface Order {
 const anyOrder = { [inAnyOrder]: true }
 
 /** Returns the cursor at which the order of the keys goes on after an entry. */
-export const cursorAfter = (schema: AnySchema | undefined, { key }: Found): string =>
-  JSON.stringify(toJsonBy(schema)(key))
+export const cursorAfter = (schema: AnySchema | undefined, { key }: Found, context: SchemaContext): string =>
+  JSON.stringify(toJsonIn(context, schema)(key))
 
-const byKey = ({ handle, key }: StoredMap): Order => ({
+const byKey = ({ handle, key }: StoredMap, context: SchemaContext): Order => ({
   by: "key",
   key: key!,
   needsSecrets: false,
@@ -103,7 +103,7 @@ const byKey = ({ handle, key }: StoredMap): Order => ({
     const behind = reverse === true ? { until: last, reverse } : { after: last }
     const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...behind, ...anyOrder, limit: rows + 1 })
     const found = entries.slice(0, rows).map(([key, value]) => ({ key, value }))
-    return { found, next: entries.length > rows ? cursorAfter(key, found.at(-1)!) : undefined }
+    return { found, next: entries.length > rows ? cursorAfter(key, found.at(-1)!, context) : undefined }
   })
 })
 
@@ -165,6 +165,8 @@ export interface OrderedMap {
   readonly hidesSecrets: boolean
   /** Whether `entry` is the application's handle, which converts the values of older Schemas by its migrations. */
   readonly hasMigrations: boolean
+  /** The dashboard's context, in which the application's Schemas convert keys to JSON and back. */
+  readonly context: SchemaContext
 }
 
 /**
@@ -173,6 +175,7 @@ export interface OrderedMap {
 export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
   const own = yield* ownOf(stored)
   const entry = own?.entry ?? stored
+  const context = yield* Effect.context()
   const isRevealed = yield* Reveal
   const isHidden = (path: ReadonlyArray<string>) => !isRevealed && hasSecretAt(shapeOf(entry)!, path)
   const declared =
@@ -195,10 +198,11 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
   const names = indexes.map(({ name }) => name)
   return {
     entry,
-    orders: [shown(byKey(entry)), ...orders.map(shown)],
+    orders: [shown(byKey(entry, context)), ...orders.map(shown)],
     indexes: names,
     hidesSecrets: isHidden([]),
-    hasMigrations: own !== undefined
+    hasMigrations: own !== undefined,
+    context
   } satisfies OrderedMap
 })
 
@@ -216,19 +220,21 @@ export const orderOf = ({ entry, indexes, orders }: OrderedMap, by: By): Effect.
  * Returns a page of the entries whose key in this order begins with `text`. The page is empty if the order
  * `needsSecrets`.
  */
-export const pageIn = (order: Order, text: string, position: Position): Read<FoundPage> => {
-  const bounds = order.needsSecrets ? undefined : boundsOf(order.key, text)
-  return bounds === undefined ? Effect.succeed({ found: [], next: undefined }) : order.read(bounds, position)
-}
+export const pageIn = (order: Order, text: string, position: Position): Read<FoundPage> =>
+  Effect.withFiber(({ context }): Read<FoundPage> => {
+    const bounds = order.needsSecrets ? undefined : boundsOf(order.key, text, context)
+    return bounds === undefined ? Effect.succeed({ found: [], next: undefined }) : order.read(bounds, position)
+  })
 
 /** Returns a function that gives the JSON of a key as people see it. */
-export const shownKeyBy = ({ handle, key }: StoredMap) => {
-  const [shape, toJson] = [Description.of(handle)!.base.registration.description.key, toJsonBy(key)]
+export const shownKeyBy = ({ context, entry: { handle, key } }: OrderedMap) => {
+  const [shape, toJson] = [Description.of(handle)!.base.registration.description.key, toJsonIn(context, key)]
   return (at: unknown): Schema.Json => withDates(shape, toJson(at))
 }
 
-export const rowsOf = (entry: StoredMap, found: ReadonlyArray<Found>): ReadonlyArray<Row> => {
-  const [keyJson, shownKey, fields] = [toJsonBy(entry.key), shownKeyBy(entry), fieldsBy(entry)]
+export const rowsOf = (map: OrderedMap, found: ReadonlyArray<Found>): ReadonlyArray<Row> => {
+  const { context, entry } = map
+  const [keyJson, shownKey, fields] = [toJsonIn(context, entry.key), shownKeyBy(map), fieldsBy(entry)]
   return found.map(({ cells, key, value }) => ({
     id: JSON.stringify(keyJson(key)),
     cells: { key: cut(shownKey(key)), ...cells },
@@ -247,5 +253,5 @@ export const listEntries = (stored: StoredMap, { by = "key", cursor, reverse, se
     const map = yield* withOrders(stored)
     const order = yield* orderOf(map, by)
     const { found, next, warning } = yield* pageIn(order, search, { cursor, reverse })
-    return { rows: rowsOf(map.entry, found), next, indexes: map.indexes, needsSecrets: order.needsSecrets, warning }
+    return { rows: rowsOf(map, found), next, indexes: map.indexes, needsSecrets: order.needsSecrets, warning }
   })

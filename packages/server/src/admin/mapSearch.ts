@@ -121,7 +121,7 @@ const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from
   const warning = from === undefined ? yield* warningOfOlderSchemas(map) : undefined
   let [compared, characters, cursor] = [0, 0, from]
   const shape = shapeOf(entry)
-  const isInKey = valueTest(shownKeyBy(entry), text)
+  const isInKey = valueTest(shownKeyBy(map), text)
   const isInValue = valueTest((value: unknown) => {
     // This has masks in the place of hidden secrets, so no match depends on a secret.
     const json = entry.toJson(value)
@@ -138,7 +138,7 @@ const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from
     cursor = page.next
     for (const [i, each] of page.found.entries()) {
       if (found.length === maxPerStep.matches) {
-        cursor = cursorAfter(entry.key, page.found[i - 1]!)
+        cursor = cursorAfter(entry.key, page.found[i - 1]!, map.context)
         break
       }
       compared++
@@ -168,8 +168,8 @@ export const searchStepOf = (stored: EntryOf<"DMap">, text: string, cursor: stri
     const { found, unreadable, ...step } = yield* searchStep(map, text, cursor)
     return {
       ...step,
-      rows: rowsOf(map.entry, found),
-      unreadable: { count: unreadable.length, rows: rowsOf(map.entry, unreadable.slice(0, maxNamed)) },
+      rows: rowsOf(map, found),
+      unreadable: { count: unreadable.length, rows: rowsOf(map, unreadable.slice(0, maxNamed)) },
       indexes: map.indexes,
       skipsSecrets: map.hidesSecrets
     }

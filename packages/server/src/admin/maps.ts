@@ -7,10 +7,11 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type { SchemaContext } from "@weft/domain/internal/client"
 import * as Secrets from "@weft/domain/core/values/Secrets"
 import * as Shape from "@weft/domain/core/values/Shape"
 import type * as DMap from "@weft/domain/DMap"
-import { Description, InspectMaps, JsonCodec, toJsonBy } from "@weft/domain/internal"
+import { Description, InspectMaps, JsonCodec, toJsonIn } from "@weft/domain/internal"
 import type { Part } from "@weft/domain/Key"
 import { invalidInput } from "@weft/domain/internal/errors"
 import * as Tx from "@weft/domain/Tx"
@@ -28,9 +29,9 @@ export const OwnHandles = Context.Reference<ReadonlyMap<string, object>>("@weft/
   defaultValue: () => new Map()
 })
 
-/** Encodes values as JSON. The fast, synchronous way throws for a Schema that waits or needs a service. */
-const encoderOf = (schema: AnySchema) => {
-  const toJson = toJsonBy(schema)
+/** Encodes values as JSON. The fast, synchronous way throws for a Schema that waits. */
+const encoderOf = (schema: AnySchema, context: SchemaContext) => {
+  const toJson = toJsonIn(context, schema)
   return (value: unknown): Effect.Effect<Schema.Json> =>
     Effect.catchDefect(
       Effect.sync(() => toJson(value)),
@@ -53,7 +54,7 @@ export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   const redact = Secrets.redactor([Shape.of(value)])
   const toJson = (encoded: unknown) => encoded as Schema.Json
   const entry: StoredMap = { ...stored, handle: map, key, value, toJson, redact, readOnly: undefined }
-  return { entry: yield* asShown(entry), encode: encoderOf(value), by: map.by ?? {}, indexes }
+  return { entry: yield* asShown(entry), encode: encoderOf(value, yield* Effect.context()), by: map.by ?? {}, indexes }
 })
 
 const advice =

@@ -5,10 +5,18 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { memoize } from "effect/Function"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { contentText, hasWaited, isSameValue, mustBeSynchronous } from "@weft/domain/internal/client"
+import {
+  contentText,
+  hasWaited,
+  isSameValue,
+  mustBeSynchronous,
+  runSchema,
+  type SchemaContext
+} from "@weft/domain/internal/client"
 import { JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -68,43 +76,54 @@ const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
 
 const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCodec.of(wire<A>(schema)))
 
+/** Returns the JSON of a payload, if its encoder has succeeded without running an effect. */
+const textIfKnown = (encoding: Effect.Effect<unknown, unknown, unknown>): string | undefined =>
+  Exit.isExit(encoding) && Exit.isSuccess(encoding) ? JSON.stringify(encoding.value) : undefined
+
+/** Numbers the payloads that neither their JSON nor their content identifies. */
+let opaquePayloads = 0
+
 /**
  * Returns a function that makes the `LiveQuery` of a payload: its key, its encoded payload, and how to decode a result.
  * The first character of a result's text tells a value from an error.
  */
 const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store, success }: Declaration) => {
-  const encode = Schema.encodeUnknownExit(textCodec(argumentsOf(payload)))
-  const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
-  const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
+  const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(argumentsOf(payload))))
+  const decodeValue = Schema.decodeUnknownEffect(textCodec<A>(success))
+  const decodeError = Schema.decodeUnknownEffect(textCodec<E | StoreError>(failuresOf(error)))
   const cannotWait = () =>
     invalidInput(mustBeSynchronous("a live query's payload, result or error", `${tag}.live returns no result`), {
       code: "AsynchronousSchema"
     })
   const unreadable = (exit: Exit.Failure<unknown, unknown>) =>
     Exit.fail(hasWaited(exit) ? cannotWait() : outdated(name, String(Cause.squash(exit.cause))))
-  const decode = (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
-    if (text.startsWith(valuePrefix)) {
-      const value = decodeValue(text.slice(1))
-      if (Exit.isFailure(value)) return unreadable(value)
-      return Exit.succeed(earlier?._tag === "Success" ? withUnchangedParts(earlier.value, value.value) : value.value)
+  const decodeIn =
+    (context: SchemaContext) =>
+    (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
+      if (text.startsWith(valuePrefix)) {
+        const value = runSchema(decodeValue(text.slice(1)), context)
+        if (Exit.isFailure(value)) return unreadable(value)
+        return Exit.succeed(earlier?._tag === "Success" ? withUnchangedParts(earlier.value, value.value) : value.value)
+      }
+      const failure = runSchema(decodeError(text.slice(1)), context)
+      if (Exit.isFailure(failure)) return unreadable(failure)
+      return isServerDefect(failure.value) ? Exit.die(failure.value) : Exit.fail(failure.value)
     }
-    const failure = decodeError(text.slice(1))
-    if (Exit.isFailure(failure)) return unreadable(failure)
-    return isServerDefect(failure.value) ? Exit.die(failure.value) : Exit.fail(failure.value)
-  }
   return (args: unknown = {}): LiveQuery<A, E> => {
-    const encoded = encode(args)
-    const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
-    const refusal = Exit.isSuccess(encoded)
-      ? undefined
-      : Exit.fail(hasWaited(encoded) ? cannotWait() : invalidInput(`${tag}.live was not sent: ${text}`))
-    // With a random IV, each render of a component would otherwise have a new key, and subscribe again.
-    const again = encode(args)
-    const content = Exit.isSuccess(again) && again.value !== text ? contentText(args, "exact") : undefined
-    return {
-      key: `${tag} ${content ?? text}`,
-      "~request": { store: store.key, tag, api, payload: text, refusal, decode }
-    }
+    const encoding = encode(args)
+    const codedIn = memoize((context: SchemaContext) => {
+      const encoded = runSchema(encoding, context)
+      const text = Exit.isSuccess(encoded) ? JSON.stringify(encoded.value) : String(Cause.squash(encoded.cause))
+      const refusal = Exit.isSuccess(encoded)
+        ? undefined
+        : Exit.fail(hasWaited(encoded) ? cannotWait() : invalidInput(`${tag}.live was not sent: ${text}`))
+      return { payload: text, refusal, decode: decodeIn(context) }
+    })
+    // The JSON can't be the key if it needs a client's context, or has a random IV. Each render of a component would
+    // have a new key, and subscribe again.
+    const [first, second] = [encoding, encode(args)].map(textIfKnown)
+    const id = (first === second ? first : undefined) ?? contentText(args, "exact") ?? first ?? `#${opaquePayloads++}`
+    return { key: `${tag} ${id}`, "~request": { store: store.key, tag, api, codedIn } }
   }
 }
 

@@ -19,8 +19,8 @@ export const rewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray
     const next = base.values.reencode(tx, value, key)
     const reading = base.values.readingOf(tx, schemaNumberOf(value.bytes))
     if (reading?.how !== "migrate" || key.startsWith(keys.dead)) return { key, next, removed: [], added: [] }
-    const before = entriesOf(base.values.decodeIgnoringSchema(reading.migrations[0]!.codec, value, key), key)
-    const after = entriesOf(base.values.decodeIgnoringSchema(base.codec!, next, key), key)
+    const before = entriesOf(base.values.decodeIgnoringSchema(tx, reading.migrations[0]!.codec, value, key), key)
+    const after = entriesOf(base.values.decodeIgnoringSchema(tx, base.codec!, next, key), key)
     const removed = before.filter((entry) => !after.includes(entry))
     const added = after.filter((entry) => !before.includes(entry))
     // A leased tuple would come back under the index entries that its cleanup action lists, so these must not change.

@@ -166,7 +166,7 @@ export class Importer {
   }
 
   /** Fails unless the application could use the collection after the import. */
-  private sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
+  private sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError, any> {
     const label = JSON.stringify(heading.name)
     const collection = this.collections.get(heading.name)
     if (collection === undefined) return this.fail(`names the collection ${label}, which you did not pass`)
@@ -174,10 +174,12 @@ export class Importer {
     const other = heading.schemas.find(({ kind }) => kind !== own)
     if (other !== undefined) return this.fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
     return Effect.flatMap(
-      Effect.try({
-        try: () => new LineReader(collection, new ExportedSchemas(heading)),
-        catch: (error) => this.error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
-      }),
+      Effect.flatMap(collection.base.store, ({ engine }) =>
+        Effect.try({
+          try: () => new LineReader(collection, new ExportedSchemas(heading), engine.schemaContext),
+          catch: (error) => this.error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
+        })
+      ),
       (source) =>
         source.mismatch === undefined
           ? Effect.succeed(source)

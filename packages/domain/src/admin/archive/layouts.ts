@@ -49,7 +49,7 @@ export const PartJson = JsonCodec.of(AnyPart)
 /** Returns a function that appends a part to a key. It throws `StoreError` if the key would be too long. */
 const keysOf = (base: Collection<any>): ((part: Part) => Key) => {
   const keys = new KeyOf<Part>(Schema.Any, JSON.stringify(base.name))
-  return (part) => keys.encode(base.items, part)
+  return (part) => keys.encodeOwn(base.items, part)
 }
 
 const mapLayout = (base: Collection<any>): Layout => {

@@ -22,6 +22,7 @@ import { restoreSchema } from "../../data/schema/restoreSchema.ts"
 import * as SchemaCells from "../../data/schema/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
+import { schemaContextOf } from "../../stm/engine/Engine.ts"
 
 /** An index of a map, as it is stored. Only the application can tell whether a cell still fits its entry. */
 export interface Index {
@@ -69,9 +70,10 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const prefix = cellPrefix(base.meta, "by", generation)
         const page: Index["page"] = (options) =>
           base.operation("index", (inner) => {
+            const context = schemaContextOf(inner)
             const { cells, pageOf } = planPage(
               { label, prefix },
-              rangeOf(prefix, indexKey, options, pageOptionNames),
+              rangeOf(prefix, indexKey, options, context, pageOptionNames),
               options
             )
             const pending = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
@@ -85,8 +87,8 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
               []
             )
             const entries = rows.map(({ cell, entrySuffix }) => ({
-              indexKey: indexKey.decode(cell, prefix.length),
-              entryKey: entryKey.decode(base.items + entrySuffix, base.items.length),
+              indexKey: indexKey.decode(cell, prefix.length, context),
+              entryKey: entryKey.decode(base.items + entrySuffix, base.items.length, context),
               mayBeStale: inner.versionOf(base.items + entrySuffix) > inner.versionOf(cell)
             }))
             return { ...found, entries }
@@ -137,7 +139,7 @@ const isBehind = (collection: string, label: string): StoreError =>
 export const needsMigration = (map: object, key: unknown): Effect.Effect<boolean, StoreError, Store> => {
   const { base, entryKey } = internalsOf(map)
   return base.operation("needsMigration", (tx) => {
-    const stored = tx.get(entryKey.encode(base.items, key))
+    const stored = tx.get(entryKey.encode(base.items, key, schemaContextOf(tx)))
     if (stored === undefined) return false
     const { history, registered } = SchemaCells.readStored(tx, base.name)
     const text = registered.find(({ number }) => number === schemaNumberOf(stored.bytes))?.text

@@ -42,7 +42,8 @@ export const badEntries = Effect.fnUntraced(function* (
         base.values.onConversion = undefined
       }
     }
-    return Effect.zipWith(base.operation("check", first, opening), second.errors, (entries, errors) => [
+    const differences = Effect.flatMap(base.store, ({ engine }) => second.errorsIn(engine.schemaContext))
+    return Effect.zipWith(base.operation("check", first, opening), differences, (entries, errors) => [
       ...entries,
       ...errors.map(unreadable)
     ])

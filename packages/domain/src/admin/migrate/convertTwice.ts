@@ -8,6 +8,7 @@ import { NeedsEffect } from "../../data/schema/Codec.ts"
 import type { Conversion } from "../../data/schema/CollectionValues.ts"
 import { isStoredAlike } from "../../data/schema/keptFields.ts"
 import { waitPast, wallMillis } from "../../data/schema/laterMillisecond.ts"
+import type { SchemaContext } from "../../data/schema/synchronous.ts"
 
 /** Collects the conversions of some values, and then runs each again in a later millisecond. */
 export class SecondConversions {
@@ -20,7 +21,7 @@ export class SecondConversions {
   }
 
   /** Returns an error for the first value whose two results differ. */
-  get errors(): Effect.Effect<ReadonlyArray<StoreError>, never, unknown> {
+  errorsIn(context: SchemaContext): Effect.Effect<ReadonlyArray<StoreError>, never, unknown> {
     return Effect.gen({ self: this }, function* () {
       waitPast(this.lastMillis)
       for (const conversion of this.firsts) {
@@ -28,7 +29,7 @@ export class SecondConversions {
         let second = Result.try(again)
         if (Result.isFailure(second) && NeedsEffect.is(second.failure))
           second = yield* Effect.result(second.failure.effect)
-        if (Result.isFailure(second) || !isStoredAlike(result, codec, second.success, codec))
+        if (Result.isFailure(second) || !isStoredAlike(result, codec, second.success, codec, context))
           return [differs(conversion)]
       }
       return []

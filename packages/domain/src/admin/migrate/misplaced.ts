@@ -39,8 +39,9 @@ export const misplacedEntries = Effect.fnUntraced(function* (
 ): Effect.fn.Return<string | undefined, StoreError, any> {
   const { base, placement } = description
   if (maxEntries === 0 || typeof placement?.partitionBy !== "function") return undefined
+  const { schemaContext } = (yield* base.store).engine
   const strayOf = (item: Item) => {
-    const home = Result.try(() => placement.homeOfCell(count, item.key, base.items.length))
+    const home = Result.try(() => placement.homeOfCell(count, item.key, base.items.length, schemaContext))
     if (Result.isFailure(home)) return [{ ...item, why: `has no partition (${String(home.failure)})` }]
     return home.success === undefined || home.success === index
       ? []

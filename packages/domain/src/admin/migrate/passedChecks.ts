@@ -20,6 +20,8 @@ import { refuseDuringRestore } from "../../stm/store/restoreMarker.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { localWork } from "../../work/jobs/worker/LocalWork.ts"
 import type { Inspected } from "./mismatches.ts"
+import { schemaContextOf } from "../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../data/schema/synchronous.ts"
 
 /** Most digests of one collection. Several services and releases may open a tenant in turns. */
 const maxDigests = 8
@@ -32,18 +34,24 @@ const digestsIn = (tx: TxView): Digests => {
   return new Map(cell && (jsonOf(cell) as Array<[string, ReadonlyArray<number>]>))
 }
 
-const declarationOf = ({ codec, registration }: Collection<any>) => [
+const declarationOf = ({ codec, registration }: Collection<any>, context: SchemaContext) => [
   registration.text,
-  codec && defaultHashesOf(codec),
-  registration.migrations.map((each) => [each.shape, each.isBack, codeOf([each.up]), defaultHashesOf(each.codec)])
+  codec && defaultHashesOf(codec, context),
+  registration.migrations.map((each) => [
+    each.shape,
+    each.isBack,
+    codeOf([each.up]),
+    defaultHashesOf(each.codec, context)
+  ])
 ]
 
-const digestOf = ({ collection, collections, found }: Inspected, extent: unknown): number => {
+const digestOf = ({ collection, collections, found }: Inspected, extent: unknown, context: SchemaContext): number => {
   const otherSchemas = found.map(({ comparison: { inUse, own } }) =>
     inUse.filter(({ number }) => number !== own?.number).map(({ shape }) => shape)
   )
   const indexes = Description.of(collection)?.indexUpkeep?.declarations
-  return murmur3(JSON.stringify([collections.map(declarationOf), indexes, otherSchemas, extent]))
+  const declarations = collections.map((each) => declarationOf(each, context))
+  return murmur3(JSON.stringify([declarations, indexes, otherSchemas, extent]))
 }
 
 const isInTenant = ({ collections }: Inspected): boolean => collections[0]!.store.key === Store.key
@@ -55,7 +63,10 @@ const record = (passed: ReadonlyArray<Inspected>, extent: unknown) =>
     const digests = digestsIn(tx)
     for (const each of passed) {
       const { name } = each.collection
-      digests.set(name, [...new Set(digests.get(name)).add(digestOf(each, extent))].slice(-maxDigests))
+      digests.set(
+        name,
+        [...new Set(digests.get(name)).add(digestOf(each, extent, schemaContextOf(tx)))].slice(-maxDigests)
+      )
     }
     tx.set(passedChecks, jsonValue([...digests]))
   })
@@ -78,7 +89,9 @@ export const readPassedChecks = Effect.fnUntraced(function* (
   if (!localWork.has(engine) || engine.backend.capabilities.user !== undefined) return none
   const digests = yield* Operation.make(Store, "layerCheck", digestsIn)
   return {
-    has: (each) => isInTenant(each) && digests.get(each.collection.name)?.includes(digestOf(each, extent)) === true,
+    has: (each) =>
+      isInTenant(each) &&
+      digests.get(each.collection.name)?.includes(digestOf(each, extent, engine.schemaContext)) === true,
     add: (passed) => (passed.some(isInTenant) ? Effect.ignore(record(passed.filter(isInTenant), extent)) : Effect.void)
   }
 })

@@ -20,7 +20,7 @@ export const removeUnreadableInSteps = Effect.fnUntraced(function* (
   // opens the collection in a mode for repairs, which accepts old values.
   const opening = base.hasIndexes ? base.opening : base.registration.openingTo("repair")
   const isUnreadable = (tx: TxView, { key, value }: Item) =>
-    !base.values.isReadable(tx, value, key) || Result.isFailure(tryRead(() => checkKey?.(key)))
+    !base.values.isReadable(tx, value, key) || Result.isFailure(tryRead(() => checkKey?.(tx, key)))
   const step = (start: Key, end: Key) =>
     inSmallSteps(itemsPerStep, (limit) =>
       base.operation(

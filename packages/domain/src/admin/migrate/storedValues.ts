@@ -43,7 +43,7 @@ export const examineAll = (
   const checkKey = base.removal?.().checkKey
   return base.values.convertAll(items, (item) => {
     try {
-      checkKey?.(item.key)
+      checkKey?.(tx, item.key)
       return Result.succeed(base.registration.places.tagIn(item) === 0 ? undefined : examine(item))
     } catch (error) {
       if (StoreError.is(error) && valueErrors.includes(error.reason._tag)) return Result.fail(error)

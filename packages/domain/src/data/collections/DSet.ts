@@ -276,7 +276,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.keyToRemove(tx, value)))
 
   readonly values = (range?: Range<A>) => {
-    const run = (tx: TxView, page: RangePage) => this.range(tx, range, page).map((item) => this.keyOf(item))
+    const run = (tx: TxView, page: RangePage) => this.range(tx, range, page).map((item) => this.keyOf(tx, item))
     return rangeOperation(this.base, "values", run, "checkedOperation")
   }
 
@@ -284,7 +284,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     const item = this.firstItem(tx, range)
     if (item === undefined) return Option.none()
     if (take) this.base.remove(tx, item.key, item.value)
-    return Option.some(this.keyOf(item))
+    return Option.some(this.keyOf(tx, item))
   }
 
   readonly first = (range?: Range<A>) => this.base.checkedOperation("first", (tx) => this.#first(tx, range, false))

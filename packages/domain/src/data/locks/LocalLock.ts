@@ -8,6 +8,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Option from "effect/Option"
+import * as SchemaAST from "effect/SchemaAST"
 import * as Semaphore from "effect/Semaphore"
 import { invalidInput } from "../../backend/errors.ts"
 import { checkDeclaration, checkOptions } from "../../backend/input/knownOptions.ts"
@@ -24,7 +25,7 @@ import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/
 import * as lockErrors from "./internal/lockErrors.ts"
 import { Trampoline } from "./internal/Trampoline.ts"
 import * as Lock from "./LockTree.ts"
-import { synchronousEncoder } from "../schema/synchronous.ts"
+import { type SchemaContext, synchronousEncoder } from "../schema/synchronous.ts"
 import { claimNames, requestOptionNames } from "./internal/optionNames.ts"
 
 /** Options of `LocalLock.make`. */
@@ -50,8 +51,10 @@ class LocalTree<P> implements Lock.Tree<P> {
   readonly name: string
   readonly status: Effect.Effect<ReadonlyArray<Lock.LockStatus>>
   readonly label: string
+  /** Whether a path has the same nodes for all callers. There is no store, so a Schema runs in its caller's context. */
+  readonly hasFixedPaths: boolean
   private readonly table = new LockTable()
-  private readonly encode: (path: P) => string | ReadonlyArray<Part>
+  private readonly encode: (path: P, context: SchemaContext) => string | ReadonlyArray<Part>
   private readonly maxWaiters: number
   private readonly cachedPaths = new Map<string, Rules.NodePath>()
   private waiting = 0
@@ -65,6 +68,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     // The cast is right: without a Schema, `P` is `Lock.Path`.
     this.encode =
       options.path === undefined ? (path) => path as Lock.Path : synchronousEncoder("lock paths", options.path)
+    this.hasFixedPaths = options.path === undefined || SchemaAST.toType(options.path.ast) === options.path.ast
     this.status = Effect.sync(() => this.list())
   }
 
@@ -86,35 +90,35 @@ class LocalTree<P> implements Lock.Tree<P> {
    * Expands claims to *nodes*: their paths and all ancestors, each with its mode. Returns `InvalidInput` for an invalid
    * path, or if there is no path.
    */
-  nodes(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> | StoreError {
+  nodes(claims: Lock.Claims<P>, context: SchemaContext): ReadonlyArray<NodeMode> | StoreError {
     try {
-      return this.expand(claims)
+      return this.expand(claims, context)
     } catch (error) {
       if (StoreError.is(error)) return error
       throw error
     }
   }
 
-  private expand(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> {
+  private expand(claims: Lock.Claims<P>, context: SchemaContext): ReadonlyArray<NodeMode> {
     const { read = [], write = [] } = claims
     if (read.length + write.length === 0) {
       const message = `A request for the lock tree "${this.name}" has no path. Nothing was locked`
       throw invalidInput(message)
     }
     const nodes = Rules.expand(
-      read.map((path) => this.nodesOfPath(path)),
-      write.map((path) => this.nodesOfPath(path))
+      read.map((path) => this.nodesOfPath(path, context)),
+      write.map((path) => this.nodesOfPath(path, context))
     )
     // The lock table caches its data for each node in `entry`. Further requests for this lock then need no lookup.
     return nodes.map(({ mode, node }) => ({ node, mode, entry: undefined }))
   }
 
-  private nodesOfPath(path: P): Rules.NodePath {
+  private nodesOfPath(path: P, context: SchemaContext): Rules.NodePath {
     const known = typeof path === "string" ? this.cachedPaths.get(path) : undefined
     if (known !== undefined) return known
     try {
-      const nodes = Lock.chain(this.encode(path))
-      if (typeof path === "string") {
+      const nodes = Lock.chain(this.encode(path, context))
+      if (typeof path === "string" && this.hasFixedPaths) {
         if (this.cachedPaths.size >= maxCachedPaths) this.cachedPaths.clear()
         this.cachedPaths.set(path, nodes)
       }
@@ -162,11 +166,12 @@ class LocalTree<P> implements Lock.Tree<P> {
   upgrade(
     request: Request,
     claims: Lock.Claims<P>,
-    holding: ReadonlyArray<Request>
+    holding: ReadonlyArray<Request>,
+    context: SchemaContext
   ): Effect.Effect<void, Lock.LockError | StoreError> {
     return Effect.uninterruptibleMask((restore): Effect.Effect<void, Lock.LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
-      const target = this.nodes(claims)
+      const target = this.nodes(claims, context)
       if (StoreError.is(target)) return Effect.fail(target)
       const others = holding.filter((held) => held !== request)
       const conflict = this.table.ownConflict(others, target)
@@ -203,9 +208,9 @@ class LocalTree<P> implements Lock.Tree<P> {
   }
 
   downgrade(request: Request, claims: Lock.Claims<P>): Effect.Effect<void, Lock.LockError | StoreError> {
-    return Effect.suspend((): Effect.Effect<void, Lock.LockError | StoreError> => {
+    return Effect.withFiber(({ context }): Effect.Effect<void, Lock.LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
-      const nodes = this.nodes(claims)
+      const nodes = this.nodes(claims, context)
       if (StoreError.is(nodes)) return Effect.fail(nodes)
       const uncovered = Rules.uncovered(request.nodes, nodes).at(-1)
       if (uncovered !== undefined) return Effect.fail(lockErrors.notCovered(this.label, uncovered.node))
@@ -278,7 +283,8 @@ class LocalLock<P> implements Lock.Lock<P> {
             Effect.suspend((): Effect.Effect<A, E | Lock.LockError, R2> =>
               request.state === "ended" ? Effect.fail(lockErrors.notHeld(tree.label)) : runAsHolder(request, self)
             ),
-          upgrade: (more) => mutex.withPermit(Effect.withFiber((fiber) => tree.upgrade(request, more, heldBy(fiber)))),
+          upgrade: (more) =>
+            mutex.withPermit(Effect.withFiber((fiber) => tree.upgrade(request, more, heldBy(fiber), fiber.context))),
           downgrade: (less) => mutex.withPermit(tree.downgrade(request, less))
         }
       }
@@ -297,7 +303,7 @@ class LocalLock<P> implements Lock.Lock<P> {
   ): Effect.Effect<Option.Option<A>, E | Lock.LockError | StoreError, R2> =>
     Effect.uninterruptibleMask((restore) =>
       Effect.withFiber((fiber): Effect.Effect<Option.Option<A>, E | StoreError, R2> => {
-        const nodes = this.nodesToLock()
+        const nodes = this.nodesToLock(fiber.context)
         if (StoreError.is(nodes)) return Effect.fail(nodes)
         const refused = refuseInWorkflow(fiber, this.tree.label)
         if (refused !== undefined) return refused
@@ -306,16 +312,16 @@ class LocalLock<P> implements Lock.Lock<P> {
       })
     )
 
-  private nodesToLock(): ReadonlyArray<NodeMode> | StoreError {
+  private nodesToLock(context: SchemaContext): ReadonlyArray<NodeMode> | StoreError {
     if (this.nodes !== undefined) return this.nodes
-    const nodes = this.tree.nodes(this.claims)
-    if (!StoreError.is(nodes)) this.nodes = nodes
+    const nodes = this.tree.nodes(this.claims, context)
+    if (!StoreError.is(nodes) && this.tree.hasFixedPaths) this.nodes = nodes
     return nodes
   }
 
   private take(restore: Restore): Effect.Effect<Request, Lock.LockError | StoreError> {
     return Effect.withFiber((fiber) => {
-      const nodes = this.nodesToLock()
+      const nodes = this.nodesToLock(fiber.context)
       if (StoreError.is(nodes)) return Effect.fail(nodes)
       return (
         refuseInWorkflow(fiber, this.tree.label) ??

@@ -56,7 +56,9 @@ import {
   waitingOf
 } from "./internal/requestUnderSession.ts"
 import * as Lock from "./LockTree.ts"
-import { synchronousEncoder } from "../schema/synchronous.ts"
+import { type SchemaContext, synchronousEncoder } from "../schema/synchronous.ts"
+import { engineOf } from "../../stm/context/currentAttempt.ts"
+import type { AnyFiber } from "../../stm/interop/fibers.ts"
 
 /** Options of `Lock.make`. */
 export interface Options<P, Id = Store> {
@@ -129,7 +131,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   private readonly maxWaiters: number
   /** The stores in which the last request of this process has found its lock taken. */
   private readonly contended = new WeakSet<object>()
-  private readonly encode: (path: P) => string | ReadonlyArray<Part>
+  private readonly encode: (path: P, context: SchemaContext) => string | ReadonlyArray<Part>
 
   constructor(name: string, options: Options<P, Id>) {
     this.name = name
@@ -160,9 +162,15 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   readonly request = (claims: Lock.Claims<P>, options: Lock.RequestOptions = {}): Lock.Lock<P, Id> => {
     checkOptions("A request for paths", claims, claimNames)
     checkDeclaration("A lock", options, requestOptionNames)
-    // Computed once, since a lock may be used many times.
+    // Cached, since a lock may be used many times. A path's Schema may give other nodes in another store.
     let known: ReadonlyArray<NodeMode> | StoreError.StoreError | undefined
-    const wanted = () => (known ??= this.nodesOf(claims))
+    let knownIn: SchemaContext | undefined
+    const wanted = (fiber: AnyFiber) => {
+      const { schemaContext } = engineOf(fiber, this.store)
+      if (knownIn !== schemaContext) known = this.nodesOf(claims, schemaContext)
+      knownIn = schemaContext
+      return known!
+    }
     const { owner, timeout } = options
     const take = (restore: Restore) =>
       withNodes(wanted, (nodes, fiber) =>
@@ -199,7 +207,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         const change = (how: "upgrade" | "downgrade") => (claims: Lock.Claims<P>) =>
           mutex.withPermit(
             withNodes(
-              () => this.nodesOf(claims),
+              () => this.nodesOf(claims, store.engine.schemaContext),
               (nodes) =>
                 Effect.flatMap(onlyOutside(`The ${how} of a lock`), () =>
                   Effect.provideService(held[how](nodes), this.store, store)
@@ -219,8 +227,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   }
 
   /** Expands claims to nodes. Returns `InvalidInput` for an invalid path, or if there is none. */
-  private nodesOf(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> | StoreError.StoreError {
-    const chains = mapClaims(this.name, claims, (path) => Lock.chain(this.encode(path)))
+  private nodesOf(claims: Lock.Claims<P>, context: SchemaContext): ReadonlyArray<NodeMode> | StoreError.StoreError {
+    const chains = mapClaims(this.name, claims, (path) => Lock.chain(this.encode(path, context)))
     return StoreError.StoreError.is(chains) ? chains : Rules.expand(chains.read, chains.write)
   }
 
@@ -371,11 +379,11 @@ const heldLockOf = <Id>(
 }
 
 const withNodes = <A, R>(
-  nodesOf: () => ReadonlyArray<NodeMode> | StoreError.StoreError,
+  nodesOf: (fiber: AnyFiber) => ReadonlyArray<NodeMode> | StoreError.StoreError,
   use: (nodes: ReadonlyArray<NodeMode>, caller: Caller) => Effect.Effect<A, Failure, R>
 ): Effect.Effect<A, Failure, R> =>
   Effect.withFiber((fiber) => {
-    const nodes = nodesOf()
+    const nodes = nodesOf(fiber)
     return StoreError.StoreError.is(nodes) ? Effect.fail(nodes) : use(nodes, fiber)
   })
 

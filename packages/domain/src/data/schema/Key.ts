@@ -3,8 +3,10 @@
  * key.
  */
 import type * as BigDecimal from "effect/BigDecimal"
+import * as Context from "effect/Context"
 import type * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
@@ -20,7 +22,7 @@ import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
 import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
-import { requireSynchronous } from "./synchronous.ts"
+import { requireSynchronous, runSchema, type SchemaContext } from "./synchronous.ts"
 
 export { type Part, Stamp } from "../../core/keys/Key.ts"
 
@@ -58,6 +60,8 @@ export const StampSchema: Schema.declare<Stamp> = Schema.declare((input): input 
 /** Encoded keys that are cached per collection. The cache is emptied when it is full. */
 const maxCachedKeys = 2048
 
+type RunSchema = (input: unknown) => Effect.Effect<unknown, Schema.SchemaError>
+
 /** Converts between a collection's keys and parts of stored keys. */
 export class KeyOf<K> {
   readonly shape: Shape.Shape
@@ -69,8 +73,10 @@ export class KeyOf<K> {
   readonly label: string
   private readonly primitiveType: string | undefined
   private readonly encodeQuickly: ((input: unknown) => unknown) | undefined
-  private readonly runEncoder: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
-  private readonly runDecoder: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
+  private readonly encoder: RunSchema
+  private readonly decoder: RunSchema
+  /** Whether the Schema has ever run as an effect. Its keys may then differ between stores, and are not cached. */
+  private hasUsedContext = false
   private cache = new Map<unknown, Key>()
   private readonly ast: SchemaAST.AST
   private readonly declared: SchemaAST.AST
@@ -85,10 +91,8 @@ export class KeyOf<K> {
     this.shape = Shape.ofKey(schema)
     this.primitiveType = primitiveTypeOf(schema.ast)
     this.encodeQuickly = quickKeyOf(schema.ast)
-    const [encode, decode] = [Schema.encodeUnknownExit(schema), Schema.decodeUnknownExit(schema)]
-    const subject = `the keys of ${label}`
-    this.runEncoder = (key) => requireSynchronous(subject, encode(key))
-    this.runDecoder = (part) => requireSynchronous(subject, decode(part))
+    this.encoder = Schema.encodeUnknownEffect(schema)
+    this.decoder = Schema.decodeUnknownEffect(schema)
     this.label = label
     this.ast = schema.ast
   }
@@ -97,13 +101,14 @@ export class KeyOf<K> {
    * Encodes a key and appends it to `prefix`, which must be the same in all calls, because results are cached. Throws
    * `StoreError` (`InvalidInput`, `LimitExceeded`). About 20 ns for a cached key.
    */
-  encode(prefix: Key, key: K): Key {
-    if (typeof key !== "string" && typeof key !== "number") return this.encodeUncached(prefix, key)
+  encode(prefix: Key, key: K, context: SchemaContext): Key {
+    if (typeof key !== "string" && typeof key !== "number") return this.encodeUncached(prefix, key, context)
     const memo = this.cache.get(key)
     if (memo !== undefined) return memo
     // The cache is a `Map`, which treats -0 and 0 as one key. If the Schema encoded them differently, the result would
     // depend on which came first. So -0 is always encoded as 0. The cast is right, because a type with -0 also has 0.
-    const encoded = this.encodeUncached(prefix, key === 0 ? (0 as K) : key)
+    const encoded = this.encodeUncached(prefix, key === 0 ? (0 as K) : key, context)
+    if (this.hasUsedContext) return encoded
     // A new `Map` instead of `clear`. After `clear`, V8 links the map's old table to the next table, so all old tables
     // would stay in memory until a full collection.
     if (this.cache.size >= maxCachedKeys) this.cache = new Map()
@@ -111,26 +116,39 @@ export class KeyOf<K> {
     return encoded
   }
 
-  private encodeUncached(prefix: Key, key: K): Key {
-    return this.appendPart(prefix, this.toPart(key, prefix))
+  /** Like `encode`, for one of Weft's own Schemas, which read no context. */
+  encodeOwn(prefix: Key, key: K): Key {
+    return this.encode(prefix, key, Context.empty())
+  }
+
+  private encodeUncached(prefix: Key, key: K, context: SchemaContext): Key {
+    return this.appendPart(prefix, this.toPart(key, context, prefix))
+  }
+
+  /** Throws `StoreError` (`InvalidInput`) if the Schema waits. */
+  private run(effect: ReturnType<RunSchema>, context: SchemaContext): Exit.Exit<unknown, Schema.SchemaError> {
+    // The cast only restores the type parameters that `isExit` loses.
+    if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Schema.SchemaError>
+    this.hasUsedContext = true
+    return requireSynchronous(`the keys of ${this.label}`, runSchema(effect, context))
   }
 
   /**
    * Returns keys as `decodePart` would return them from the store. That is much cheaper than `encode`, but an invalid
    * key may pass. Throws `StoreError` (`InvalidInput`).
    */
-  partsOf(keys: ReadonlyArray<K>): ReadonlyArray<unknown> {
+  partsOf(keys: ReadonlyArray<K>, context: SchemaContext): ReadonlyArray<unknown> {
     // The quick encoder exists only for Schemas without a transformation, whose keys are their own parts.
-    return this.encodeQuickly === undefined ? keys.map((key) => this.toPart(key)) : keys
+    return this.encodeQuickly === undefined ? keys.map((key) => this.toPart(key, context)) : keys
   }
 
   /** `prefix` lets an error name the collection. */
-  private toPart(key: K, prefix: Key = ""): Part {
+  private toPart(key: K, context: SchemaContext, prefix: Key = ""): Part {
     if (typeof key === this.primitiveType) return key as Part
     const plain = this.encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return plain as Part
-    const exit = this.primitiveType === undefined ? this.runEncoder(key) : undefined
+    const exit = this.primitiveType === undefined ? this.run(this.encoder(key), context) : undefined
     if (exit === undefined)
       throw this.invalid(`expected a ${this.primitiveType}, got ${key === null ? "null" : typeof key}`, prefix)
     if (Exit.isFailure(exit)) {
@@ -138,7 +156,7 @@ export class KeyOf<K> {
       const advice = isShort ? ". To select keys by their first parts, use `prefix` in a range" : ""
       throw this.invalid(messageOf(exit) + advice, prefix)
     }
-    if (mayLose(this.ast)) this.checkReadBack(key, exit.value, prefix)
+    if (mayLose(this.ast)) this.checkReadBack(key, exit.value, prefix, context)
     return exit.value as Part
   }
 
@@ -146,16 +164,16 @@ export class KeyOf<K> {
    * Throws `StoreError` (`InvalidInput`) if a key would decode to another key. Both keys would otherwise share one
    * entry.
    */
-  private checkReadBack(key: K, encoded: unknown, prefix: Key): void {
-    const read = this.runDecoder(encoded)
+  private checkReadBack(key: K, encoded: unknown, prefix: Key, context: SchemaContext): void {
+    const read = this.run(this.decoder(encoded), context)
     if (Exit.isFailure(read)) throw this.invalid(messageOf(read), prefix)
     const diff = findRoundTripDiff(this.ast, key, read.value)
     if (diff !== undefined) throw this.invalid(formatDiff(diff), prefix)
   }
 
   /** Appends the beginning of a string, or the first parts of a tuple. Throws like `encode`. */
-  encodePrefix(prefix: Key, given: unknown): Key {
-    const beginning = (this.encodeBeginning ??= beginningEncoderOf(this.declared, this.label))(given)
+  encodePrefix(prefix: Key, given: unknown, context: SchemaContext): Key {
+    const beginning = (this.encodeBeginning ??= beginningEncoderOf(this.declared, this.label))(given, context)
     try {
       // A string is encoded without its end byte, so that longer strings match. That selects no wrong keys, because no
       // encoded character is the beginning of another.
@@ -170,11 +188,11 @@ export class KeyOf<K> {
    * Encodes a bound of a range, which is a whole key or the first parts of a tuple, and appends it to `prefix`. All
    * keys that match the bound begin with the result. Throws like `encode`.
    */
-  encodeBound(prefix: Key, bound: unknown): Key {
+  encodeBound(prefix: Key, bound: unknown, context: SchemaContext): Key {
     const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.wholeLength
-    if (isShort && !Schema.is(schemaOf(this.declared))(bound)) return this.encodePrefix(prefix, bound)
+    if (isShort && !Schema.is(schemaOf(this.declared))(bound)) return this.encodePrefix(prefix, bound, context)
     // `encode` throws if the cast is wrong.
-    return this.encode(prefix, bound as K)
+    return this.encode(prefix, bound as K, context)
   }
 
   /** Appends a key that is already in its encoded form. */
@@ -194,7 +212,7 @@ export class KeyOf<K> {
   }
 
   /** Decodes the key that begins at `offset` of a stored key. Throws `StoreError` (`Corrupt`, `Undecodable`). */
-  decode(key: Key, offset: number): K {
+  decode(key: Key, offset: number, context: SchemaContext): K {
     let part: Part
     try {
       part = decodePart(key, offset).part
@@ -202,7 +220,7 @@ export class KeyOf<K> {
       throw fromKeyError(error, this.label, key)
     }
     if (typeof part === this.primitiveType || this.encodeQuickly?.(part) !== undefined) return part as K
-    const exit = this.primitiveType === undefined ? this.runDecoder(part) : undefined
+    const exit = this.primitiveType === undefined ? this.run(this.decoder(part), context) : undefined
     if (exit !== undefined && Exit.isSuccess(exit)) return exit.value as K
     const why =
       exit === undefined ? `a ${this.primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
@@ -229,22 +247,22 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
  * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin
  * like this, or if the Schema transforms whole keys, so that stored keys may begin differently.
  */
-const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown) => string | ReadonlyArray<Part>) => {
+const beginningEncoderOf = (ast: SchemaAST.AST, label: string) => {
   const strings = membersOf(ast).filter(isString)
   const transformsStrings = membersOf(sortable({ ast }).ast).some(
     (member) => member.encoding !== undefined && membersOf(SchemaAST.toEncoded(member)).some(isString)
   )
   const firstParts = firstPartsOf(ast)
-  const encode = firstParts && Schema.encodeUnknownExit(sortable(firstParts))
+  const encode = firstParts && Schema.encodeUnknownEffect(sortable(firstParts))
   const refuse = (why: string) =>
     invalidInput(`This prefix or bound can't select keys of ${label}: ${why}. Nothing was read or written`)
-  return (given) => {
+  return (given: unknown, context: SchemaContext): string | ReadonlyArray<Part> => {
     if (typeof given === "string" && strings.length > 0) {
       if (transformsStrings) throw refuse("their Schema transforms them, so they are stored as other strings")
       return given
     }
     if (Array.isArray(given) && encode !== undefined) {
-      const exit = requireSynchronous(`the keys of ${label}`, encode(given))
+      const exit = requireSynchronous(`the keys of ${label}`, runSchema(encode(given), context))
       if (Exit.isFailure(exit)) throw refuse(`it does not match the first parts of their Schema: ${messageOf(exit)}`)
       // The cast is right: the type `Check` has ensured that each element encodes to a part.
       return exit.value as ReadonlyArray<Part>

@@ -5,6 +5,7 @@ import { wholeNumber } from "../../backend/input/numbers.ts"
 import type * as Commit from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import type { KeyOf, Sortable } from "./Key.ts"
+import type { SchemaContext } from "./synchronous.ts"
 
 /** Each beginning of a tuple, from the empty one to the whole. */
 type FirstParts<K extends ReadonlyArray<unknown>> = K extends readonly [infer First, ...infer Rest]
@@ -115,6 +116,7 @@ export const rangeOf = <K>(
   items: Key,
   key: KeyOf<K>,
   range: Range<K> | undefined,
+  context: SchemaContext,
   names = rangeOptionNames
 ): SelectedRange => {
   let start = items
@@ -131,13 +133,13 @@ export const rangeOf = <K>(
   if ("equals" in range) {
     if (range.equals === undefined)
       throw invalidInput(`\`equals\` is undefined, which is not a key of ${key.label}. Nothing was read or written`)
-    within(key.encode(items, range.equals))
+    within(key.encode(items, range.equals, context))
   }
-  if (range.prefix !== undefined) within(key.encodePrefix(items, range.prefix))
-  if (range.from !== undefined) startAtLeast(key.encodeBound(items, range.from))
-  if (range.after !== undefined) startAtLeast(prefixEnd(key.encodeBound(items, range.after)))
-  if (range.until !== undefined) endAtMost(key.encodeBound(items, range.until))
-  if (range.through !== undefined) endAtMost(prefixEnd(key.encodeBound(items, range.through)))
+  if (range.prefix !== undefined) within(key.encodePrefix(items, range.prefix, context))
+  if (range.from !== undefined) startAtLeast(key.encodeBound(items, range.from, context))
+  if (range.after !== undefined) startAtLeast(prefixEnd(key.encodeBound(items, range.after, context)))
+  if (range.until !== undefined) endAtMost(key.encodeBound(items, range.until, context))
+  if (range.through !== undefined) endAtMost(prefixEnd(key.encodeBound(items, range.through, context)))
   const limit = range.limit === undefined ? undefined : wholeNumber("The limit of a range", range.limit)
   const offset = range.offset === undefined ? 0 : wholeNumber("The offset of a range", range.offset)
   if (offset === 0 || limit === 0) return { start, end, limit, reverse: range.reverse }

@@ -5,6 +5,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../core/values/Shape.ts"
 import { missingFields } from "../../core/values/ShapeDifference.ts"
+import { runSchema, type SchemaContext } from "./synchronous.ts"
 
 /** A struct with only one field, which shows what the Schema makes of it if it is missing. */
 export type InStruct = Schema.Codec<{ readonly field: unknown }, object>
@@ -16,9 +17,9 @@ const structWith = (field: SchemaAST.AST): InStruct =>
 export const inStructOf = (field: SchemaAST.AST): InStruct | undefined =>
   !SchemaAST.isOptional(field) && SchemaAST.isOptional(SchemaAST.toEncoded(field)) ? structWith(field) : undefined
 
-/** Returns `None` if the field has no default, or one that needs a service or waits. */
-export const defaultOf = (inStruct: InStruct | undefined): Option.Option<unknown> => {
-  const read = inStruct && Schema.decodeUnknownExit(inStruct)({})
+/** Returns `None` if the field has no default, or one that fails or waits. */
+export const defaultOf = (inStruct: InStruct | undefined, context: SchemaContext): Option.Option<unknown> => {
+  const read = inStruct && runSchema(Schema.decodeUnknownEffect(inStruct)({}), context)
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
 }
 
@@ -45,14 +46,14 @@ export interface Default {
 }
 
 /** Computes the defaults of a Schema, at any depth. */
-export const defaultsIn = (ast: SchemaAST.AST): ReadonlyArray<Default> => {
+export const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<Default> => {
   const { fields, shape } = defaultedIn(ast)
   const missingIn = memoize((stored: Shape.Shape) => missingFields(stored, shape))
   return fields.flatMap(({ field, inStruct, property }) => {
-    const compute = () => Option.getOrUndefined(defaultOf(inStruct))
+    const compute = () => Option.getOrUndefined(defaultOf(inStruct, context))
     const value = compute()
     if (value === undefined) return []
-    const encoded = Schema.encodeExit(inStruct)({ field: value })
+    const encoded = runSchema(Schema.encodeEffect(inStruct)({ field: value }), context)
     const isWritten = encoded._tag === "Success" && "field" in encoded.value
     return {
       name: String(property.name),

@@ -13,6 +13,7 @@ import { isClass, keptFields, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { copy } from "./astCopies.ts"
 import { Codec } from "./Codec.ts"
+import type { SchemaContext } from "./synchronous.ts"
 
 const structOf = (ast: SchemaAST.AST): SchemaAST.Objects => {
   if (ast._tag === "Objects") return ast
@@ -35,16 +36,25 @@ const fieldCodecOf = (codec: Codec<any>, field: string | undefined): Codec<any> 
 }
 
 /** Whether two values have the same stored form, each under its codec. With `field`, compares only that field. */
-export const isStoredAlike = (a: any, codecA: Codec<any>, b: any, codecB: Codec<any>, field?: string): boolean => {
+export const isStoredAlike = (
+  a: any,
+  codecA: Codec<any>,
+  b: any,
+  codecB: Codec<any>,
+  context: SchemaContext,
+  field?: string
+): boolean => {
   const [left, right] = field === undefined ? [a, b] : [a[field], b[field]]
   if (isSameValue(left, right, "asStored")) return true
   const formOf = (value: any, codec: Codec<any>) => {
     const input = field === undefined ? value : field in value ? { [field]: value[field] } : {}
-    return Result.getOrUndefined(Result.try(() => fromBytes(fieldCodecOf(codec, field).encode(input, 0, "").bytes)))
+    return Result.getOrUndefined(
+      Result.try(() => fromBytes(fieldCodecOf(codec, field).encode(input, 0, "", context).bytes))
+    )
   }
   const form = formOf(a, codecA)
   if (form !== undefined && form === formOf(b, codecB)) return true
-  // A Schema that needs a service has no stored form here, and one that encrypts has another each time.
+  // A Schema that waits, or lacks a service, has no stored form here, and one that encrypts has another each time.
   return (form === undefined || form !== formOf(a, codecA)) && looksSame(left, right, "asStored")
 }
 
@@ -86,8 +96,15 @@ export const readableFields = (codec: Codec<any>, other: Shape): ReadonlyArray<s
   hasStoredFields(codec.schema.ast) ? keptFields(codec.shape, other) : []
 
 /** Like `ifEnough`, for the fields that `own` shares with a value that was stored under another shape. */
-export const readKept = (own: Codec<any>, stored: Shape, value: Value, key: Key, use: (view: any) => unknown) => {
+export const readKept = (
+  own: Codec<any>,
+  stored: Shape,
+  value: Value,
+  key: Key,
+  context: SchemaContext,
+  use: (view: any) => unknown
+) => {
   const names = readableFields(own, stored)
-  const get = (name: string) => fieldCodecOf(own, name).decode(new Value(value.bytes), key)[name]
+  const get = (name: string) => fieldCodecOf(own, name).decode(new Value(value.bytes), key, context)[name]
   return names.length === 0 ? undefined : ifEnough(names, get, use)
 }

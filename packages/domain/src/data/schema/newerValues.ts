@@ -4,6 +4,7 @@
  * seen would silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or
  * refuses the write.
  */
+import * as Context from "effect/Context"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -16,12 +17,13 @@ import type { TxView } from "../../stm/kernel/TxView.ts"
 import { Codec } from "./Codec.ts"
 import type { Visibility } from "./replay.ts"
 import { restoreSchema } from "./restoreSchema.ts"
+import type { SchemaContext } from "./synchronous.ts"
 
 /** The attempts that have read a value of which this process sees only a part. */
 export const partialReaders: WeakSet<object> = sharedByCopies("partialReaders", () => new WeakSet())
 
 /** Reads values of one schema number. `codec` is the collection's own. */
-export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
+export type ValueReader = (value: Value, key: Key, codec: Codec<any>, context: SchemaContext) => unknown
 
 /** How an application reads the values of a newer schema. */
 export interface NewerReading {
@@ -40,7 +42,7 @@ export const newerReading = (
 ): NewerReading | undefined => {
   // Decodes a copy of the value. The codec would cache its result in the original. A later read would then return that
   // result at once, and `newerReads` would not learn of that read.
-  const read: ValueReader = (value, key, codec) => codec.decode(new Value(value.bytes), key)
+  const read: ValueReader = (value, key, codec, context) => codec.decode(new Value(value.bytes), key, context)
   const reading: NewerReading = { how: "newer", shape: stored.shape, read }
   const known = withoutNewFields(stored.shape, own)
   // The new fields must not change how the known fields are laid out in the bytes. If they do, no value can be read.
@@ -69,7 +71,9 @@ const transcoderOf = (shape: Shape, number: number) => {
   return (value: Value, key: Key): Value => {
     try {
       codec ??= new Codec(restoreSchema(shape, "bounded").schema, true)
-      return codec.encode(codec.decode(new Value(value.bytes), key), number, key)
+      // A restored Schema has none of the application's transformations.
+      const context = Context.empty()
+      return codec.encode(codec.decode(new Value(value.bytes), key, context), number, key, context)
     } catch {
       return value
     }

@@ -19,6 +19,7 @@ import { formatEntry } from "../../core/keys/KeyDecode.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
 import { Store } from "../../stm/store/Store.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
+import { schemaContextOf } from "../../stm/engine/Engine.ts"
 
 /** A collection, and its kind as it is stored. */
 export interface Stored {
@@ -73,7 +74,7 @@ export const byEntry = (
           const cell = cellOf(source, line)
           const value = () => base.values.decode(tx, line["value"], cell)
           if (keys === undefined) return { cell, entry: value() }
-          const key = keys.decode(cell, base.items.length)
+          const key = keys.decode(cell, base.items.length, schemaContextOf(tx))
           return { cell, entry: kind === "DMap" && argument === "entry" ? [key, value()] : key }
         }),
       // The usual opening would also build the indexes that the source lacks.

@@ -92,6 +92,7 @@ export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: Stor
   const standIn = { capabilities, engine }
   engine.standsIn = { own, store: standIn }
   engine.partition = own.partition
+  engine.schemaContext = own.schemaContext
   const run = Effect.provideService(withoutCommit(trace(self, own), store), store, standIn)
   // The first transaction of a process reads more than later ones, because it opens its collections.
   const traced = yield* Effect.andThen(run, run)

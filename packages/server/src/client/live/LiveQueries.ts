@@ -11,6 +11,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
+import type { SchemaContext } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { headerOf, liveHeader } from "../../protocol/live/liveFrames.ts"
 import type { Client } from "../calls/calls.ts"
@@ -38,17 +39,23 @@ const tooManyMutations = (max: number): StoreError =>
     { limit: "maxPendingMutations", max }
   )
 
-/** Returns the failure of a query that the connection of `api` never sends. */
-const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, api: ApiIdentity) =>
-  belongsTo(request, api) ? request.refusal : Exit.fail(ofOtherConnection(request.tag))
+/** What a query depends on in the connection that sends it. */
+interface Sender {
+  readonly api: ApiIdentity
+  readonly schemaContext: SchemaContext
+}
+
+/** Returns the failure of a query that this connection never sends. */
+const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, { api, schemaContext }: Sender) =>
+  belongsTo(request, api) ? request.codedIn(schemaContext).refusal : Exit.fail(ofOtherConnection(request.tag))
 
 const snapshotOf = (
-  api: ApiIdentity,
+  sender: Sender,
   results: ReadonlyMap<string, Shown>,
   connection: Snapshot["connection"]
 ): Snapshot => {
   const exitOf = <A, E>(query: LiveQuery<A, E>, mayBeOld: boolean) => {
-    const refusal = refusalOf(query, api)
+    const refusal = refusalOf(query, sender)
     const shown = results.get(query.key)
     // The cast is safe, because a query with the same key has decoded this result.
     return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
@@ -63,7 +70,7 @@ const snapshotOf = (
 const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
-  private readonly api: ApiIdentity
+  private readonly sender: Sender
   private readonly client: Client
   private readonly servers: Servers
   /** `false` for HTTP, where a write may reach another server than the stream. */
@@ -78,13 +85,13 @@ export class LiveQueries implements LiveClient {
   private isClosed = false
   private interruption: ReturnType<Servers["interruption"]>
 
-  constructor(api: ApiIdentity, client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
+  constructor(sender: Sender, client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
     this.maxPendingMutations = maxPendingMutations
-    this.api = api
+    this.sender = sender
     this.client = client
     this.servers = servers
     this.isOneServer = isOneServer
-    this.latestSnapshot = snapshotOf(api, new Map(), servers.isConnected() ? "connected" : "connecting")
+    this.latestSnapshot = snapshotOf(sender, new Map(), servers.isConnected() ? "connected" : "connecting")
     servers.onConnect.add(this.onConnection)
     servers.onDisconnect.add(this.onConnection)
     servers.onStoreNotice.add(this.showConnection)
@@ -103,8 +110,9 @@ export class LiveQueries implements LiveClient {
   readonly snapshot = (): Snapshot => this.latestSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
-    if (this.isClosed || refusalOf(query, this.api) !== undefined) return () => {}
-    return this.feedOf(query["~request"].store).subscribe(query)
+    if (this.isClosed || refusalOf(query, this.sender) !== undefined) return () => {}
+    const { codedIn, store, tag } = query["~request"]
+    return this.feedOf(store).subscribe({ key: query.key, "~request": { tag, ...codedIn(this.sender.schemaContext) } })
   }
 
   readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
@@ -137,7 +145,8 @@ export class LiveQueries implements LiveClient {
 
   /** Streams the results of a query, up to its first error. Each pull takes the newest one. Run it only once. */
   stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
-    const { refusal, store, tag } = query["~request"]
+    const { codedIn, store, tag } = query["~request"]
+    const { refusal } = codedIn(this.sender.schemaContext)
     if (refusal !== undefined) return Stream.fromEffect(refusal)
     const changed = Latch.makeUnsafe()
     let last: unknown
@@ -271,7 +280,7 @@ export class LiveQueries implements LiveClient {
     const results = new Map<string, Shown>()
     for (const feed of this.feeds.values()) feed.addResults(results, this.results)
     this.results = results
-    const snapshot = (this.latestSnapshot = snapshotOf(this.api, results, this.connection()))
+    const snapshot = (this.latestSnapshot = snapshotOf(this.sender, results, this.connection()))
     for (const { onArrival } of arrived) this.tell(onArrival)
     this.tell(onEnd)
     // A listener may cause another `publish`, which tells all listeners of a newer snapshot. The remaining ones must

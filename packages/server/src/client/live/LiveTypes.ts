@@ -3,6 +3,7 @@
  * that keeps them. `LiveQueries.ts` implements them, and `Live.ts` exports the public ones.
  */
 import type * as Effect from "effect/Effect"
+import type * as Context from "effect/Context"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ApiIdentity } from "../apiIdentity.ts"
@@ -16,19 +17,22 @@ export interface LiveQuery<out A, out E> {
     readonly store: string
     readonly tag: string
     readonly api: ApiIdentity
-    /** JSON. */
-    readonly payload: string
-    /** Set if the payload does not match its Schema. The query is then never sent. */
-    readonly refusal: Exit.Exit<never, StoreError> | undefined
-    /** The result shares its unchanged parts with `earlier`. */
-    readonly decode: (text: string, earlier?: Exit.Exit<unknown, unknown>) => Exit.Exit<A, E | StoreError>
+    /** Runs the query's Schemas in the context of a client's Layer. Returns the same object for the same context. */
+    readonly codedIn: (context: Context.Context<never>) => {
+      /** JSON. */
+      readonly payload: string
+      /** Set if the payload does not match its Schema. The query is then never sent. */
+      readonly refusal: Exit.Exit<never, StoreError> | undefined
+      /** The result shares its unchanged parts with `earlier`. */
+      readonly decode: (text: string, earlier?: Exit.Exit<unknown, unknown>) => Exit.Exit<A, E | StoreError>
+    }
   }
 }
 
 /** A query whose connection is chosen, so that its API no longer matters. */
 export interface FedQuery {
   readonly key: string
-  readonly "~request": Omit<LiveQuery<unknown, unknown>["~request"], "api">
+  readonly "~request": { readonly tag: string } & ReturnType<LiveQuery<unknown, unknown>["~request"]["codedIn"]>
 }
 
 /** The result of a query, and whether it holds at the version of the snapshot. */

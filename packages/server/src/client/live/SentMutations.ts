@@ -35,7 +35,6 @@ const decode = (text: string) =>
 export class SentMutations<Call> {
   /** The key of the live query that follows the `Progress`. */
   readonly key: string
-  private readonly store: string
   private readonly feed: Feed
   private readonly fork: Fork
   private readonly sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
@@ -45,7 +44,6 @@ export class SentMutations<Call> {
 
   constructor(store: string, feed: Feed, fork: Fork) {
     this.key = progressTag(store)
-    this.store = store
     this.feed = feed
     this.fork = fork
   }
@@ -66,7 +64,7 @@ export class SentMutations<Call> {
     const payload = JSON.stringify({ pipeline: mutation.pipeline })
     const query: FedQuery = {
       key: this.key,
-      "~request": { store: this.store, tag: this.key, payload, refusal: undefined, decode }
+      "~request": { tag: this.key, payload, refusal: undefined, decode }
     }
     this.sent.set(call, { ...mutation, unsubscribe: this.feed.subscribe(query) })
   }

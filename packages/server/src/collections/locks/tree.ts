@@ -19,6 +19,7 @@ import {
   mapClaims,
   requestOptionNames,
   type Restore,
+  type SchemaContext,
   type SessionLost,
   synchronousEncoder,
   type TreeDescription
@@ -168,10 +169,12 @@ const treeHandle = <P>(
   }
   // Without a Schema, P is Lock.Path.
   const encode = path === undefined ? (given: P) => given as Lock.Path : synchronousEncoder("lock paths", path)
-  const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
-  const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
-    checkOptions("A request for paths", claims, claimNames)
-    checkDeclaration("A lock", options, requestOptionNames)
+  const lockIn = (
+    context: SchemaContext,
+    claims: Lock.Claims<P>,
+    options?: Lock.RequestOptions
+  ): Lock.Lock<P, Remote> => {
+    const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given, context)).at(-1)!)
     const keys = keysOf(claims)
     if (StoreError.is(keys)) return alwaysFailing(keys)
     return lockOf(
@@ -194,6 +197,16 @@ const treeHandle = <P>(
         }
       }
     )
+  }
+  const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
+    checkOptions("A request for paths", claims, claimNames)
+    checkDeclaration("A lock", options, requestOptionNames)
+    const lock = Effect.map(connection, ({ schemaContext }) => lockIn(schemaContext, claims, options))
+    return {
+      withLock: (self) => Effect.flatMap(lock, ({ withLock }) => withLock(self)),
+      withLockIfFree: (self) => Effect.flatMap(lock, ({ withLockIfFree }) => withLockIfFree(self)),
+      scoped: Effect.flatMap(lock, ({ scoped }) => scoped)
+    }
   }
   return {
     name,

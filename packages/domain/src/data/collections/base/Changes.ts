@@ -23,6 +23,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { despiteOutages } from "../../../stm/context/patiently.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 
 /** A position in a change stream, from which it can resume. Every change has one. */
 export interface Position {
@@ -157,7 +158,7 @@ export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> |
 interface Source<K, V> {
   readonly start: Key
   readonly end: Key
-  readonly keyOf: (key: Key) => K
+  readonly keyOf: (key: Key, tx: TxView) => K
   readonly valueOf: (tx: TxView, value: Value, key: Key) => V
 }
 
@@ -190,7 +191,7 @@ const changeOf = <K, V>(
     ...writer,
     atMillis: record.atMillis
   }
-  const readKey = tryRead(() => source.keyOf(key))
+  const readKey = tryRead(() => source.keyOf(key, tx))
   const read = Result.flatMap(readKey, (readKey) =>
     tryRead(() => readChange(source, tx, record, { after, before, key }, { key: readKey, ...position }))
   )
@@ -243,7 +244,7 @@ export const commits = <C>(
   const started = Effect.gen(function* () {
     const { engine } = yield* storeIn(base.store)
     // The first change opens the collection. In the wrong partition none would come.
-    if (base.home !== undefined) yield* base.home.checkWhole(engine.partition)
+    if (base.home !== undefined) yield* base.home.checkWhole(engine)
     yield* requireKnownOptions("A stream of changes", options, { from: true })
     const given = options?.from
     // The saved position to resume from. It is cleared when the stream reaches the position's commit.
@@ -318,7 +319,7 @@ const entriesOf = <K, V>(base: Collection<V>, key: KeyOf<K>): Source<K, V> => {
   return {
     start: items,
     end: prefixEnd(items),
-    keyOf: (at) => key.decode(at, items.length),
+    keyOf: (at, tx) => key.decode(at, items.length, schemaContextOf(tx)),
     valueOf: (tx, value, at) => base.values.decode(tx, value, at)
   }
 }

@@ -11,6 +11,8 @@ import { follow } from "./follow.ts"
 import { firstRow, forPages, type RangeSlice } from "./inPages.ts"
 import * as Items from "./Items.ts"
 import type { Placement } from "./Placement.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../schema/synchronous.ts"
 
 export class KeyedCollection<K, V> {
   readonly name: string
@@ -26,32 +28,34 @@ export class KeyedCollection<K, V> {
   }
 
   /** Encodes a key of the collection as a key of the store. An operation takes `cellKey` or `keyToRemove` instead. */
-  protected encode(key: K): Key {
-    return this.key.encode(this.base.items, key)
+  protected encode(key: K, context: SchemaContext): Key {
+    return this.key.encode(this.base.items, key, context)
   }
 
   /** Returns the key of the store for a read or a write. Throws `StoreError` for a key of another partition. */
   protected cellKey(tx: TxView, key: K): Key {
-    const cellKey = this.encode(key)
+    const cellKey = this.encode(key, schemaContextOf(tx))
     this.placement.check(tx, key, cellKey)
     return cellKey
   }
 
   /** Like `cellKey`, but also accepts a key of another partition if its item is here. */
   protected keyToRemove(tx: TxView, key: K): Key {
-    const cellKey = this.encode(key)
+    const cellKey = this.encode(key, schemaContextOf(tx))
     this.placement.checkRemoval(tx, key, cellKey)
     return cellKey
   }
 
   /** Decodes the key of an item. */
-  protected keyOf(item: Item): K {
-    return this.key.decode(item.key, this.base.items.length)
+  protected keyOf(tx: TxView, item: Item): K {
+    return this.key.decode(item.key, this.base.items.length, schemaContextOf(tx))
   }
 
   /** Returns one slice of the items of a range. */
   protected range(tx: TxView, range: Range<K> | undefined, slice: RangeSlice): ReadonlyArray<Item> {
-    return slice.read(rangeOf(this.base.items, this.key, range), (cells) => Items.liveItems(this.base, tx, cells))
+    return slice.read(rangeOf(this.base.items, this.key, range, schemaContextOf(tx)), (cells) =>
+      Items.liveItems(this.base, tx, cells)
+    )
   }
 
   protected firstItem(tx: TxView, range: Range<K> | undefined): Item | undefined {
@@ -63,7 +67,7 @@ export class KeyedCollection<K, V> {
 
   readonly removeMany = (keys: Iterable<K>) => {
     const removed = forPages(this.base, "removeMany", Array.from(keys), (tx, given) => {
-      const list = given.map((key) => this.encode(key))
+      const list = given.map((key) => this.encode(key, schemaContextOf(tx)))
       tx.prefetch(list, [])
       given.forEach((key, i) => this.placement.checkRemoval(tx, key, list[i]!))
       this.base.beforeRemovals?.(tx, Items.itemsAt(tx, list))
@@ -75,7 +79,7 @@ export class KeyedCollection<K, V> {
   readonly removeRange = (bounds: Bounds<K>) =>
     ifBounded(
       bounds,
-      Items.removeRange(this.base, () => rangeOf(this.base.items, this.key, bounds))
+      Items.removeRange(this.base, (tx) => rangeOf(this.base.items, this.key, bounds, schemaContextOf(tx)))
     )
 
   get size() {

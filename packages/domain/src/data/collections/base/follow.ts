@@ -180,7 +180,7 @@ class Follower<K, V> {
     const expiry = expiryOf(stored)
     // The process that wrote the entry may have ended. So this process also schedules its eviction, if it may write.
     if (expiry !== undefined && base.expiring !== undefined) scheduleEviction(tx, base.expiring, expiry, "foreignWrite")
-    const key = tryRead(() => this.key.decode(at, base.items.length))
+    const key = tryRead(() => this.key.decode(at, base.items.length, this.engine.schemaContext))
     const entry = Result.flatMap(key, (key) =>
       Result.map(base.values.decodePastOrError(tx, stored, at, version), (value) => [key, value] as const)
     )
@@ -270,7 +270,7 @@ export const follow = <K, V>(
       // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
       const { end, start } = yield* despiteOutages(
         base.store,
-        base.operation("follow", () => rangeOf(base.items, key, bounds))
+        base.operation("follow", () => rangeOf(base.items, key, bounds, engine.schemaContext))
       )
       const { untilGap } = new Follower(base, key, { start, end }, engine)
       const afterGap = Effect.logWarning(

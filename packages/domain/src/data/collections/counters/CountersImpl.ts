@@ -25,6 +25,7 @@ import * as Items from "../base/Items.ts"
 import type { Placement } from "../base/Placement.ts"
 import { type Counter, type CounterCells, maxKnownCounters } from "./CounterCells.ts"
 import type { ByKey } from "./CounterTypes.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 
 /** Throws `StoreError` (`InvalidInput`) unless a counter can hold the number. */
 export const checkInteger = (name: string, value: number): number => {
@@ -56,7 +57,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
 
   #counterOf(tx: TxView, key: K, check: "check" | "checkRemoval" = "check"): Counter {
     const { store } = tx
-    const count = this.#key.encode(this.#base.items, key)
+    const count = this.#key.encode(this.#base.items, key, schemaContextOf(tx))
     this.#placement[check](tx, key, count)
     let known = this.#known.get(store)
     if (known === undefined || known.size > maxKnownCounters) this.#known.set(store, (known = new Map()))
@@ -168,8 +169,11 @@ export class CountersImpl<K> implements ByKey<K, any> {
         )
         return counts.filter(({ key }) => this.#isLive(tx, this.#cells.counterAt(key)))
       }
-      const found = page.read(rangeOf(items, this.#key, range), (cells) => Items.filteredItems(tx, cells, live))
-      return found.map(({ key, value }) => [this.#key.decode(key, items.length), toCounter(value)!] as const)
+      const context = schemaContextOf(tx)
+      const found = page.read(rangeOf(items, this.#key, range, context), (cells) =>
+        Items.filteredItems(tx, cells, live)
+      )
+      return found.map(({ key, value }) => [this.#key.decode(key, items.length, context), toCounter(value)!] as const)
     }
     return rangeOperation(this.#base, "entries", run, "checkedOperation")
   }

@@ -25,9 +25,9 @@ import type { Collection, Examiner } from "../base/Collection.ts"
 /** How an object is divided into cells. */
 export interface Division {
   /** Makes a function that decodes an object of an old Schema from its cells. */
-  readonly joinerOf: (from: Schema.Constraint) => (cells: ReadonlyArray<Item>) => unknown
+  readonly joinerOf: (from: Schema.Constraint) => (tx: TxView, cells: ReadonlyArray<Item>) => unknown
   /** Set if the Schema has defaults. Builds the object with those that it needs, and `null` for each stored leaf. */
-  readonly defaultsOf: ((cells: ReadonlyArray<Item>) => unknown) | undefined
+  readonly defaultsOf: ((tx: TxView, cells: ReadonlyArray<Item>) => unknown) | undefined
   /** Returns the codec of a cell, or `undefined` if the current Schema has no such part. */
   readonly codecAt: (key: Key) => Codec<any> | undefined
   /** Whether an update can remove an object around a cell. */
@@ -54,7 +54,7 @@ export class DocMigration {
   readonly marker: Key
   private readonly base: Collection<any>
   private readonly division: Division
-  private readonly joiners = new Map<PreparedMigration, (cells: ReadonlyArray<Item>) => unknown>()
+  private readonly joiners = new Map<PreparedMigration, (tx: TxView, cells: ReadonlyArray<Item>) => unknown>()
 
   constructor(base: Collection<any>, division: Division) {
     this.marker = markerOf(base)
@@ -92,7 +92,7 @@ export class DocMigration {
     const { defaultsOf } = this.division
     if (defaultsOf === undefined || values.onConversion === undefined) return
     const cells = tx.range({ start: items, end: prefixEnd(items) })
-    const again = () => defaultsOf(cells)
+    const again = () => defaultsOf(tx, cells)
     values.onConversion({ by: "default", codec: codec!, key: items, result: again(), again })
   }
 
@@ -144,10 +144,12 @@ export class DocMigration {
     const id = JSON.stringify(cells.map(({ key, value }) => [key, fromBytes(value.bytes)]))
     const join = this.joiners.get(migration) ?? this.division.joinerOf(migration.from)
     this.joiners.set(migration, join)
-    const whole = base.values.remember(id, () => base.values.runMigration(migration, () => join(cells), base.items))
+    const whole = base.values.remember(id, () =>
+      base.values.runMigration(tx, migration, () => join(tx, cells), base.items)
+    )
     const isNewer = readings.some((found) => found?.how === "migrate" && found.isNewer)
     const stored = { id, key: base.items, number: Math.max(...numbers) }
-    const loss = isNewer ? base.values.lossByMigration(migration, () => join(cells), stored) : undefined
+    const loss = isNewer ? base.values.lossByMigration(tx, migration, () => join(tx, cells), stored) : undefined
     return { whole, loss, isBack: migration.isBack === true }
   }
 

@@ -13,6 +13,7 @@ import { cellPath, of as shapeOf, type Shape } from "../../../core/values/Shape.
 import { Codec } from "../../schema/Codec.ts"
 import { defaultOf, type InStruct, inStructOf } from "../../schema/defaults.ts"
 import { isBranch, unwrapOptional } from "./branches.ts"
+import { runSchema, type SchemaContext } from "../../schema/synchronous.ts"
 
 const Empty = Schema.Struct({})
 
@@ -65,8 +66,8 @@ export class DocNode {
    * Returns the value that the Schema gives a required leaf without a cell, such as its default. `None` if there is
    * none.
    */
-  withoutCell(): Option.Option<unknown> {
-    return defaultOf(this.inStruct)
+  withoutCell(context: SchemaContext): Option.Option<unknown> {
+    return defaultOf(this.inStruct, context)
   }
 
   /** Whether a required leaf in this part may lack its cell. */
@@ -79,8 +80,8 @@ export class DocNode {
   }
 
   /** Whether the Schema stores this value of a required leaf by leaving it out. */
-  isLeftOut(value: unknown): boolean {
-    const written = this.inStruct && Schema.encodeUnknownExit(this.inStruct)({ field: value })
+  isLeftOut(value: unknown, context: SchemaContext): boolean {
+    const written = this.inStruct && runSchema(Schema.encodeUnknownEffect(this.inStruct)({ field: value }), context)
     return written?._tag === "Success" && !("field" in written.value)
   }
 

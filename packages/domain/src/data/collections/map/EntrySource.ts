@@ -13,6 +13,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { RangeSlice } from "../base/inPages.ts"
 import type { Page, PageOptions } from "./MapTypes.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 
 type Operation<A> = Effect.Effect<A, StoreError, any>
 
@@ -37,7 +38,7 @@ export interface EntrySource<I, K, V> {
     operation: string,
     range: Range<I> | undefined,
     slice: RangeSlice,
-    use: (cellKeys: ReadonlyArray<Key>) => A
+    use: (tx: TxView, cellKeys: ReadonlyArray<Key>) => A
   ): Operation<A>
   readPage<A>(options: PageOptions<I>, use: (tx: TxView, page: Page<Item>) => A): Operation<A>
   /** Returns all cells on which the items of a range depend. Called only by a `use` of that range. */
@@ -50,7 +51,8 @@ export interface EntrySource<I, K, V> {
 
 type Codecs<K, V> = Pick<EntrySource<unknown, K, V>, "base" | "key">
 
-export const decodeKey = <K, V>({ base, key }: Codecs<K, V>, cellKey: Key): K => key.decode(cellKey, base.items.length)
+export const decodeKey = <K, V>({ base, key }: Codecs<K, V>, tx: TxView, cellKey: Key): K =>
+  key.decode(cellKey, base.items.length, schemaContextOf(tx))
 
 export const decodeValues = <K, V>({ base }: Codecs<K, V>, tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<V> =>
   base.values.convertAll(items, ({ key, value }) => base.values.decode(tx, value, key))
@@ -61,5 +63,5 @@ export const decodeEntries = <K, V>(
   items: ReadonlyArray<Item>
 ): ReadonlyArray<readonly [K, V]> => {
   const values = decodeValues(source, tx, items)
-  return items.map(({ key }, i) => [decodeKey(source, key), values[i]!] as const)
+  return items.map(({ key }, i) => [decodeKey(source, tx, key), values[i]!] as const)
 }

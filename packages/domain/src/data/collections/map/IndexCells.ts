@@ -51,6 +51,7 @@ import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRegistry.ts"
 import { indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
 import type { Keyed } from "./MapTypes.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500
@@ -210,7 +211,7 @@ export class IndexCells<K, V> {
     const maxLength = limitsOf(tx).keyBytes
     let length: number
     try {
-      const found = this.encode(...entry.success)
+      const found = this.encode(tx, ...entry.success)
       const long = found.find((cell) => this.keyLengthOf(cell, cellKey) > maxLength)
       if (long === undefined) return Result.succeed(new Set(found))
       length = this.keyLengthOf(long, cellKey)
@@ -241,13 +242,15 @@ export class IndexCells<K, V> {
     if (Result.isFailure(entry)) return undefined
     // `encodePart` throws if the cast is wrong.
     const encode = () =>
-      this.key.partsOf(this.options.of(...entry.success)).map((part) => this.cells + encodePart(part as Part))
+      this.key
+        .partsOf(this.options.of(...entry.success), schemaContextOf(tx))
+        .map((part) => this.cells + encodePart(part as Part))
     return Result.getOrUndefined(Result.try(encode))
   }
 
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
-  protected encode(value: V, key: K): ReadonlyArray<Key> {
-    return this.options.of(value, key).map((each) => this.key.encode(this.cells, each))
+  protected encode(tx: TxView, value: V, key: K): ReadonlyArray<Key> {
+    return this.options.of(value, key).map((each) => this.key.encode(this.cells, each, schemaContextOf(tx)))
   }
 
   /** Returns the length of the key under which a cell of an entry is stored. */
@@ -283,12 +286,12 @@ export class IndexCells<K, V> {
   /** Returns the arguments of `of` for an entry. */
   private decodeEntry(tx: TxView, cellKey: Key, value: Value): Result.Result<readonly [V, K], StoreError> {
     const read = decodeOnce(this.base, tx, cellKey, value)
-    const key = tryRead(() => this.entryKey.decode(cellKey, this.base.items.length))
+    const key = tryRead(() => this.entryKey.decode(cellKey, this.base.items.length, schemaContextOf(tx)))
     const entryKey = Result.getOrUndefined(key) as K
     // If this process can't read a newer release's value, the index may need only the fields that were kept.
     const decoded = Result.isSuccess(read)
       ? read.success
-      : this.base.values.decodeKept(tx, value, cellKey, (kept) => this.encode(kept, entryKey))
+      : this.base.values.decodeKept(tx, value, cellKey, (kept) => this.encode(tx, kept, entryKey))
     if (Result.isFailure(read) && decoded === undefined) return Result.fail(read.failure)
     // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
     // can be indexed all the same.
@@ -302,14 +305,14 @@ export class IndexCells<K, V> {
     if (Result.isFailure(entry)) return true
     const [decoded, entryKey] = entry.success
     const get = (name: string) => Reflect.get(Object(decoded), name)
-    return ifEnough(fields, get, (view) => this.encode(view, entryKey)) !== undefined
+    return ifEnough(fields, get, (view) => this.encode(tx, view, entryKey)) !== undefined
   }
 
   /** Returns the index keys of an entry without encoding them, or none if this process can't compute them. */
   private partsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<unknown> {
     const entry = this.decodeEntry(tx, cellKey, value)
     try {
-      return Result.isFailure(entry) ? [] : this.key.partsOf(this.options.of(...entry.success))
+      return Result.isFailure(entry) ? [] : this.key.partsOf(this.options.of(...entry.success), schemaContextOf(tx))
     } catch {
       // The caller then asks `cellsOf`, which says what is wrong.
       return []

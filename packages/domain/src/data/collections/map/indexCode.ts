@@ -16,6 +16,8 @@ import { waitPast, wallMillis } from "../../schema/laterMillisecond.ts"
 import type { Collection } from "../base/Collection.ts"
 import { areKept, type DefaultHashes, type Fingerprint, rootsOf } from "./IndexRegistry.ts"
 import type { Keyed } from "./MapTypes.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../schema/synchronous.ts"
 
 /**
  * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
@@ -35,14 +37,20 @@ interface ComputedDefault extends Default {
   readonly isConstant: boolean
 }
 
-const defaultsOf = memoize(({ schema }: Codec<any>): ReadonlyArray<ComputedDefault> => {
-  const defaults = defaultsIn(schema.ast)
+const computeDefaults = ({ schema }: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
+  const defaults = defaultsIn(schema.ast, context)
   if (defaults.length > 0) waitPast(wallMillis())
   return defaults.map((each) => {
     const text = textOf(each.value)
     return { ...each, text, isConstant: text === textOf(each.computeAgain()) }
   })
-})
+}
+
+const defaultsByStore = memoize((context: SchemaContext) =>
+  memoize((codec: Codec<any>) => computeDefaults(codec, context))
+)
+
+const defaultsOf = (codec: Codec<any>, context: SchemaContext) => defaultsByStore(context)(codec)
 
 const hashesOf = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
   Object.fromEntries(
@@ -52,7 +60,8 @@ const hashesOf = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
     )
   )
 
-export const defaultHashesOf = (codec: Codec<any>): DefaultHashes => hashesOf(defaultsOf(codec))
+export const defaultHashesOf = (codec: Codec<any>, context: SchemaContext): DefaultHashes =>
+  hashesOf(defaultsOf(codec, context))
 
 /** Returns the defaults that count in a store: those of the map's Schema, and those of its migrations' old Schemas. */
 const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) => {
@@ -60,7 +69,9 @@ const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) =>
   const neededBy = (reader: Codec<any>) => {
     const read = stored.filter(({ migration }) => (migration?.codec ?? codec) === reader)
     if (read.length === 0 && reader !== codec) return []
-    return defaultsOf(reader).filter((each) => each.mayBeOmitted || read.some(({ shape }) => each.isMissingIn(shape)))
+    return defaultsOf(reader, schemaContextOf(tx)).filter(
+      (each) => each.mayBeOmitted || read.some(({ shape }) => each.isMissingIn(shape))
+    )
   }
   return { own: neededBy(codec!), old: registration.migrations.flatMap((each) => neededBy(each.codec)) }
 }
@@ -88,7 +99,7 @@ export const codeOfIndex = (base: Collection<any>, { fields, of, sum }: Keyed<an
     return {
       code: codeOf([...functions, ...needed.map(({ text }) => text), ...conversions]),
       codeWithoutMigrations: codeOf([...functions, ...lasting.map(({ text }) => text)]),
-      defaults: { ...defaultHashesOf(base.codec!), ...hashesOf(needed) },
+      defaults: { ...defaultHashesOf(base.codec!, schemaContextOf(tx)), ...hashesOf(needed) },
       neededDefaults: needed.map(({ name }) => name)
     }
   }

@@ -19,7 +19,7 @@ import { attemptOf, transact } from "../../../stm/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
 import { inPages, type RangeSlice } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
-import { decodeEntries, type EntrySource } from "./EntrySource.ts"
+import { decodeEntries, decodeKey, type EntrySource } from "./EntrySource.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
 import { catchUp, firstPending, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
@@ -30,6 +30,8 @@ import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
 import { selectCells } from "./nullGaps.ts"
 import { planPage } from "./pages.ts"
 import { rangeReads } from "./rangeReads.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../schema/synchronous.ts"
 
 /**
  * A read inside a transaction indexes pending entries only in memory, and undoes these writes afterwards. This is the
@@ -100,7 +102,7 @@ export const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,
   name: string,
   label: string,
-  planOf: (index: IndexCells<K, V>) => P,
+  planOf: (index: IndexCells<K, V>, context: SchemaContext) => P,
   run: (reading: Reading<K, V, P>) => A
 ): Effect.Effect<A, StoreError, any> => {
   // The operation may run again after a fetch, and needs the same plan each time.
@@ -109,7 +111,8 @@ export const read = <K, V, P extends Plan, A>(
     const index = indexes.usedIn(tx, name)
     if (index === undefined) throw outdatedIndex
     if (planned?.index === index) return planned
-    const plan = label === "page" ? Result.try(() => planOf(index)) : Result.succeed(planOf(index))
+    const context = schemaContextOf(tx)
+    const plan = label === "page" ? Result.try(() => planOf(index, context)) : Result.succeed(planOf(index, context))
     const { keys, ranges } = Result.isSuccess(plan) ? readsOf(plan.success) : noReads
     const reads = { keys: [indexes.registry.listKey, ...keys], ranges: [firstPending(index), ...ranges] }
     return (planned = { index, plan, reads })
@@ -152,12 +155,12 @@ const readPage = <K, V, A>(
   indexes: MapIndexes<K, V>,
   name: string,
   label: string,
-  cellsOf: (index: IndexCells<K, V>) => SelectedRange,
+  cellsOf: (index: IndexCells<K, V>, context: SchemaContext) => SelectedRange,
   run: (reading: Reading<K, V>) => A,
   page: RangeSlice
 ): Effect.Effect<A, StoreError, any> => {
-  const planOf = (index: IndexCells<K, V>): PagePlan => {
-    const range = cellsOf(index)
+  const planOf = (index: IndexCells<K, V>, context: SchemaContext): PagePlan => {
+    const range = cellsOf(index, context)
     const usesRows = label === "keys" || label === "count" || range.offset !== undefined
     return { range, page, cells: page.within(range), further: usesRows ? index.doubts : [] }
   }
@@ -169,7 +172,7 @@ export const readRange = <K, V, A>(
   indexes: MapIndexes<K, V>,
   name: string,
   label: string,
-  cellsOf: (index: IndexCells<K, V>) => SelectedRange,
+  cellsOf: (index: IndexCells<K, V>, context: SchemaContext) => SelectedRange,
   run: (reading: Reading<K, V>) => ReadonlyArray<A>
 ): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
   inPages(indexes.base, `${name}.${label}`, (page) => readPage(indexes, name, label, cellsOf, run, page))
@@ -200,8 +203,8 @@ const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknow
 }
 
 /** Encodes the key for `get` of a unique index. Throws `StoreError` (`InvalidInput`) if entries may share that key. */
-const uniqueCellOf = (index: IndexCells<any, any>, key: unknown): Key => {
-  const cell = index.key.encode(index.cells, key)
+const uniqueCellOf = (index: IndexCells<any, any>, key: unknown, context: SchemaContext): Key => {
+  const cell = index.key.encode(index.cells, key, context)
   if (index.isUniqueCell(cell)) return cell
   throw invalidInput(
     `This key of the unique ${index.label} has a null, so many entries may have it. Nothing was read. \`entries({ equals: key })\` returns them`
@@ -224,19 +227,23 @@ const indexSource = <K, V>(indexes: MapIndexes<K, V>, name: string): EntrySource
   key: indexes.key,
   labelOf: (operation) => `${name}.${operation}`,
   readItems: (label, range, slice, use) => {
-    const cellsOf = (index: IndexCells<K, V>) => {
+    const cellsOf = (index: IndexCells<K, V>, context: SchemaContext) => {
       if (label === "stream" && slice.after?.startsWith(index.cells) === false) throw builtAnew(index)
-      return selectCells(index, range)
+      return selectCells(index, range, context)
     }
     return readPage(indexes, name, label, cellsOf, (reading) => use(reading.tx, itemsOf(matchesOf(reading))), slice)
   },
   readKeys: (label, range, slice, use) => {
-    const run = (reading: Reading<K, V>) => use(rowsOf(reading).map(({ cellKey }) => cellKey))
-    return readPage(indexes, name, label, (index) => selectCells(index, range), run, slice)
+    const run = (reading: Reading<K, V>) =>
+      use(
+        reading.tx,
+        rowsOf(reading).map(({ cellKey }) => cellKey)
+      )
+    return readPage(indexes, name, label, (index, context) => selectCells(index, range, context), run, slice)
   },
   readPage: (options, use) => {
-    const planOf = (index: IndexCells<K, V>) => {
-      const range = selectCells(index, options, pageOptionNames)
+    const planOf = (index: IndexCells<K, V>, context: SchemaContext) => {
+      const range = selectCells(index, options, context, pageOptionNames)
       return { ...planPage({ label: index.label, prefix: index.cells }, range, options), gaps: range.gaps }
     }
     return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
@@ -259,8 +266,7 @@ export const indexHandle = <K, V>(
   isUnique: boolean,
   placement: Placement<K>
 ): MapIndex<any, K, V, any> | UniqueIndex<any, K, V, any> => {
-  const { base, key } = indexes
-  const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
+  const { base } = indexes
   const source = indexSource(indexes, name)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) => decodeEntries(source, tx, itemsOf(matches))
   const entries = (reading: Reading<K, V>) => entriesOf(reading.tx, matchesOf(reading))
@@ -272,7 +278,7 @@ export const indexHandle = <K, V>(
     const { plan, tx, unreadable } = reading
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
-      [cellKey, { stored, key: keyOf(cellKey), value }] as const
+      [cellKey, { stored, key: decodeKey(source, tx, cellKey), value }] as const
     // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
     // skips such entries, and they are added at the end.
     const placed = matchesOf(reading, unplaced).map(({ item }) =>
@@ -287,10 +293,18 @@ export const indexHandle = <K, V>(
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
-  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => selectCells(index, range)
+  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>, context: SchemaContext) =>
+    selectCells(index, range, context)
   const handle: MapIndex<any, K, V, any> = {
     ...rangeReads(source),
-    get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
+    get: (at) =>
+      readRange(
+        indexes,
+        name,
+        "get",
+        (index, context) => rangeWithin(index.key.encode(index.cells, at, context)),
+        entries
+      ),
     removeRange: (bounds) => {
       const atomically = <A>(body: Effect.Effect<A, StoreError, any>) =>
         transact(body, base.store, { label: `${base.name}.${name}.removeRange` })
@@ -313,7 +327,8 @@ export const indexHandle = <K, V>(
     if (found.length > 1) throw reading.index.sharedBy(found.map(({ item }) => item.key))
     return entriesOf(reading.tx, found)
   }
-  const holders = (at: unknown) => (index: IndexCells<K, V>) => holdersOf(uniqueCellOf(index, at))
+  const holders = (at: unknown) => (index: IndexCells<K, V>, context: SchemaContext) =>
+    holdersOf(uniqueCellOf(index, at, context))
   const get = (at: unknown) => readRange(indexes, name, "get", holders(at), onlyEntry)
   return { ...handle, get: (at) => Effect.map(get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
 }

@@ -20,12 +20,13 @@ import type { RangeSlice } from "../base/inPages.ts"
 import { liveItems, sizeUnlessExpired } from "../base/Items.ts"
 import { decodeEntries, type EntrySource } from "./EntrySource.ts"
 import { planPage } from "./pages.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 
 const isEmptyObject = (range: object): boolean => isPlain(range) && Object.keys(range).length === 0
 
 export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource<K, K, V> => {
   const itemsOf = (tx: TxView, range: Range<K> | undefined, slice: RangeSlice) =>
-    slice.read(rangeOf(base.items, key, range), (cells) => liveItems(base, tx, cells))
+    slice.read(rangeOf(base.items, key, range, schemaContextOf(tx)), (cells) => liveItems(base, tx, cells))
   const pageSource = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items }
   return {
     base,
@@ -33,13 +34,19 @@ export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource
     labelOf: (operation) => operation,
     readItems: (label, range, slice, use) => base.operation(label, (tx) => use(tx, itemsOf(tx, range, slice))),
     readKeys: (label, range, slice, use) =>
-      base.checkedOperation(label, (tx) => use(itemsOf(tx, range, slice).map((item) => item.key))),
+      base.checkedOperation(label, (tx) =>
+        use(
+          tx,
+          itemsOf(tx, range, slice).map((item) => item.key)
+        )
+      ),
     readPage: (options, use) =>
       base.operation("page", (tx) => {
-        const { cells, pageOf } = planPage(pageSource, rangeOf(base.items, key, options, pageOptionNames), options)
+        const range = rangeOf(base.items, key, options, schemaContextOf(tx), pageOptionNames)
+        const { cells, pageOf } = planPage(pageSource, range, options)
         return use(tx, pageOf(liveItems(base, tx, cells)))
       }),
-    cellsOf: (_, range) => [rangeOf(base.items, key, range)],
+    cellsOf: (tx, range) => [rangeOf(base.items, key, range, schemaContextOf(tx))],
     knownCount: (range) =>
       range === undefined || isEmptyObject(range)
         ? base.checkedOperation("count", (tx) => sizeUnlessExpired(base, tx))
@@ -61,7 +68,7 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
 ): Effect.fn.Return<Stream.Stream<readonly [K, V], StoreError, any>, StoreError, any> {
   const { engine } = yield* storeIn(base.store)
   // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
-  const select = base.checkedOperation("stream", () => rangeOf(base.items, key, range))
+  const select = base.checkedOperation("stream", () => rangeOf(base.items, key, range, engine.schemaContext))
   const { end, limit = Infinity, offset = 0, reverse, start } = yield* despiteOutages(base.store, select)
   if (limit === 0) return Stream.empty
   const startMillis = yield* storeNow(engine.backend)

@@ -12,18 +12,20 @@ import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import { type Range, rangeOf, rangeOptionNames, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { rangeWithin } from "./IndexRegistry.ts"
+import type { SchemaContext } from "../../schema/synchronous.ts"
 
 /** Returns the cells that a range of an index or a total selects. Throws like `rangeOf`. */
 export const selectCells = (
   index: IndexCells<any, any>,
   range: Range<unknown> | undefined,
+  context: SchemaContext,
   names = rangeOptionNames
 ): SelectedRange => {
   const { cells, key, nullableFields } = index
-  const selected = rangeOf(cells, key, range, names)
+  const selected = rangeOf(cells, key, range, context, names)
   if (range === undefined || nullableFields.length === 0) return selected
   const encodeAll = (bounds: ReadonlyArray<unknown>) =>
-    bounds.flatMap((bound) => (bound === undefined ? [] : [key.encodeBound(cells, bound)]))
+    bounds.flatMap((bound) => (bound === undefined ? [] : [key.encodeBound(cells, bound, context)]))
   const nullsBelow = (bound: Key): ReadonlyArray<Key> => {
     // A bound with only the first fields lacks the byte that ends a tuple. The cast is right, because only an index of several
     // fields has nullable ones.

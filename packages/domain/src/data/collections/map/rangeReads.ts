@@ -22,18 +22,20 @@ export const rangeReads = <I, K, V>(source: EntrySource<I, K, V>): RangeReads<I,
       ),
     keys: (range) =>
       inPages(base, source.labelOf("keys"), (page) =>
-        source.readKeys("keys", range, page, (cellKeys) => cellKeys.map((cellKey) => decodeKey(source, cellKey)))
+        source.readKeys("keys", range, page, (tx, cellKeys) =>
+          cellKeys.map((cellKey) => decodeKey(source, tx, cellKey))
+        )
       ),
     first: (range) =>
       source.readItems("first", range, firstRow, (tx, items) => {
         if (items.length === 0) return Option.none()
         const { key, value } = items[0]!
         const decoded = base.values.decode(tx, value, key)
-        return Option.some([decodeKey(source, key), decoded] as const)
+        return Option.some([decodeKey(source, tx, key), decoded] as const)
       }),
     count: (range) => {
       const counted = countInPages(base, source.labelOf("count"), (page) =>
-        source.readKeys("count", range, page, (cellKeys) => cellKeys)
+        source.readKeys("count", range, page, (_, cellKeys) => cellKeys)
       )
       const known = source.knownCount?.(range)
       return known === undefined

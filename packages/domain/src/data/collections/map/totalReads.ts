@@ -13,6 +13,8 @@ import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapTotal } from "./MapTypes.ts"
 import { selectCells } from "./nullGaps.ts"
 import { TotalCounters } from "./TotalCells.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../schema/synchronous.ts"
 
 /** Returns the counts of a range that are not 0, up to its limit. Fetches their sums. */
 const countsIn = (tx: TxView, counters: TotalCounters, range: CellRange): ReadonlyArray<Item> => {
@@ -28,9 +30,9 @@ const countsIn = (tx: TxView, counters: TotalCounters, range: CellRange): Readon
 export const totalHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapTotal<any, any> => {
   const countersOf = (total: IndexCells<K, V>) => new TotalCounters(indexes.base, total)
   const getMany = (label: string, given: ReadonlyArray<unknown>) => {
-    const planOf = (total: IndexCells<K, V>) => {
+    const planOf = (total: IndexCells<K, V>, context: SchemaContext) => {
       const counters = countersOf(total)
-      const countKeys = given.map((key) => total.key.encode(total.cells, key))
+      const countKeys = given.map((key) => total.key.encode(total.cells, key, context))
       return { counters, countKeys, keys: countKeys.flatMap((key) => [key, counters.sumKeyOf(key)]) }
     }
     return read(indexes, name, label, planOf, ({ plan, tx }) =>
@@ -41,14 +43,14 @@ export const totalHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapT
     get: (key) => Effect.map(getMany("get", [key]), ([total]) => total!),
     getMany: (keys) => getMany("getMany", Array.from(keys)),
     entries: (range) => {
-      const cellsOf = (total: IndexCells<K, V>) => selectCells(total, range)
+      const cellsOf = (total: IndexCells<K, V>, context: SchemaContext) => selectCells(total, range, context)
       return readRange(indexes, name, "entries", cellsOf, ({ index, plan, tx }) => {
         const counters = countersOf(index)
         return plan.page
           .read(plan.range, (cells) => countsIn(tx, counters, cells))
           .map(({ key, value }) => {
             const total = { count: toCounter(value)!, sum: tx.counter(counters.sumKeyOf(key)) }
-            return [index.key.decode(key, index.cells.length), total] as const
+            return [index.key.decode(key, index.cells.length, schemaContextOf(tx)), total] as const
           })
       })
     }

@@ -65,7 +65,7 @@ export interface JobQueue<A> extends JobIds {
  */
 export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJob | undefined => {
   // Encoding the id validates it, and throws if it is invalid. The encoded key is not needed.
-  ids.encode(cells.jobs, id)
+  ids.encodeOwn(cells.jobs, id)
   return cells.getJob(tx, id)
 }
 

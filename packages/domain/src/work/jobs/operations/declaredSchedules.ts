@@ -107,7 +107,7 @@ const apply = <A>(
 }
 
 const keyOfSet = <A>({ cells, ids }: JobQueue<A>, set: string): Key => {
-  ids.encode(cells.jobs, set)
+  ids.encodeOwn(cells.jobs, set)
   return cells.scheduleSets + encodePart(set)
 }
 

@@ -43,7 +43,7 @@ export const deleteRow = (tx: TxView, queue: string, key: Key, id: string): void
 
 /** Returns the positions of the rows with an id, the newest first. The caller reads the job next, so this fetches both. */
 export const positionsOf = ({ cells, ids }: JobQueue<any>, tx: TxView, id: string, limit?: number) => {
-  ids.encode(cells.jobs, id)
+  ids.encodeOwn(cells.jobs, id)
   const range = { ...InboxCells.idRange(cells.name, id), limit, reverse: true }
   cells.prefetchId(tx, id, [range])
   return tx.range(range).map(({ key }) => key.slice(range.start.length))

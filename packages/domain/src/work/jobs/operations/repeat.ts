@@ -122,7 +122,7 @@ export const listSchedules = <A>(
   limit: number
 ): ReadonlyArray<JobSchedule<A>> => {
   const { base, cells, ids } = queue
-  if (after !== undefined) ids.encode(cells.jobs, after)
+  if (after !== undefined) ids.encodeOwn(cells.jobs, after)
   const jobs = storedSchedules(tx, cells, limit, after)
   tx.prefetch(cells.valueKeys(jobs), [])
   return base.values.convertAll(jobs, (job) => {

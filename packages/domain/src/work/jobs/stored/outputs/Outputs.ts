@@ -25,6 +25,8 @@ import type { StoreKey } from "../../../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
 import { type OutputKind, OutputCells } from "./OutputCells.ts"
 import { copy, type Output, StoredJson } from "./outputCodec.ts"
+import { schemaContextOf } from "../../../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../../../data/schema/synchronous.ts"
 
 export interface Outputs<A> {
   /**
@@ -33,7 +35,7 @@ export interface Outputs<A> {
    */
   readonly subSchema: Collection<A> | undefined
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
-  readonly encode: (id: string, value: A) => Output
+  readonly encode: (id: string, value: A, context: SchemaContext) => Output
   /**
    * Call this in each transaction that stores an output. Throws `StoreError` if `migrate` has fenced the Schema off.
    */
@@ -88,8 +90,9 @@ class TypedOutputs<A> implements Outputs<A> {
     this.prefix = encode([name, kind])
   }
 
-  encode(id: string, value: A): Output {
-    return { schema: this.own, value: fromBytes(this.codec.encode(value, 0, this.prefix + encodePart(id)).bytes) }
+  encode(id: string, value: A, context: SchemaContext): Output {
+    const { bytes } = this.codec.encode(value, 0, this.prefix + encodePart(id), context)
+    return { schema: this.own, value: fromBytes(bytes) }
   }
 
   register(tx: TxView): void {
@@ -98,7 +101,8 @@ class TypedOutputs<A> implements Outputs<A> {
 
   decode(tx: TxView, id: string, output: Output, whole?: "whole"): A {
     const key = this.prefix + encodePart(id)
-    if (output.schema === this.own) return this.codec.decode(new Value(toBytes(output.value, 0)), key)
+    if (output.schema === this.own)
+      return this.codec.decode(new Value(toBytes(output.value, 0)), key, schemaContextOf(tx))
     const value = this.asValue(tx, output, key)
     const decoded = this.subSchema.values.decodeUntracked(tx, value, key)
     if (whole !== undefined) this.subSchema.values.checkComplete(tx, value, key)
@@ -161,7 +165,7 @@ export const makeOutputs = <A>(schema: Schema.Constraint | undefined, options: O
 
 /** Encodes an output that this transaction will store. */
 export const outputOf = <A>(tx: TxView, outputs: Outputs<A>, id: string, value: A): Output => {
-  const output = outputs.encode(id, value)
+  const output = outputs.encode(id, value, schemaContextOf(tx))
   outputs.register(tx)
   return output
 }

@@ -14,6 +14,7 @@ import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Failure } from "../../types/JobTypes.ts"
 import type { StoredFailure } from "./FailureLog.ts"
 import { optionOf, type Outputs } from "./Outputs.ts"
+import type { SchemaContext } from "../../../../data/schema/synchronous.ts"
 
 /** Characters kept of an error's message. The job's metadata has this message, too, so it must be short. */
 const maxMessageCharacters = 500
@@ -28,8 +29,10 @@ export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
  * Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. A run must be
  * able to end even if that Schema is asynchronous, so `refusal` then says why the error has lost its type.
  */
-const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>) => {
-  const tried = cause.reasons.filter(Cause.isFailReason).map(({ error }) => Result.try(() => errors.encode(id, error)))
+const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>, context: SchemaContext) => {
+  const tried = cause.reasons
+    .filter(Cause.isFailReason)
+    .map(({ error }) => Result.try(() => errors.encode(id, error, context)))
   return {
     error: Arr.getSuccesses(tried).find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters),
     refusal: Arr.getFailures(tried).find((failure) => hasCode(failure, "AsynchronousSchema"))
@@ -42,11 +45,12 @@ export const reasonOf = (
   cause: Cause.Cause<unknown>,
   errors: Outputs<any> | undefined,
   owner: string | undefined,
-  finished: number
+  finished: number,
+  context: SchemaContext
 ): Reason => {
   const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
   const worker = remote === undefined ? owner : remote.worker
-  const { error, refusal } = errors === undefined ? {} : typedError(errors, id, cause)
+  const { error, refusal } = errors === undefined ? {} : typedError(errors, id, cause, context)
   return {
     isCrash: false,
     finished,
