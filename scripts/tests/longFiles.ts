@@ -105,6 +105,7 @@ const takingLong = [
   "packages/tuplespace/test/transactions.test.ts",
   "test/compose/asynchronousSchemas.test.ts",
   "test/compose/everywhere.test.ts",
+  "test/compose/schemaContext.test.ts",
   "test/compose/servers.test.ts",
   "test/copies/otherVersion.test.ts",
   "test/copies/sameVersion.test.ts",

@@ -3,6 +3,7 @@
  * and errors. Replay with `WEFT_SEED=<seed> npx vitest run packages/domain/test/core/codec.test.ts`.
  */
 import { readFileSync } from "node:fs"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import * as Option from "effect/Option"
@@ -271,7 +272,7 @@ describe("value codec", () => {
       ],
       [Tree, nested(600), "it would not read back"]
     ] as const) {
-      const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
+      const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key, Context.empty()))
       expect(reason._tag).toBe("InvalidInput")
       expect(reason.message).toContain(why)
     }
@@ -297,8 +298,8 @@ describe("value codec", () => {
         { a: Option.some(entries) }
       ]
     ] as const) {
-      const { bytes } = new Codec(make(9), true).encode(value, 1, key)
-      const read = (length: number) => new Codec(make(length), true).decode(new Value(bytes), key)
+      const { bytes } = new Codec(make(9), true).encode(value, 1, key, Context.empty())
+      const read = (length: number) => new Codec(make(length), true).decode(new Value(bytes), key, Context.empty())
       const unchanged = SchemaBinary.toCodec(Schema.make<Schema.Codec<unknown>>(make(9).ast))
       expect(bytes.subarray(3)).toEqual(Schema.encodeSync(unchanged)(value))
       expect(read(9)).toEqual(value)
@@ -308,8 +309,8 @@ describe("value codec", () => {
 
   it("refuses a key that would read back as another, because both would be one entry", () => {
     const keys = new KeyOf(Schema.Union([Schema.Int, Schema.Date]), "users")
-    expect(keys.decode(keys.encode(key, 7), key.length)).toBe(7)
-    expect(reasonOf(() => keys.encode(key, new Date(7)))).toMatchObject({
+    expect(keys.decode(keys.encodeOwn(key, 7), key.length, Context.empty())).toBe(7)
+    expect(reasonOf(() => keys.encodeOwn(key, new Date(7)))).toMatchObject({
       _tag: "InvalidInput",
       message: expect.stringContaining("read back as 7")
     })
@@ -317,8 +318,8 @@ describe("value codec", () => {
 
   it("encodes the key 0 in the same way after it was given -0", () => {
     const [keys, others] = [new KeyOf(Schema.FiniteFromString, "users"), new KeyOf(Schema.FiniteFromString, "users")]
-    keys.encode(key, -0)
-    expect(keys.encode(key, 0)).toBe(others.encode(key, 0))
+    keys.encodeOwn(key, -0)
+    expect(keys.encodeOwn(key, 0)).toBe(others.encodeOwn(key, 0))
   })
 
   it("does not refuse the losses that a Schema asks for", () => {
@@ -347,7 +348,7 @@ describe("value codec", () => {
       [Schema.Struct({ token: Schema.Redacted(Schema.String) }), { token: Redacted.make("\ud800") }, "surrogate"],
       [Person, { name: "Ada", age: 36 }, "Expected Person, an instance made by `new`, not a plain object"]
     ] as const) {
-      const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
+      const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key, Context.empty()))
       expect(reason._tag).toBe("InvalidInput")
       expect(reason.message).toContain('"users" (key "ada")')
       expect(reason.message).toContain(why)

@@ -2,6 +2,7 @@
  * The rule that decides whether values of an old Schema can be read with a new one (`ShapeDifference.ts`), checked
  * against the real codec in both directions. Replay with `WEFT_SEED=<seed>`.
  */
+import * as Context from "effect/Context"
 import * as DateTime from "effect/DateTime"
 import * as Schema from "effect/Schema"
 import * as SchemaTransformation from "effect/SchemaTransformation"
@@ -34,9 +35,9 @@ const diff = (old: Schema.Constraint, next: Schema.Constraint) =>
 
 /** What a value of one codec reads as under another. */
 const readAs = (writer: Codec<unknown>, reader: Codec<unknown>, value: unknown): string => {
-  const { bytes } = writer.encode(value, 1, key)
+  const { bytes } = writer.encode(value, 1, key, Context.empty())
   try {
-    return exactText(reader.decode(new Value(bytes), key))
+    return exactText(reader.decode(new Value(bytes), key, Context.empty()))
   } catch (error) {
     if (error instanceof StoreError) return error.message
     throw error
@@ -122,7 +123,7 @@ describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
       const codec = new Codec<unknown>(schema, true)
       const restored = new Codec<unknown>(restoreSchema(codec.shape).schema, true)
       const value = drawValue(random)
-      const read = restored.decode(new Value(codec.encode(value, 1, key).bytes), key)
+      const read = restored.decode(new Value(codec.encode(value, 1, key, Context.empty()).bytes), key, Context.empty())
       expect(readAs(restored, codec, read), `${formatPlan(plan)}\n${replay}`).toBe(exactText(value))
     }
   })
@@ -230,7 +231,7 @@ describe("changes that look harmless", () => {
       differences(new KeyOf(old, "").shape, new KeyOf(next, "").shape)
     const [old, next] = [S.Tuple([S.Literals([1, 2]), S.Int]), S.Tuple([S.Literals([1, 2, "all"]), S.NullOr(S.Number)])]
     expect(keyDiff(old, next)).toEqual([])
-    expect(new KeyOf(next, "").encode(key, [2, 7])).toBe(new KeyOf(old, "").encode(key, [2, 7]))
+    expect(new KeyOf(next, "").encodeOwn(key, [2, 7])).toBe(new KeyOf(old, "").encodeOwn(key, [2, 7]))
     expect(keyDiff(next, old)).not.toEqual([])
     expect(keyDiff(S.Date, S.Union([S.Int, S.Date]))).not.toEqual([])
   })

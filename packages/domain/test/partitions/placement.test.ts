@@ -1,6 +1,6 @@
 /** In a partition, a collection is used only where `partitionBy` puts it. */
 import { assert, it } from "vitest"
-import { Effect, Exit, Layer, Option, Schema, Stream } from "effect"
+import { Context, Effect, Exit, Layer, Option, Schema, Stream } from "effect"
 import { KeyValueStore, Persistence, RateLimiter } from "effect/persistence"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
@@ -360,11 +360,12 @@ it("Weft's own maps need no option", () =>
 
 it("a key that this process cannot read has no home, and neither a bug nor a unique index passes for one", () => {
   const partition = { count: 2, index: 0, label: "partition 0" }
+  const schemaContext = Context.empty()
   const placementOf = (by: PartitionBy<number>, uniqueIndex?: string) =>
     new Placement(new KeyOf<number>(Int, "map"), by, uniqueIndex)
-  assert.isUndefined(placementOf(byKey).homeOfCell(2, encodePart("text"), 0))
-  placementOf("local").checkCell(partition, encodePart("text"), 0)
-  assert.throws(() => placementOf(byKey, "email").checkCell(partition, encodePart(own), 0), /is unique/)
+  assert.isUndefined(placementOf(byKey).homeOfCell(2, encodePart("text"), 0, schemaContext))
+  placementOf("local").checkCell(partition, encodePart("text"), 0, schemaContext)
+  assert.throws(() => placementOf(byKey, "email").checkCell(partition, encodePart(own), 0, schemaContext), /is unique/)
   const broken = new Placement("list", () => assert.fail("a bug"))
-  assert.isTrue(Exit.hasDies(Effect.runSyncExit(broken.checkWhole(partition))))
+  assert.isTrue(Exit.hasDies(Effect.runSyncExit(broken.checkWhole({ partition, schemaContext }))))
 })

@@ -18,6 +18,7 @@ import {
   type SchemaContext
 } from "@weft/domain/internal/client"
 import { JsonCodec } from "@weft/domain/internal"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveQuery } from "../client/live/LiveTypes.ts"
@@ -81,7 +82,7 @@ const textIfKnown = (encoding: Effect.Effect<unknown, unknown, unknown>): string
   Exit.isExit(encoding) && Exit.isSuccess(encoding) ? JSON.stringify(encoding.value) : undefined
 
 /** Numbers the payloads that neither their JSON nor their content identifies. */
-let opaquePayloads = 0
+const opaquePayloads = /* @__PURE__ */ sharedByCopies("opaquePayloads", () => ({ count: 0 }))
 
 /**
  * Returns a function that makes the `LiveQuery` of a payload: its key, its encoded payload, and how to decode a result.
@@ -122,7 +123,8 @@ const liveQueriesOf = <A, E>({ api, tag }: Origin, { error, name, payload, store
     // The JSON can't be the key if it needs a client's context, or has a random IV. Each render of a component would
     // have a new key, and subscribe again.
     const [first, second] = [encoding, encode(args)].map(textIfKnown)
-    const id = (first === second ? first : undefined) ?? contentText(args, "exact") ?? first ?? `#${opaquePayloads++}`
+    const id =
+      (first === second ? first : undefined) ?? contentText(args, "exact") ?? first ?? `#${opaquePayloads.count++}`
     return { key: `${tag} ${id}`, "~request": { store: store.key, tag, api, codedIn } }
   }
 }

@@ -1,5 +1,5 @@
 /** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
-import { Array, Effect, Layer, Option, Redacted, Schema, SchemaGetter } from "effect"
+import { Array, Context, Effect, Layer, Option, Redacted, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -153,6 +153,23 @@ it("the page searches and opens the entries of a handle whose Schema is asynchro
       expect((yield* search("debts", "-7")).ids).toEqual(["a"])
       expect(yield* (yield* client)["Admin.entry"]({ collection: "debts", id: '"a"' })).toMatchObject({ value: -7 })
     }).pipe(Effect.scoped, Effect.provide(served({ collections: [debts] })))
+  )
+})
+
+it("the page shows the keys and values of a handle as its Schemas encode them in the dashboard's context", () => {
+  const Sign = Context.Reference<number>("test/Sign", { defaultValue: () => 1 })
+  const flip = SchemaGetter.transformEffect((n: number) => Sign.useSync((sign) => sign * n))
+  const Signed = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: flip, encode: flip }))
+  const debts = DMap.make("debts", { key: Signed, value: Signed })
+  return run(
+    Effect.gen(function* () {
+      yield* debts.set(1, 7)
+      expect((yield* search("debts", "-7")).ids).toEqual([-1])
+      expect(yield* (yield* client)["Admin.entry"]({ collection: "debts", id: "-1" })).toMatchObject({ value: -7 })
+    }).pipe(
+      Effect.scoped,
+      Effect.provide(Layer.provideMerge(served({ collections: [debts] }), Layer.succeed(Sign, -1)))
+    )
   )
 })
 

@@ -21,7 +21,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
-import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
+import { findRoundTripDiff, formatDiff, mayFailOnRead, mayLose } from "./readBack.ts"
 import { requireSynchronous, runSchema, type SchemaContext } from "./synchronous.ts"
 
 export { type Part, Stamp } from "../../core/keys/Key.ts"
@@ -82,8 +82,11 @@ export class KeyOf<K> {
   private readonly declared: SchemaAST.AST
   private readonly wholeLength: number
   private encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
+  /** Whether a valid key may be stored in a form that `decode` refuses. */
+  private readonly mayFailOnRead: boolean
 
-  constructor(declared: Schema.Constraint, label: string) {
+  /** `isDecoded` is false if stored keys are only compared, as those of an index are. */
+  constructor(declared: Schema.Constraint, label: string, isDecoded = true) {
     const schema = sortable(declared)
     this.declared = declared.ast
     this.wholeLength = wholeLengthOf(declared.ast)
@@ -93,6 +96,7 @@ export class KeyOf<K> {
     this.encodeQuickly = quickKeyOf(schema.ast)
     this.encoder = Schema.encodeUnknownEffect(schema)
     this.decoder = Schema.decodeUnknownEffect(schema)
+    this.mayFailOnRead = isDecoded && mayFailOnRead(declared.ast)
     this.label = label
     this.ast = schema.ast
   }
@@ -143,7 +147,7 @@ export class KeyOf<K> {
   }
 
   /** `prefix` lets an error name the collection. */
-  private toPart(key: K, context: SchemaContext, prefix: Key = ""): Part {
+  private toPart(key: K, context: SchemaContext, prefix: Key = "", isBound = false): Part {
     if (typeof key === this.primitiveType) return key as Part
     const plain = this.encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
@@ -156,17 +160,17 @@ export class KeyOf<K> {
       const advice = isShort ? ". To select keys by their first parts, use `prefix` in a range" : ""
       throw this.invalid(messageOf(exit) + advice, prefix)
     }
-    if (mayLose(this.ast)) this.checkReadBack(key, exit.value, prefix, context)
+    if (mayLose(this.ast) || (this.mayFailOnRead && !isBound)) this.checkReadBack(key, exit.value, prefix, context)
     return exit.value as Part
   }
 
   /**
-   * Throws `StoreError` (`InvalidInput`) if a key would decode to another key. Both keys would otherwise share one
-   * entry.
+   * Throws `StoreError` (`InvalidInput`) if a key would not decode, or would decode to another key. Both keys would
+   * otherwise share one entry.
    */
   private checkReadBack(key: K, encoded: unknown, prefix: Key, context: SchemaContext): void {
     const read = this.run(this.decoder(encoded), context)
-    if (Exit.isFailure(read)) throw this.invalid(messageOf(read), prefix)
+    if (Exit.isFailure(read)) throw this.invalid(`it would not read back: ${messageOf(read)}`, prefix)
     const diff = findRoundTripDiff(this.ast, key, read.value)
     if (diff !== undefined) throw this.invalid(formatDiff(diff), prefix)
   }
@@ -191,7 +195,8 @@ export class KeyOf<K> {
   encodeBound(prefix: Key, bound: unknown, context: SchemaContext): Key {
     const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.wholeLength
     if (isShort && !Schema.is(schemaOf(this.declared))(bound)) return this.encodePrefix(prefix, bound, context)
-    // `encode` throws if the cast is wrong.
+    // A bound is never read back. Both calls throw if the cast is wrong.
+    if (this.mayFailOnRead) return this.appendPart(prefix, this.toPart(bound as K, context, prefix, true))
     return this.encode(prefix, bound as K, context)
   }
 

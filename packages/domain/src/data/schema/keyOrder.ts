@@ -14,7 +14,7 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaParser from "effect/SchemaParser"
 import * as SchemaTransformation from "effect/SchemaTransformation"
 import { changed, copy, mapOrSame } from "./astCopies.ts"
-import { isString, membersOf, schemaOf, typeIdOf } from "./keyParts.ts"
+import { isStamp, isString, membersOf, schemaOf, typeIdOf } from "./keyParts.ts"
 
 type AST = SchemaAST.AST
 
@@ -49,8 +49,6 @@ const forms: Readonly<Record<string, ReadonlyArray<Schema.Constraint>>> = {
   "effect/schema/Duration": [Schema.DurationFromMillis, Schema.DurationFromNanos],
   "effect/schema/BigDecimal": [Decimal]
 }
-
-const isStamp = (ast: AST): boolean => ast.annotations?.["identifier"] === "Stamp"
 
 /** Whether the values of a Schema have a known order. Its transformations don't count. */
 export const hasOrder = (ast: AST): boolean => {

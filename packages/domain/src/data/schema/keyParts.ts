@@ -11,6 +11,8 @@ export const schemaOf = (ast: AST): Schema.Codec<unknown, unknown> => Schema.mak
 export const typeIdOf = (ast: AST): string =>
   (ast._tag === "Declaration" && (ast.annotations?.["representation"] as { id?: string } | undefined)?.id) || ""
 
+export const isStamp = (ast: AST): boolean => ast.annotations?.["identifier"] === "Stamp"
+
 /**
  * Returns the members of a union, also of nested unions, or else the Schema itself. A Schema with a transformation is
  * not split.

@@ -10,8 +10,12 @@
  *
  * Two losses don't count, because the Schema asks for them: fields that a struct does not declare, and what a
  * transformation does to a value on purpose, such as rounding it.
+ *
+ * A value may also read back in another form, and fail a check in that form. A decimal loses its trailing zeros, so
+ * 100.00 gets the scale -2. `mayFailOnRead` finds the Schemas for which that can happen.
  */
 import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Exit from "effect/Exit"
 import * as Formatter from "effect/Formatter"
@@ -23,6 +27,8 @@ import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import * as Shape from "../../core/values/Shape.ts"
 import { Layouts } from "../../core/values/ShapeLayout.ts"
+import { rewriteAll } from "./astCopies.ts"
+import { isStamp, typeIdOf } from "./keyParts.ts"
 
 /** A part of a value that reads back as something else. */
 export interface RoundTripDiff {
@@ -109,6 +115,48 @@ export const mayLose: (ast: SchemaAST.AST) => boolean = memoize((ast) => {
       return false
   }
 })
+
+/** Whether a node passes a test, or any node in it or in its encoded side. Doesn't look into a `Suspend`. */
+const hasNode = (root: SchemaAST.AST, test: (node: SchemaAST.AST) => boolean): boolean => {
+  let isFound = false
+  rewriteAll(root, (node) => {
+    isFound ||= test(node)
+    return node
+  })
+  return isFound
+}
+
+/** Whether a reader may get another form than the writer had. A struct drops fields, and a record sorts its keys. */
+const mayChangeForm = (node: SchemaAST.AST): boolean =>
+  node.encoding !== undefined || node._tag === "Declaration" || node._tag === "Objects"
+
+const isDecimal = (node: SchemaAST.AST): boolean => typeIdOf(node) === "effect/schema/BigDecimal"
+
+const mayRefuseDecimal = ({ to, transformation }: SchemaAST.Link): boolean =>
+  transformation._tag === "Transformation" && transformation.decode._tag === "TransformEffect" && hasNode(to, isDecimal)
+
+/** Whether a node runs a test of the application on a value whose form may have changed. */
+const checksChangedForm = (node: SchemaAST.AST): boolean => {
+  const hasChecks = node.checks !== undefined || ("encodingChecks" in node && node.encodingChecks !== undefined)
+  if (hasChecks) return hasNode(node, mayChangeForm)
+  if (node._tag === "Declaration" && Shape.isClass(node)) return false
+  // The guard of a declared type is a check, too.
+  if (node._tag === "Declaration" && !typeIdOf(node).startsWith("effect/")) return !isStamp(node)
+  return node._tag === "Suspend" || node.encoding?.some(mayRefuseDecimal) === true
+}
+
+/** Whether a valid value may be stored in a form that does not decode. Then each value must be decoded on trial. */
+export const mayFailOnRead: (ast: SchemaAST.AST) => boolean = memoize((ast) => hasNode(ast, checksChangedForm))
+
+/** Like `Schema.encodeUnknownEffect(codec)`, but fails for a value that would not decode. `codec` stores `schema`. */
+export const readableEncoder = <E, RD, RE>(schema: Schema.Constraint, codec: Schema.Codec<unknown, E, RD, RE>) => {
+  const [encode, decode] = [Schema.encodeUnknownEffect(codec), Schema.decodeUnknownEffect(codec)]
+  if (!mayFailOnRead(schema.ast)) return encode
+  // The writer may lack a service that only the decoder needs. That is a defect, and says nothing about the value.
+  const tryDecode = (encoded: E) =>
+    Effect.catchDefect(decode(encoded) as Effect.Effect<unknown, Schema.SchemaError>, () => Effect.void)
+  return (value: unknown) => Effect.tap(encode(value), tryDecode)
+}
 
 const isEveryString = (ast: SchemaAST.AST): boolean =>
   ast._tag === "String" && ast.checks === undefined && ast.encoding === undefined

@@ -14,8 +14,8 @@ const key = "" as Key
 const codecOf = (x: Schema.Top) => {
   const codec = new Codec<any>(Schema.Struct({ x }), true)
   return {
-    write: (value: unknown) => codec.encode({ x: value }, 0, key),
-    read: (value: Value) => codec.decode(value, key).x
+    write: (value: unknown) => codec.encode({ x: value }, 0, key, Context.empty()),
+    read: (value: Value) => codec.decode(value, key, Context.empty()).x
   }
 }
 

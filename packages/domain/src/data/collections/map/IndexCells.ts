@@ -165,7 +165,7 @@ export class IndexCells<K, V> {
     this.isUnique = generation.isUnique
     this.kind = generation.isTotal === true ? "total" : "index"
     this.label = labelOf(base.name, generation)
-    this.key = new KeyOf(options.key, this.label)
+    this.key = new KeyOf(options.key, this.label, this.kind === "total")
     this.nullableFields = options.nullableFields ?? []
     this.base = base
     this.cells = cellPrefix(base.meta, generation.isTotal === true ? "totalCount" : "by", generation)

@@ -21,7 +21,7 @@ import { type LateEncoder, maxLateBytes, Value } from "../../../core/values/Valu
 import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import { codecByteOf, contentEnd, hasMetadata } from "../../../core/values/ValueMetadata.ts"
 import { rewriteAll } from "../astCopies.ts"
-import { findRoundTripDiff, hasOverlap, mayLose } from "../readBack.ts"
+import { findRoundTripDiff, hasOverlap, mayFailOnRead, mayLose } from "../readBack.ts"
 import { arrayCodec } from "./arrays.ts"
 import { declaredCodec, transformedCodec } from "./declarations.ts"
 import { decline } from "./decline.ts"
@@ -56,6 +56,7 @@ export class FastCodec implements LateEncoder {
   private readonly owner: LateEncoder
   /** The Schema, if some of its values would not read back (`readBack.ts`). */
   private readonly lossy: SchemaAST.AST | undefined
+  private readonly mayFailOnRead: boolean
   /** Whether readers can't share the cached form, but can share what is made of it, as for a struct with a default. */
   private readonly sharesFirstRead: boolean
   /**
@@ -68,6 +69,7 @@ export class FastCodec implements LateEncoder {
     this.root = codecOf(ast, "alone")
     this.owner = owner
     this.lossy = mayLose(ast) ? ast : undefined
+    this.mayFailOnRead = mayFailOnRead(ast)
     this.sharesFirstRead = this.root.handOut !== undefined && isShareable(ast)
     this.cachedBy = this.root.handOut === undefined ? owner : this
   }
@@ -79,7 +81,11 @@ export class FastCodec implements LateEncoder {
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
       const cached = this.root.copy(input)
-      if (this.lossy !== undefined && findRoundTripDiff(this.lossy, input, this.handOut(cached))) return undefined
+      if (this.lossy !== undefined || this.mayFailOnRead) {
+        // This throws if a reader's value fails a check.
+        const read = this.handOut(cached)
+        if (this.lossy !== undefined && findRoundTripDiff(this.lossy, input, read)) return undefined
+      }
       const { at: size, bytes, sizeCount } = this.write(cached, schemaNumber)
       const isSmall = size <= maxLateBytes && sizeCount <= maxLateSizeCount
       // If the first read replaces the cached form, it would have to write the bytes again.

@@ -21,6 +21,7 @@ import { tracePattern } from "../stored/traces.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import { fingerprintOf } from "./schemas.ts"
+import { readableEncoder } from "../../../data/schema/readBack.ts"
 
 /**
  * A row can't have children. Each queue relays its own rows, so a child could be done and gone before its parent
@@ -197,7 +198,7 @@ export class RowCodec<A> {
 
   /** Returns the JSON of a value. Fails with `InvalidInput`. */
   encodeValue(queue: string, value: A): Effect.Effect<string, StoreError, any> {
-    return Effect.mapBoth(Schema.encodeUnknownEffect(JsonCodec.of(this.schema))(value), {
+    return Effect.mapBoth(readableEncoder(this.schema, JsonCodec.of(this.schema))(value), {
       onSuccess: (json) => JSON.stringify(json),
       onFailure: ({ message }) =>
         invalidInput(

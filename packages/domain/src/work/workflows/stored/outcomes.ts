@@ -16,6 +16,7 @@ import { despiteErrors } from "../../../stm/context/patiently.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { Outcome, StoredReason } from "./entries.ts"
 import { frameOf, framesOf, withFrames } from "../../../stm/interop/stackFrames.ts"
+import { readableEncoder } from "../../../data/schema/readBack.ts"
 
 /** The Schemas of an activity, a `DurableDeferred` or a workflow. */
 export interface Schemas {
@@ -37,7 +38,7 @@ export const jsonCodec = (schema: Schema.Constraint): Codec => {
     const given = schema as Schema.Codec<unknown, unknown>
     // Most steps and all sleeps have no result. `JsonCodec.of` stores that as a plain `null`.
     const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
-    codecs.set(schema, (codec = { encode: Schema.encodeUnknownEffect(json), decode: Schema.decodeUnknownEffect(json) }))
+    codecs.set(schema, (codec = { encode: readableEncoder(given, json), decode: Schema.decodeUnknownEffect(json) }))
   }
   return codec
 }

@@ -1,0 +1,219 @@
+/** A Schema sees the context of its caller, or that of the Layer of its store or client. It never sees an empty one. */
+import { Context, Effect, Layer, Option, Schema, SchemaGetter, type Scope, Stream } from "effect"
+import { expect, it } from "vitest"
+import * as InprocBackend from "@weft/backends/InprocBackend"
+import { Archive, DCounter, DDoc, DJobs, DMap, DQueue, DSet, LocalLock, Lock, Migrations } from "@weft/domain"
+import { Partitions, Store, Tenants, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { Client, Collections, ServerQuery } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
+import { StoreTupleSpace } from "@weft/tuplespace"
+import { portOf } from "../../packages/server/test/support/endUsers.ts"
+import { run } from "../../packages/server/test/support/served.ts"
+
+type Text = Schema.Codec<string, string>
+type Program = Effect.Effect<unknown, unknown, Store | Scope.Scope>
+
+const Setting = Context.Reference<string>("test/Setting", { defaultValue: () => "default" })
+const set = (setting: string) => Layer.succeed(Setting, setting)
+
+const textBy = (decode: (text: string, setting: string) => string, encode = decode): Text => {
+  const getter = (f: typeof decode) =>
+    SchemaGetter.transformEffect((text: string) => Setting.useSync((s) => f(text, s)))
+  return Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: getter(decode), encode: getter(encode) }))
+}
+
+/** Returns the settings that a Schema has seen. The store's Layer has "layer", and the caller has "caller". */
+const settingsSeenBy = async (use: (text: Text) => Program) => {
+  const seen = new Set<string>()
+  const text = textBy((text, setting) => {
+    seen.add(setting)
+    return text
+  })
+  const program = Effect.provide(Effect.scoped(use(text)), set("caller"))
+  await run(Effect.provide(program, Layer.provide(Store.layerMemory, set("layer"))))
+  return [...seen].sort()
+}
+
+const int = Schema.Int
+const indexes = { all: { key: int, of: () => [0] } }
+const indexed = (value: Text) => DMap.indexed("map", { key: int, value, indexes })
+const withDefault = (text: Text) =>
+  Schema.Struct({ n: int, text: text.pipe(Schema.withDecodingDefaultKey(Effect.succeed("a"))) })
+
+/** The server and the client have the setting "layer". The casts only spare each case the types of its API. */
+const asClient = (api: object, use: (remote: any) => Effect.Effect<unknown, unknown, any>) =>
+  Effect.flatMap(Layer.build(Layer.provide(StoreServer.layerWith(api as {}, { port: 0 }), set("layer"))), (server) =>
+    Effect.provide(
+      use(Collections.remote(api as {})),
+      Layer.provide(Client.layer(api as {}, `weft://127.0.0.1:${portOf(server)}`), set("layer"))
+    )
+  ) as Program
+
+const inLayer: Readonly<Record<string, (text: Text) => Program>> = {
+  "the keys of a map": Effect.fnUntraced(function* (text) {
+    const map = DMap.make("map", { key: Schema.Tuple([text, int]), value: int })
+    yield* map.set(["a", 1], 1)
+    yield* map.entries({ prefix: ["a"], from: ["a", 0] })
+    yield* Effect.all([map.page({ until: ["b"], limit: 1 }), Stream.runDrain(map.stream({ prefix: ["a"] }))])
+    yield* Stream.runHead(map.follow({ prefix: ["a"] }))
+    yield* map.removeRange({ prefix: ["a"] })
+  }),
+  "a set": (value) => DSet.make("set", { value }).add("a"),
+  "the keys of counters": (key) => DCounter.byKey("counters", { key }).add("a", 1),
+  "the values of a map with an index": (text) => Effect.andThen(indexed(text).set(1, "a"), indexed(text).by.all.get(0)),
+  "the keys of an index and a total": Effect.fnUntraced(function* (key) {
+    const byText = { text: { key, of: () => ["a"] } }
+    const map = DMap.indexed("map", { key: int, value: int, indexes: byText, totals: { sum: byText.text } })
+    yield* map.set(1, 1)
+    yield* Effect.all([map.by.text.get("a"), map.by.text.keys({ from: "a" }), map.totals.sum.get("a")])
+    yield* map.totals.sum.entries()
+  }),
+  "a migration of a map with an index": Effect.fnUntraced(function* (text) {
+    const [Old, value] = [Schema.Struct({ text, a: int }), Schema.Struct({ text, b: int })]
+    yield* DMap.indexed("map", { key: int, value: Old, indexes }).set(1, { text: "a", a: 1 })
+    const migrations = [Migrations.migration(Old, ({ a, text }) => ({ text, b: a }))]
+    const map = DMap.indexed("map", { key: int, value, indexes, migrations })
+    expect((yield* Migrations.check([map])).filter(({ severity }) => severity === "error")).toEqual([])
+    yield* Migrations.migrate(map)
+  }),
+  "a default of a map with an index": Effect.fnUntraced(function* (text) {
+    yield* DMap.make("map", { key: int, value: Schema.Struct({ n: int }) }).set(1, { n: 1 })
+    yield* DMap.indexed("map", { key: int, value: withDefault(text), indexes }).by.all.get(0)
+  }),
+  "a default of a document": Effect.fnUntraced(function* (text) {
+    yield* DDoc.make("doc", { value: Schema.Struct({ n: int }), initial: { n: 0 } }).set({ n: 1 })
+    yield* DDoc.make("doc", { value: withDefault(text), initial: { n: 0, text: "a" } }).get
+  }),
+  "the keys of an import": Effect.fnUntraced(function* (key) {
+    const set = DSet.make("set", { value: key })
+    yield* set.add("a")
+    const lines = yield* Stream.runCollect(Archive.export([set]))
+    yield* Stream.runDrain(Archive.import([set], Stream.fromIterable(lines), { replace: true }))
+  }),
+  "a job's result": Effect.fnUntraced(function* (result) {
+    const jobs = DJobs.make("jobs", { value: int, result })
+    const id = yield* jobs.add(1, { keepResult: "1 minute" })
+    yield* jobs.process(() => Effect.succeed("a"))
+    yield* jobs.awaitResult(id)
+  }),
+  "a job's error": Effect.fnUntraced(function* (error) {
+    const jobs = DJobs.make("jobs", { value: int, error })
+    const id = yield* jobs.add(1, { maxAttempts: 1 })
+    yield* Effect.exit(jobs.process(() => Effect.fail("a")))
+    yield* jobs.failures(id)
+  }),
+  "Tx.explain": (text) => Tx.explain(indexed(text).set(1, "a")),
+  "a lock path": (path) =>
+    Effect.flatMap(Lock.make("tree", { path }).read("a").scoped, (held) => held.upgrade({ write: ["a"] })),
+  "a client's lock path": (path) =>
+    asClient({ tree: Lock.make("tree", { path }) }, ({ tree }) => tree.write("a").withLock(Effect.void)),
+  "a live query": (text) => {
+    const query = ServerQuery.make("query", {
+      payload: { text },
+      success: text,
+      run: ({ text }) => Effect.succeed(text)
+    })
+    return asClient({ query }, (remote) => Stream.runHead(remote.query.live({ text: "a" })))
+  }
+}
+
+it.each(Object.entries(inLayer))("sees only the Layer's context: %s", async (_, use) => {
+  expect(await settingsSeenBy(use)).toEqual(["layer"])
+})
+
+const inCaller: Readonly<Record<string, (text: Text) => Program>> = {
+  "the values of a map": (value) => DMap.make("map", { key: int, value }).getOrSet(1, () => "a"),
+  "the items of a queue": (value) => {
+    const queue = DQueue.make("queue", { value })
+    return Effect.andThen(queue.offer("a"), queue.take)
+  },
+  tuples: (text) => {
+    const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([text]) })
+    return Effect.andThen(space.out(["a"]), space.readAll(["a"]))
+  },
+  "a local lock path": (path) => LocalLock.make("tree", { path }).write("a").withLock(Effect.void)
+}
+
+it.each(Object.entries(inCaller))("sees only the caller's context: %s", async (_, use) => {
+  expect(await settingsSeenBy(use)).toEqual(["caller"])
+})
+
+/** Shows which setting has encoded a text, and which one has decoded it. */
+const Traced = textBy(
+  (text, setting) => `${text} read by ${setting}`,
+  (text, setting) => `${text} written by ${setting}`
+)
+
+/** Adds the setting when it encodes, so that each setting has its own keys. */
+const Scoped = textBy(
+  (text) => text,
+  (text, setting) => `${setting} ${text}`
+)
+
+const test = (name: string, body: () => Effect.fn.Return<void, unknown, Scope.Scope>) =>
+  it(name, () => run(Effect.scoped(Effect.gen(body))))
+
+/** Opens two stores on one backend, with the settings "a" and "b". */
+const twoStores = Effect.suspend(() => {
+  const backend = InprocBackend.make()
+  return Effect.forEach(["a", "b"], (setting) =>
+    Effect.map(Layer.build(Layer.provide(Store.layer(Layer.succeed(Backend, backend)), set(setting))), (store) =>
+      Effect.provideContext(store)
+    )
+  )
+})
+
+test("a value that one store has decoded is decoded again by another", function* () {
+  const [inA, inB] = yield* twoStores
+  const map = indexed(Traced)
+  yield* inA!(map.set(1, "x"))
+  expect(yield* inA!(map.get(1))).toEqual(Option.some("x written by a read by a"))
+  expect(yield* inB!(map.get(1))).toEqual(Option.some("x written by a read by b"))
+})
+
+test("a key or a path that one store has encoded is encoded again by another", function* () {
+  const [inA, inB] = yield* twoStores
+  const names = DSet.make("set", { value: Scoped })
+  yield* Effect.andThen(inA!(names.add("x")), inB!(names.add("x")))
+  expect(yield* inA!(names.values())).toEqual(["a x", "b x"])
+  const tree = Lock.make("tree", { path: Scoped })
+  const pathIn = Effect.map(tree.write("x").withLock(tree.status), (all) => all.at(-1)!.path)
+  expect([yield* inA!(pathIn), yield* inB!(pathIn)]).toEqual([["a x"], ["b x"]])
+})
+
+test("a local lock encodes its path for each caller", function* () {
+  const tree = LocalLock.make("tree", { path: Scoped })
+  const path = Effect.map(tree.write("x").withLock(tree.status), (all) => all.at(-1)!.path)
+  expect([yield* Effect.provide(path, set("a")), yield* Effect.provide(path, set("b"))]).toEqual([["a x"], ["b x"]])
+})
+
+test("a live query has the same key each time, although only a client can encode its payload", function* () {
+  const query = ServerQuery.make("query", { payload: { text: Scoped }, success: int, run: () => Effect.succeed(0) })
+  const keys = ["x", "x", "y"].map((text) => Collections.remote({ query }).query.with({ text }).key)
+  expect([keys[0] === keys[1], keys[0] === keys[2]]).toEqual([true, false])
+})
+
+const writeAndRead = Effect.provide(Effect.andThen(indexed(Traced).set(1, "x"), indexed(Traced).get(1)), set("caller"))
+
+test("a tenant's store has the settings of its backend's Layer, and not those of the caller that opens it", function* () {
+  const backend = (name: string) =>
+    name === "own" ? Layer.merge(InprocBackend.layer(), set(name)) : InprocBackend.layer()
+  class Orgs extends Tenants.Service<Orgs>()("Orgs", { backend }) {}
+  const orgs = yield* Layer.build(Layer.provide(Orgs.layer, set("all")))
+  const inTenant = (name: string) =>
+    writeAndRead.pipe(Effect.provide(Orgs.get(name)), Effect.provide(set("caller")), Effect.provideContext(orgs))
+  expect(yield* inTenant("own")).toEqual(Option.some("x written by own read by own"))
+  expect(yield* inTenant("other")).toEqual(Option.some("x written by all read by all"))
+})
+
+test("a partition's store has the settings of the Layer of all partitions", function* () {
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => InprocBackend.layer() }) {}
+  const map = DMap.indexed("map", { key: int, value: Traced, indexes, partitionBy: (key) => key })
+  const read = Effect.andThen(map.set(1, "x"), map.get(1)).pipe(
+    Effect.provide(Shards.get(1)),
+    Effect.provide(set("caller")),
+    Effect.provide(Layer.provide(Shards.layer, set("all")))
+  )
+  expect(yield* read).toEqual(Option.some("x written by all read by all"))
+})
