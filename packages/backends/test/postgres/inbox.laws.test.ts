@@ -3,8 +3,11 @@ import { assert } from "@effect/vitest"
 import { Duration, Effect, Fiber, Latch, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
+import { sqlFence } from "@weft/domain/core/MoveCells"
+import { fromCounter } from "@weft/domain/core/values/Value"
 import { InspectInbox, OnWait } from "@weft/domain/internal"
 import { until } from "@weft/domain/test/until"
+import { Operation } from "@weft/domain/unstable"
 import { onPgBouncer, onPostgres } from "../services/onPostgres.ts"
 import { query, runProgram } from "../services/postgres.ts"
 import { observeRelay, session, testOn, withoutTimers, workerOf } from "./inboxTools.ts"
@@ -391,6 +394,41 @@ onPostgres("the inbox", (on) => {
       yield* until(worker.take(1), ([value]) => value === "last")
     }
     yield* until(t.inbox, (rows) => rows.every(({ error }) => error !== null))
+  })
+
+  test("`add_job` fails during a restore, which would delete its job", function* (t) {
+    const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
+    const errors: Array<unknown> = []
+    const add = Effect.catch(t.add("mails", '"during"'), (error) => Effect.sync(() => errors.push(error)))
+    yield* Backup.restore(backup, {
+      onProgress: ({ phase }) => (phase === "clear" ? Effect.asVoid(add) : Effect.void)
+    })
+    assert.include(String(errors), "restored")
+    yield* t.add("mails", '"after"')
+    assert.lengthOf(yield* t.inbox, 1)
+  })
+
+  for (const how of ["commits", "outlasts it"])
+    test(`a restore waits for an open transaction, and changes nothing if that ${how}`, function* (t) {
+      const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
+      const slow = yield* session(t.place.url)
+      yield* Effect.andThen(slow("begin"), t.add("mails", '"slow"', "{}", slow))
+      const restore = yield* Effect.forkChild(Effect.flip(Backup.restore(backup)))
+      const isFenced = t.sql("select from weft.stores where name = $1 and has_fence", [t.place.namespace])
+      yield* until(isFenced, ({ length }) => length > 0)
+      if (how === "outlasts it") yield* Fiber.interrupt(restore)
+      yield* slow("commit")
+      if (how === "commits") assert.include((yield* Fiber.join(restore)).message, "not empty")
+      assert.isEmpty(yield* isFenced)
+      yield* t.add("mails", '"after"')
+      assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(2), ["slow", "after"])
+    })
+
+  test("a restore leaves the fence of a move", function* (t) {
+    const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
+    yield* Operation.make(Store, "fence", (tx) => tx.set(sqlFence, fromCounter(1)))
+    yield* Backup.restore(backup)
+    assert.include(yield* Effect.flip(t.add("mails", '"after"')), "being moved")
   })
 
   test("a store with nothing but a row is not empty", function* (t) {

@@ -8,7 +8,7 @@
  * | key | value |
  * |---|---|
  * | `(null, "move", "fence")` | a `Fence`. Each commit checks its version |
- * | `(null, "move", "sql")` | exists once SQL may add no more jobs |
+ * | `(null, "move", "sql")` | exists while SQL may add no jobs. A restore sets it, too |
  * | `(null, "move", "objection", client)` | an `Objection` of a process that has not reached the target |
  * | `(null, "move", "arrival", mover)` | the epoch of this mover's fence, in each place that has the data which it has handed over |
  * | `(null, "move", "origin")`, `(null, "move", "loss")` | see `StoreIdentity.ts` |

@@ -20,7 +20,7 @@ import { lockKeySql, wakeRelaySql } from "./inboxLocks.ts"
 /** The SQLSTATE of a call whose namespace has no store. */
 const noSuchStore = "WF020"
 
-/** The SQLSTATE of a call whose store moves to another place, or has moved. */
+/** The SQLSTATE of a call whose store is being restored, moves to another place, or has moved. */
 const storeHasMoved = "WF021"
 
 /** The name of a queue is a part of each key. */
@@ -142,7 +142,7 @@ begin
       using errcode = '${noSuchStore}';
   elsif may_have_moved then
     if ${hasFenceSql(schema, "store_id")} then
-      raise 'The store of Weft with the namespace "%" is being moved, has moved, was closed by copyFrom, or is that of a removed tenant. No job was added. After a move or a copy, add it at the new location, or undo that by "weft move --cancel"', namespace
+      raise 'The store of Weft with the namespace "%" is being moved or restored, has moved, was closed by copyFrom, or is that of a removed tenant. No job was added. During a restore, try again later. After a move or a copy, add it at the new location, or undo that by "weft move --cancel"', namespace
         using errcode = '${storeHasMoved}';
     end if;
   end if;

@@ -1,6 +1,6 @@
 /**
- * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`). The *fence* is the cell that says
- * so, and the *mover* is the process that moves the store.
+ * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`), or that is being restored. The
+ * *fence* is the cell that says so, and the *mover* is the process that moves or restores the store.
  *
  * If `add_job` always looked for the fence in `cells`, serializable callers would conflict with each other's inserts.
  * So it looks only if the column `stores.has_fence` is set. A transaction that was already open when the column was set
@@ -80,7 +80,7 @@ export const makeFence = (options: {
     for (let polls = 1; open.length > 0; polls++) {
       if (polls % pollsPerWarning === 0)
         yield* Effect.logWarning(
-          `The move or removal of ${label} is waiting for open PostgreSQL transactions: ${open.map(({ name }) => name).join(", ")}. Meanwhile add_job fails. End them, or cancel the move`
+          `The move, restore or removal of ${label} is waiting for open PostgreSQL transactions: ${open.map(({ name }) => name).join(", ")}. Meanwhile add_job fails. End them, or cancel the command`
         )
       open = (yield* Effect.delay(list, pollMillis)).filter(({ id }) => first.has(id))
     }
