@@ -3,7 +3,7 @@ import { assert, describe, it } from "vitest"
 import { Clock, Context, Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
 import { partitionMarker, restoreMarker } from "../../src/core/SystemKeys.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
-import { DCounter, DJobs, Partitions, Tx } from "../../src/index.ts"
+import { Changes, DCounter, DJobs, Partitions, Tx } from "../../src/index.ts"
 import { messageOf, Servers, simulate, writesTo } from "./support.ts"
 
 const visits = DCounter.make("visits", { partitionBy: "local" })
@@ -164,6 +164,20 @@ describe("a partition that was down at the start", () => {
     servers.down.clear()
     yield* Effect.sleep("10 seconds")
     assert.deepStrictEqual([yield* Fiber.join(merged), ran], [[0, 0], [1]])
+  })
+
+  test("is awaited by `listen` of a merged stream, which then has its changes", function* (servers) {
+    yield* startOn(servers, "01")
+    servers.down.add("1")
+    const Shards = servers.partitions(2)
+    const inProcess = Effect.provideContext(yield* Layer.build(Shards.layer))
+    const listening = yield* Effect.forkChild(inProcess(Changes.listen(Shards.merge(visits.changes()))))
+    yield* Effect.sleep("1 second")
+    assert.isUndefined(listening.pollUnsafe())
+    servers.down.clear()
+    const changes = yield* Fiber.join(listening)
+    yield* servers.in("1", visits.add(7))
+    assert.deepInclude(Option.getOrThrow(yield* Stream.runHead(changes)), { value: 7 })
   })
 })
 

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { it } from "vitest"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import { checkListening, listened, sourcesOf } from "@weft/domain/test/collections/listenLaws"
+import { checkListening, checkMerged, listened, sourcesOf } from "@weft/domain/test/collections/listenLaws"
 import * as FarStore from "@weft/domain/test/FarStore"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -19,6 +19,8 @@ it("a client of a slow server misses nothing that a client of another server wri
       )
     const reader = yield* connect(FarStore.remote(store, { there: Effect.sleep(10) }))
     const writer = yield* connect(store)
-    for (const { stream, write } of sourcesOf(Collections.remote(listened)))
-      yield* Effect.provide(checkListening({ stream, write: (n) => Effect.provide(write(n), writer) }), reader)
+    for (const { stream, write } of sourcesOf(Collections.remote(listened))) {
+      const source = { stream, write: (n: number) => Effect.provide(write(n), writer) }
+      yield* Effect.provide(Effect.andThen(checkListening(source), checkMerged(source)), reader)
+    }
   }).pipe(run))

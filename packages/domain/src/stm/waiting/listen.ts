@@ -6,6 +6,8 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { identity } from "effect/Function"
+import * as Latch from "effect/Latch"
 import * as Queue from "effect/Queue"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
@@ -17,6 +19,50 @@ const OnListening = /* @__PURE__ */ Context.Reference<Effect.Effect<unknown>>("@
 /** A stream runs this as soon as it knows where it begins. To run it again does no harm. */
 export const reportListening: Effect.Effect<unknown> = /* @__PURE__ */ Effect.flatten(OnListening)
 
+type Announce = <A, E, R>(source: Stream.Stream<A, E, R>) => Stream.Stream<A, E, R>
+
+/** Makes `listen` wait for a stream, too. Without that, the first of several merged streams would report for all. */
+const Announce = /* @__PURE__ */ Context.Reference<Announce>("@weft/AnnounceToListen", { defaultValue: () => identity })
+
+/** Once this stream has been started, `listen` waits until it calls `reportListening`, or has its first element. */
+export const listenable = <A, E, R>(source: Stream.Stream<A, E, R>): Stream.Stream<A, E, R> =>
+  Stream.unwrap(Effect.map(Announce, (announce) => announce(source)))
+
+/** Merges streams. `listen` waits for all of them, however late their fibers start. */
+export const mergeListenable = <A, E, R>(sources: ReadonlyArray<Stream.Stream<A, E, R>>): Stream.Stream<A, E, R> =>
+  Stream.unwrap(
+    Effect.map(Announce, (announce) => Stream.mergeAll(sources.map(announce), { concurrency: "unbounded" }))
+  )
+
+/** Keeps a latch in `starting` until the stream reports, has an element, or ends. */
+const announceIn =
+  (starting: Set<Latch.Latch>): Announce =>
+  (source) => {
+    const started = Latch.makeUnsafe()
+    starting.add(started)
+    const release = Effect.suspend(() => {
+      starting.delete(started)
+      return started.open
+    })
+    const reporting = Effect.map(OnListening, (outer) => {
+      const report = Effect.andThen(release, outer)
+      return source.pipe(
+        Stream.provideService(OnListening, report),
+        Stream.onFirst(() => report),
+        Stream.ensuring(release)
+      )
+    })
+    return Stream.unwrap(reporting)
+  }
+
+/** A merge forks a fiber for each stream. The yield lets those run that have not announced their streams yet. */
+const untilAllListen = /* @__PURE__ */ Effect.fnUntraced(function* (starting: ReadonlySet<Latch.Latch>) {
+  do {
+    for (const started of starting) yield* started.await
+    yield* Effect.yieldNow
+  } while (starting.size > 0)
+})
+
 /** So many elements wait for the consumer. Then the stream pauses, and later ones stay in the store. */
 const bufferElements = 16
 
@@ -25,7 +71,10 @@ const bufferElements = 16
  * afterwards, in any process. It runs until the scope ends. Each run of the result goes on where the last one stopped.
  *
  * Use it for `changes`, `messages`, `events` and `notify`, also of remote handles, and also after `Stream.map` or
- * `Stream.filter`. For any other stream, it waits for the first element. To merge streams, call it for each one first.
+ * `Stream.filter`. For any other stream, it waits for the first element.
+ *
+ * After `Stream.merge`, `Stream.mergeAll` or `merge` of partitions, it waits for all streams. It can't know of one that
+ * starts later, as after an effect that waits, or in a merge inside a merge. Call it for each such stream first.
  *
  * - Errors: those with which the stream fails before it listens.
  * - Conflicts: none.
@@ -50,15 +99,17 @@ const bufferElements = 16
  */
 export const listen = <A, E, R>(self: Stream.Stream<A, E, R>): Effect.Effect<Stream.Stream<A, E>, E, R | Scope.Scope> =>
   Effect.gen(function* () {
-    const listening = yield* Deferred.make<void, E>()
+    const listening = yield* Deferred.make<void>()
     const report = Deferred.succeed(listening, undefined)
+    const starting = new Set<Latch.Latch>()
+    const ended = yield* Deferred.make<void, E>()
     const queue = yield* self.pipe(
-      Stream.provideService(OnListening, report),
+      Stream.provideContext(Context.make(OnListening, report).pipe(Context.add(Announce, announceIn(starting)))),
       Stream.onFirst(() => report),
-      Stream.onExit((exit) => Deferred.done(listening, Exit.asVoid(exit))),
+      Stream.onExit((exit) => Deferred.done(ended, Exit.asVoid(exit))),
       Stream.toQueue({ capacity: bufferElements })
     )
-    yield* Deferred.await(listening)
+    yield* Effect.raceFirst(Effect.andThen(Deferred.await(listening), untilAllListen(starting)), Deferred.await(ended))
     // A consumer that stops within a chunk would drop the rest of it. So each chunk has one element.
     return Stream.fromPull(Effect.succeed(Effect.map(Queue.take(queue), (element) => [element] as const)))
   })

@@ -10,7 +10,7 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as DTopic from "../../../src/data/collections/topic/DTopic.ts"
 import * as DJobs from "../../../src/work/jobs/DJobs.ts"
-import { listen } from "../../../src/stm/waiting/listen.ts"
+import { listen, reportListening } from "../../../src/stm/waiting/listen.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import type { Law } from "./concurrentLaws.ts"
 
@@ -62,13 +62,30 @@ export const checkListening = Effect.fnUntraced(function* <R>({ stream, write }:
   assert.deepEqual([yield* first(listening), yield* first(listening)], [[2], [3]])
 }, Effect.scoped)
 
+/** The stream that it is merged with listens immediately, or has an element immediately. */
+export const checkMerged = Effect.fnUntraced(function* <R>({ stream, write }: Source<R>) {
+  const prompt = Stream.fromEffectDrain(reportListening)
+  const merges = [
+    Stream.merge(prompt, stream),
+    Stream.mergeAll([prompt, stream], { concurrency: "unbounded" }),
+    Stream.merge(Stream.make("other"), stream)
+  ]
+  for (const [i, merged] of merges.entries()) {
+    const listening = Stream.filter(yield* listen(merged), (element) => element !== "other")
+    yield* write(10 + i)
+    assert.deepEqual(yield* first(listening), [10 + i])
+  }
+}, Effect.scoped)
+
 export const listenLaws: ReadonlyArray<Law> = [
   {
     name: "listen: messages, changes and events have all that another process writes afterwards",
     run: Effect.gen(function* () {
       const other = yield* Layer.build(Store.layer(Layer.succeed(Backend, (yield* Store).engine.backend)))
-      for (const { stream, write } of sourcesOf(listened))
-        yield* checkListening({ stream, write: (n) => Effect.provideContext(write(n), other) })
+      for (const { stream, write } of sourcesOf(listened)) {
+        const source = { stream, write: (n: number) => Effect.provideContext(write(n), other) }
+        yield* Effect.andThen(checkListening(source), checkMerged(source))
+      }
     }).pipe(Effect.scoped)
   },
   {

@@ -96,6 +96,14 @@ export const extensionTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(yield* Stream.runCollect(Stream.take(notices, 1)), [{ _tag: "Out", tuple: ["done", 2] }])
       }).pipe(Effect.scoped))
 
+    test("listen: waits for notify, too, if another stream of a merge is faster", (space) =>
+      Effect.gen(function* () {
+        const notices = yield* Changes.listen(Stream.merge(Stream.make("other"), space.notify(["done", any])))
+        yield* space.out(["done", 1])
+        const expected: unknown = ["other", { _tag: "Out", tuple: ["done", 1] }]
+        assert.deepStrictEqual(yield* Stream.runCollect(Stream.take(notices, 2)), expected)
+      }).pipe(Effect.scoped))
+
     test("notify reports tuples in their order, also a response to the one before", (space) =>
       Effect.gen(function* () {
         const notices: Array<unknown> = []

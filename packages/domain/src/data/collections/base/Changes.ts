@@ -18,6 +18,7 @@ import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { startChanges } from "../../../stm/store/startChanges.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
+import { listenable } from "../../../stm/waiting/listen.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { despiteOutages } from "../../../stm/context/patiently.ts"
@@ -287,7 +288,7 @@ export const commits = <C>(
       .changes({ from, ranges, values: true, progress: onPosition === undefined ? false : undefined })
       .pipe(Stream.mapEffect(step), Stream.flattenIterable)
   })
-  return Stream.unwrap(started)
+  return listenable(Stream.unwrap(started))
 }
 
 const stream = <K, V>(
