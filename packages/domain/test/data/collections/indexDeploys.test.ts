@@ -87,6 +87,28 @@ it("a difference that the sample lacks is logged as an error, and the next proce
   )
 })
 
+it.each([
+  ["stops an index that the other code has spoiled", "Bob", "SchemaMismatch"],
+  ["keeps an index that still fits its code", "bob", 1]
+] as const)("after a difference, a running process with the earlier code %s", (_, email, expected) =>
+  inSim(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      const [old, next] = [yield* FarStore.openProcess(far), yield* FarStore.openProcess(far)]
+      const [users, forgetful] = [usersOf(original), usersOf(lowerCase)]
+      const userOf = (i: number) => [i, { email: i === 1_100 ? "Ada" : `${i}`, plan: "free" }] as const
+      yield* old.run(users.setMany(Array.from({ length: 1_200 }, (_, i) => userOf(i))))
+      yield* next.run(forgetful.set(800, { email, plan: "free" }))
+      yield* Effect.sleep("10 seconds")
+      const found = old.run(users.by.email.count({ from: email, through: email }))
+      yield* Effect.andThen(found, Effect.sleep("10 seconds"))
+      calls = 0
+      expect(yield* Effect.catch(found, ({ reason }) => Effect.succeed(reason._tag))).toBe(expected)
+      expect(calls).toBeLessThan(10)
+    }).pipe(Effect.provide(Logger.layer([])))
+  )
+)
+
 // The engine compares each range of a commit with each write of the others that are in flight.
 it("a parallel load checks unique keys without a range for each", () =>
   inSim(

@@ -143,6 +143,8 @@ export class IndexCells<K, V> {
    * reads nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
+  /** The refutations of the generation that `verified` takes into account. */
+  refutations: number
   /** An operation calls this when it finds stale flags or pending entries. `MapIndexes` then removes the stale cells. */
   onStaleFlags: (tx: TxView) => void = () => {}
   /**
@@ -162,6 +164,7 @@ export class IndexCells<K, V> {
   constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
     this.id = generation.id
     this.name = generation.name
+    this.refutations = generation.refutations ?? 0
     this.isUnique = generation.isUnique
     this.kind = generation.isTotal === true ? "total" : "index"
     this.label = labelOf(base.name, generation)

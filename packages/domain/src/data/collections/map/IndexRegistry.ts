@@ -361,11 +361,17 @@ export class IndexRegistry {
 
   /**
    * Records that code has failed its trial. That code has already written to the generation, so the cells may no longer
-   * fit any other code either. All fingerprints therefore lose their verification.
+   * fit any other code either. All fingerprints therefore lose their verification. Running processes read only the list,
+   * so that counts the refutations.
    */
   setRefuted(tx: TxView, id: number, code: number, entrySuffix: Key): void {
     const refutedCode = [...(this.definitionOf(tx, id)?.refutedCode ?? []), [code, entrySuffix] as const]
     this.amend(tx, id, { verifiedCode: [], refutedCode: refutedCode.slice(-maxVerifiedCode) })
+    this.change(tx, id, { refutations: this.refutationsOf(tx, id) + 1 })
+  }
+
+  refutationsOf(tx: TxView, id: number): number {
+    return this.list(tx).find((each) => each.id === id)?.refutations ?? 0
   }
 
   /** Changes what is known about the code of a generation. Writes nothing if that is no change. */

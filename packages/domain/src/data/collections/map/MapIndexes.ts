@@ -204,6 +204,12 @@ export class MapIndexes<K, V> {
     // of the build.
     if (index === undefined || this.registry.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
+    // Other code may have spoiled the cells since the verification. This process then verifies them as a new one would.
+    const refutations = this.registry.refutationsOf(tx, index.id)
+    if (index.verified === "all" && refutations > index.refutations) {
+      index.refutations = refutations
+      index.verified = "none"
+    }
     if (index.verified === "none") throw outdatedIndex
     return index
   }
