@@ -7,7 +7,7 @@
  */
 import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
 import { valuesIn } from "../kinds/arguments.ts"
-import { hasEvent, hasOutages, mayWrite, type Plan } from "../plan/Plan.ts"
+import { hasEvent, hasOutages, mayWrite, operationsOf, type Plan, rowOf } from "../plan/Plan.ts"
 import { type Failure, type History, mayTakeEffect, type Observation } from "./History.ts"
 import { type Candidate, never, Search } from "./Search.ts"
 
@@ -73,7 +73,10 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
       // An allotment returns its items if the codec waits there for the first time (see modelling-in-depth.md).
       plan.schemas.value === "sometimesWaits" ||
       hasEvent(plan, "deploy", "drop") ||
-      plan.calls.some(({ modifiers }) => modifiers.includes("interrupt")),
+      plan.calls.some(
+        ({ modifiers, steps }) =>
+          modifiers.includes("interrupt") && operationsOf(steps).some((each) => rowOf(each).takes)
+      ),
     mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0
   }
   const search = () => new Search({ circumstances, clockErrorMillis, unknownTakes: history.unknownTakes })

@@ -149,8 +149,7 @@ export const jobs = kind<Jobs, Queue>({
     "JobGroup.counts": read(
       [group],
       (h, group) => Effect.map(h.group(group).counts, pendingCounts),
-      ({ data }, group) => countsOf(Object.values(data.jobs).filter((job) => job.group === group)),
-      { runsOnly }
+      ({ data }, group) => countsOf(Object.values(data.jobs).filter((job) => job.group === group))
     ),
     "DJobs.add": write(
       [newJob],

@@ -206,8 +206,9 @@ export class RunningCall {
 
     const [first] = operationsOf(this.call.steps)
     const isInterrupted = Cause.hasInterruptsOnly(cause) || modifier === "interrupt"
-    const isRequeued =
-      isInterrupted && first && rowOf(first).takes?.isUndone && !hasOutages(plan) && !hasEvent(plan, "drop")
+    // Only its own process knows of an item that has left the store, and that process may end before it can requeue it.
+    const mayEndFirst = hasEvent(plan, "kill", "drop") || (hasOutages(plan) && hasEvent(plan, "deploy"))
+    const isRequeued = isInterrupted && first && rowOf(first).takes?.isUndone && !mayEndFirst
     const isRefused =
       error instanceof StoreError ? !error.reason.mayHaveTakenEffect : modifier === "timeout" || modifier === "schedule"
     if (isRefused || isRequeued) this.record({ ending: "refused" })

@@ -174,10 +174,7 @@ const onFirstSearch = (focus: ClientFocus, taken: Taken<Tuple> | undefined): Sta
 
 /** Continues with a tuple that the client got. It keeps it, unless it was cancelled in the meantime. */
 const onTuple = (focus: ClientFocus, taken: Taken<Tuple>): State => {
-  // An interrupted `takeIfPresent` may have taken effect, like any operation.
-  if (clientOf(focus).isEnding && currentAction(clientOf(focus)).act !== "takeIfPresent") {
-    return requeueAll(withChanges(focus, { taken, taking: undefined }))
-  }
+  if (clientOf(focus).isEnding) return requeueAll(withChanges(focus, { taken, taking: undefined }))
   return startNextAction(withConsumed(focus, taken.tuple[1]))
 }
 
