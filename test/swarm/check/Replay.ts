@@ -9,7 +9,10 @@ import { requeue, type Undo, undosOf } from "./requeue.ts"
 
 export interface Contents {
   readonly json: string
-  /** The entries whose expiry a writer has relied on. No later call may find them alive. */
+  /**
+   * The entries whose expiry a writer has relied on. No later call may find them alive.
+   * What only a reader has found expired may return: a reader leaves nothing that a late renewal could conflict with.
+   */
   readonly expired: ReadonlyArray<string>
   /** What interrupted calls may still requeue, by the tick of their start. */
   readonly undos?: Readonly<Record<number, ReadonlyArray<Undo> | undefined>>

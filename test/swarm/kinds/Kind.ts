@@ -37,9 +37,12 @@ export interface Model<Data> {
 
 /** What a plan permits that would otherwise be wrong. */
 export interface Circumstances {
-  /** An interruption or a fault may requeue an item, after later ones have been taken. */
+  /**
+   * An interruption or a fault may requeue an item, after later ones have been taken.
+   * Only a queue in which each taker blocks all others could keep the order then.
+   */
   readonly mayRequeue: boolean
-  /** A migration or a requeue may give an unchanged value a new version. */
+  /** A migration or a requeue may give an unchanged value a new version. A store sees only that the cell was written. */
   readonly mayRewrite: boolean
 }
 

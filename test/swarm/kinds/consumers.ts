@@ -48,7 +48,7 @@ const take = (model: Model<Items>, min: number, max: number, template: Template 
   return isRight ? taken : { available: values }
 }
 
-/** Only takes with unknown results can explain items that are missing at the end. */
+/** Only takes with unknown results can explain missing items. Without a lease, the store keeps no copy of what it has sent. */
 const remaining = ({ data, observed, unknownTakes }: Model<Items>) => {
   const values = data.map(({ value }) => value).sort()
   const found = values.filter((value) => Array.isArray(observed) && observed.includes(value))

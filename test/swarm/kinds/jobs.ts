@@ -106,7 +106,7 @@ const pendingCounts = ({ blocked, delayed, waiting }: ReturnType<typeof countsOf
 export const listValues = (h: Jobs, state: ReadonlyArray<DJobs.State>) =>
   Effect.map(h.list({ state }, { limit: 1_000 }), (jobs) => jobs.map(({ value }) => toPlain(value)).sort())
 
-// Alone, a search through several states takes several transactions.
+// Alone, a search through several states takes several transactions, because its length has no bound.
 const runsOnly = "inTransaction"
 
 export const jobs = kind<Jobs, Queue>({

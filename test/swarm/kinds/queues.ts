@@ -162,7 +162,10 @@ const takeRows = {
   )
 }
 
-/** Only for queues without expiry, because an expired item counts until the cleanup removes it. */
+/**
+ * Only for queues without expiry, because an expired item counts until the cleanup removes it. `size` says so. To leave
+ * it out, `size` would have to read all items, or each offer and take would have to maintain an index by expiry.
+ */
 const sizeRow = {
   "DQueue.size": read(
     [],
@@ -182,7 +185,7 @@ const undeliveredRows = {
     },
     { runsOnly: "inSetup" }
   ),
-  // The order depends on when each offer has read the clock.
+  // The order depends on when each offer has read the clock. A transaction can't list its own offers.
   "DQueue.delayed": read(
     [],
     (h) => Effect.map(h.delayed(), ({ length }) => length),

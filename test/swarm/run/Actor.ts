@@ -35,6 +35,7 @@ const isExplained = ({ application, history, plan }: Actor, error: unknown): boo
     case "Overloaded":
       return mayLoseStore
     case "Undecodable":
+      // An addition that is sent again learns that it has committed, but the store keeps no sum for it.
       return reason.code === "ResultOfWrite" && mayLoseStore
     case "LimitExceeded":
       return reason.limit === "maxPriorityTime"

@@ -3,7 +3,8 @@
  * template. A take with n tickets ahead gets tuple n + 1, so it leaves an older tuple for each of them.
  *
  * A waiting take may get a younger tuple, if an older one became free while its commit was on its way. So the audit
- * allows one position for each tuple that became free since the ticket was added.
+ * allows one position for each tuple that became free since the ticket was added. To prevent that, each requeue would
+ * have to conflict with all takes in flight, and would still be too late for those that have committed.
  */
 import { Collection } from "@weft/domain/unstable"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"

@@ -85,6 +85,7 @@ const register = (): void => {
             yield* Effect.scoped(losesNoTrust(client, { url: server.url }, "a", lost))
           }
         })
+        // The commits that were cut from the file exist nowhere else. Weft can only report their loss.
         yield* underTrouble({ redis: { url: server.url, responseTimeout: 1000 }, mayLose: Infinity }, cut)
       }).pipe(Effect.scoped),
     600_000

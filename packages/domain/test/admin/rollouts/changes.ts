@@ -97,7 +97,7 @@ const badEntry = (flaw: "long" | "throws" | "duplicate") =>
     if (fleet.random.chance(0.5)) yield* deploy(fleet, before)
   })
 
-/** Requests of the new processes may time out, but only for the time of two builds. */
+/** Requests of the new processes may time out, but only for the time of two builds. Before the build, no read of the index can be right. */
 const withoutLayerCheck = Effect.fnUntraced(function* (fleet: Fleet) {
   const next = withIndex(fleet)
   const processes = [yield* fleet.start(next), yield* fleet.start(next)]

@@ -139,6 +139,7 @@ const scenario =
             else if (!notes.includes("removed")) expect(succeeded, id).toContain(id)
           }
         }
+        // No process can tell a paused worker from a dead one, so a handler may run again after a lost lease.
         if (!mayLoseLeases) expect(twice).toEqual([])
         for (const kill of edgeKills) if (!killsLeft.has(kill)) neverHit.delete(kill)
         killsLeft = new Set(edgeKills)

@@ -56,7 +56,10 @@ export class ReadRounds {
     return { term: raft.term, round, configurationIndex: raft.configuration.index }
   }
 
-  /** The read was answered. Not checked if the term or the configuration changed in between. */
+  /**
+   * The read was answered. Not checked if the term or the configuration changed in between, because another majority
+   * may then have proven it. The linearizability of the histories covers those reads.
+   */
   checkRead({ id, raft }: ObservedNode, asked: PendingRead | undefined): void {
     if (asked === undefined || raft.role !== "leader" || raft.term !== asked.term) return
     const { configuration, index } = raft.configuration

@@ -179,7 +179,7 @@ function* checkCalls(ledger: Ledger, visit: Visit): Generator<string> {
     if (commit.edit.isPrivate !== payload.isPrivate) yield `arguments: ${op} has run without isPrivate`
     const position = commits.indexOf(commit)
     if (position < latest) yield `order: ${op} has committed before ${commits[latest]!.edit.op}`
-    // Later calls may pass one that waits for data.
+    // Later calls may pass one that waits for data, because they may be what it waits for.
     if (name !== "approve") latest = Math.max(latest, position)
   }
 }

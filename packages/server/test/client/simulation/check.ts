@@ -74,7 +74,8 @@ function* items(ledger: Ledger): Generator<string> {
     if (outcome === "ok" && places === 0 && !runs.some((run) => run.rank === last && run.outcome === "succeeded"))
       lost.push(op)
   }
-  // An interrupted `poll` has taken nothing, unless its client has logged that it does not know.
+  // An interrupted `poll` has taken nothing, unless its client has logged that it does not know. Without a lease,
+  // only the client can requeue the item, and it may never reach a server again.
   const ended = polls.filter(({ outcome }) => outcome !== "interrupted")
   const unknown = ended.filter((poll) => mayHaveWritten(poll, ledger)).length + ledger.unconfirmedRequeues
   if (lost.length > unknown) yield `outcome: ${lost.join(", ")} got lost, with ${unknown} unknown takes`

@@ -561,8 +561,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * MiB, so continue until a page is empty.
    *
    * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes
-   * its state meanwhile may be missing, or appear twice. If this process can't decode a job's value for `where`, the
-   * job is listed as `unreadable`.
+   * its state meanwhile may be missing, or appear twice. Inside `Tx.transact`, it sees one state. If this process
+   * can't decode a job's value for `where`, the job is listed as `unreadable`.
    *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
