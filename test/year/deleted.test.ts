@@ -119,24 +119,24 @@ scenario("a removal takes two round trips, and the cleanup of a busy key causes 
   yield* Effect.forEach(processes, ({ close }) => close)
 })
 
-scenario("an interrupted removal puts its entry back, although it has set a reminder", function* (world) {
+scenario("an interrupted take requeues its entry, although it has set a reminder", function* (world) {
   const { close, run } = yield* world.start()
   yield* run(orders.set(1, "ada"))
-  const removal = yield* Effect.forkChild(run(orders.remove(1)))
-  world.server.sync!.watch(() => removal.interruptUnsafe())
+  const take = yield* Effect.forkChild(run(orders.takeFirst()))
+  world.server.sync!.watch(() => take.interruptUnsafe())
   yield* Effect.sleep("1 second")
   expect(cellsWith(world, '"due"')).toHaveLength(1)
   expect(yield* run(orders.get(1))).toEqual(Option.some("ada"))
   yield* close
 })
 
-scenario("a duplicate stays one if another is removed, or if its own removal is interrupted", function* (world) {
+scenario("a duplicate stays one if another is removed, or if its own take is interrupted", function* (world) {
   const unique = DMap.indexed("orders", { ...options, indexes: { customer: { ...byValue, unique: true } } })
   const { close, run } = yield* world.start()
   const duplicates = old.setMany([2, 3].map((id) => [id, "ada"] as const))
   yield* run(Effect.all([unique.set(1, "ada"), duplicates, unique.by.customer.keys(), unique.removeMany([1, 2])]))
-  const removal = yield* Effect.forkChild(run(unique.remove(3)))
-  world.server.sync!.watch(() => removal.interruptUnsafe())
+  const take = yield* Effect.forkChild(run(unique.takeFirst()))
+  world.server.sync!.watch(() => take.interruptUnsafe())
   yield* Effect.sleep("1 second")
   expect(cellsWith(world, '"flaw"')).toHaveLength(1)
   expect((yield* run(Effect.flip(unique.set(4, "ada"))))?.reason._tag).toBe("NotUnique")

@@ -99,7 +99,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   }
   /**
    * Removes and returns the oldest match. Waits in order of arrival if there is none. An interrupted take removes
-   * nothing.
+   * nothing, unless its transaction has other writes than takes, or a `Tx.onCommit`.
    *
    * - Errors: `Overloaded` if more than `maxWaiters` wait. `InvalidInput` for an invalid template. `Undecodable` if
    *   this process can't read a tuple that may match.

@@ -100,6 +100,9 @@ export type StoreOf<O> = O extends { readonly store: infer S } ? (S extends Stor
  * Runs an effect as one transaction. It is atomic and strictly serializable, and no attempt ever reads an inconsistent
  * state. If the effect fails or is interrupted, nothing is written. For options, use `transactWith`.
  *
+ * If you interrupt it while its commit is in flight, that commit may take effect, and then stays. Only if all its writes
+ * are takes, and it has no `onCommit`, are the items requeued.
+ *
  * A nested transaction commits with the one around it. If it fails and you handle the failure, only its own writes and
  * `onCommit` effects are dropped.
  *

@@ -41,7 +41,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
     Effect.gen(function* () {
       yield* items.set("a", 1)
       for (const between of [Effect.void, items.set("a", 2)]) {
-        const untold = (yield* Tx.transact(Effect.andThen(items.remove("a"), taken)))!
+        const untold = (yield* Tx.transact(Effect.andThen(items.takeFirst(), taken)))!
         yield* between
         yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
         assert.strictEqual(yield* items.size, 1)
@@ -62,7 +62,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         [Effect.void, [1, 2]],
         [Effect.andThen(map.remove(2), map.set(3, 7)), [3]]
       ] as const) {
-        const untold = (yield* Tx.transact(Effect.andThen(map.remove(1), taken)))!
+        const untold = (yield* Tx.transact(Effect.andThen(map.takeFirst(), taken)))!
         yield* between
         yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
         assert.deepStrictEqual(
@@ -85,7 +85,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         for (const taker of [map, plain]) {
           for (const between of [Effect.void, total, Effect.andThen(DMap.dropUnusedIndexes(plain), total)]) {
             yield* writer.set(1, ++n)
-            const untold = (yield* Tx.transact(Effect.andThen(taker.remove(1), taken)))!
+            const untold = (yield* Tx.transact(Effect.andThen(taker.takeFirst(), taken)))!
             yield* between
             yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
             assert.deepStrictEqual(yield* total, { count: 1, sum: n })
@@ -106,7 +106,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         for (const taker of [map, plain]) {
           for (const between of [Effect.void, keys]) {
             yield* writer.set(1, { n: ++n })
-            const untold = (yield* Tx.transact(Effect.andThen(taker.remove(1), taken)))!
+            const untold = (yield* Tx.transact(Effect.andThen(taker.takeFirst(), taken)))!
             yield* between
             yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
             assert.deepStrictEqual(yield* keys, [[1], [1]], `case ${n}`)
@@ -123,7 +123,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         DMap.indexed("built", { ...options, indexes: { value: { key: Schema.Int, of: (n) => [1 / n], version } } })
       const whileGone = <A>(map: typeof plain, between: Effect.Effect<A, StoreError, Store>) =>
         Effect.gen(function* () {
-          const untold = (yield* Tx.transact(Effect.andThen(map.remove(1), taken)))!
+          const untold = (yield* Tx.transact(Effect.andThen(map.takeFirst(), taken)))!
           yield* between
           yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
         })
@@ -142,7 +142,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
   it("stay where the transaction has written them, if it has", () =>
     Effect.gen(function* () {
       yield* items.set("a", 1)
-      const moved = Tx.transact(Effect.andThen(items.remove("a"), Effect.andThen(items.set("b", 1), taken)))
+      const moved = Tx.transact(Effect.andThen(items.takeFirst(), Effect.andThen(items.set("b", 1), taken)))
       assert.isUndefined(yield* moved)
       assert.isUndefined(yield* Tx.transact(Effect.andThen(count.increment, taken)))
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
@@ -160,7 +160,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       yield* items.set("a", 1)
       yield* Operation.make(Store, "lock", (tx) => tx.add(actionKey, 1))
       const lock = { engine, actionKey, isReleased: () => false, markLost: () => {} }
-      const taker = yield* Effect.forkChild(Effect.provideService(items.remove("a"), Fences, [lock]))
+      const taker = yield* Effect.forkChild(Effect.provideService(items.takeFirst(), Fences, [lock]))
       afterCommit = Effect.sync(() => {
         afterCommit = Effect.void
         sync!.commitOne({

@@ -12,7 +12,6 @@ import type { Backend } from "@weft/domain/Backend"
 import type { CommitId, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { placeholderOf } from "@weft/domain/core/commits/JournalEntry"
 import { maxAppendIndex } from "@weft/domain/core/commits/Limits"
-import { fixTakenItems } from "@weft/domain/core/commits/TakenItems"
 import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
@@ -77,10 +76,9 @@ export const auditTransactions = ({ engine }: Store.Shape, schemaNumber: number)
         const atMillis = storeMillis(engine.backend.capabilities, attempt.transaction.clock())
         const value = recordOf(writes, { atMillis, user }, schemaNumber)
         if (value === undefined) return
-        // The record must not keep an interrupted take from being requeued.
-        fixTakenItems(attempt)
         const key = { prefix: base.items, index: Math.min(journal.lastAppendIndex + 1, maxAppendIndex), suffix: "" }
-        journal.append(placeholderOf(key, key.index), key, value)
+        // The record must not keep an interrupted take from being requeued.
+        journal.asMaintenance(() => journal.append(placeholderOf(key, key.index), key, value))
       }
     }
   }

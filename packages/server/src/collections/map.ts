@@ -100,7 +100,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     ),
     getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p))),
     ...updateTable(h, k, v),
-    remove: rpc("take", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
+    remove: rpc("write", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
     removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (p) => h.removeMany(p.keys)),
     ...rangeReadsTable(h, k, k, v),
     takeFirst: rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range)),

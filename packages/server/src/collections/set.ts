@@ -18,7 +18,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value)),
     add: rpc("write", { value, ...timeToLive }, Schema.Boolean, (p) => h.add(p.value, optionsOf(p))),
     addMany: rpc("write", { ...many, ...timeToLive }, Schema.Int, (p) => h.addMany(p.values, optionsOf(p))),
-    remove: rpc("take", { value }, Schema.Boolean, (p) => h.remove(p.value)),
+    remove: rpc("write", { value }, Schema.Boolean, (p) => h.remove(p.value)),
     removeMany: rpc("write", many, Schema.Int, (p) => h.removeMany(p.values)),
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),

@@ -147,10 +147,10 @@ describe("a user of served collections", () => {
         const shared = yield* Effect.context<Store>()
         const repeated = Effect.gen(function* () {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
-          const removed = raw["notes.remove"]({ key: "a" }, { headers: { "weft-call": "me:1" } })
-          expect(yield* removed).toMatchObject({ value: long })
+          const taken = raw["notes.takeFirst"]({}, { headers: { "weft-call": "me:1" } })
+          expect(yield* taken).toMatchObject({ value: ["a", long] })
           yield* Effect.provide(permissions.remove("ada"), shared)
-          expect(yield* removed).toMatchObject({ value: long })
+          expect(yield* taken).toMatchObject({ value: ["a", long] })
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
           const id = { series: "me", sequence: 1 }
           expect(yield* Effect.flip(raw["notes.requeue"](id))).toMatchObject({ reason: { _tag: "Denied" } })

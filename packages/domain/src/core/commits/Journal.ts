@@ -17,6 +17,7 @@ import { isUncounted, JournalEntry, placeholderOf, WriteKind, writeOf } from "./
 import { JournalOrder } from "./JournalOrder.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
 import { pushed } from "../pushed.ts"
+import { itemsIn, type TakenItem, type TakenList } from "./TakenItems.ts"
 import { fromCounter, toCounter, type Value } from "../values/Value.ts"
 import type { Version } from "./Version.ts"
 import { combineTakes, keyAndVersion } from "./Writes.ts"
@@ -37,6 +38,12 @@ interface DeletedRange {
   readonly start: Key
   readonly end: Key
   readonly changed: number
+}
+
+/** A `TakenItem` whose take still writes. */
+interface OpenTake {
+  cells: Array<TakenItem["cells"][number]>
+  counts: Array<TakenItem["counts"][number]>
 }
 
 /**
@@ -85,10 +92,14 @@ export class Journal {
    */
   private takes: Array<Take> | undefined = undefined
   /**
-   * Weft may add writes of its own after the body, such as removals of expired entries. Before it does, `fixTakenItems`
-   * copies the body's writes to this field. From these, `TakenItems.ts` finds out which items the caller has taken.
+   * The items to requeue if the caller is interrupted (`TakenItems.ts`). Each write makes this `undefined`. Only `asTake`
+   * and `asMaintenance` restore the list after their writes.
    */
-  declare writesOfBody: ReadonlyArray<Pick<JournalEntry, "delta" | "key" | "kind" | "value">> | undefined
+  taken: TakenList | undefined = "empty"
+  /** The value of `taken` before the current operation. */
+  private takenEarlier: TakenList | undefined = "empty"
+  /** Collects the writes while `asTake` runs. */
+  private taking: OpenTake | undefined = undefined
   /** Number of entries to be written. */
   writeCount = 0
   /**
@@ -206,6 +217,7 @@ export class Journal {
       if (entry.changed === 0) this.order.written.insert(entry.key, entry)
       if (kind !== WriteKind.none && kind !== WriteKind.delete) this.order.emptyRanges.cut(entry.key)
     }
+    this.taken = undefined
     entry.changed = ++this.changeCount
     entry.kind = kind
     entry.value = value
@@ -247,21 +259,20 @@ export class Journal {
     return kind === WriteKind.none ? base === undefined || this.isInDeletedRange(key) : kind === WriteKind.delete
   }
 
-  /**
-   * Deletes a key. An operation that returns the old value to the user passes that value as `held`. If the user is
-   * interrupted before getting it, the engine can then requeue the item (`TakenItems.ts`).
-   */
+  /** Deletes a key. Within `asTake`, `held` is the value that a requeue gives it again. */
   delete(key: Key, held?: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
-    // Only a value from the store may be requeued. If this transaction has set the key itself, `held` is ignored.
-    const taken = entry.kind === WriteKind.none ? held : entry.kind === WriteKind.delete ? entry.value : undefined
-    this.write(entry, entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none, taken, +isUncounted(entry))
+    const { taking } = this
+    if (taking !== undefined && held !== undefined) taking.cells = pushed(taking.cells, { key, value: held })
+    const kind = entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none
+    this.write(entry, kind, undefined, +isUncounted(entry))
   }
 
   deleteRange(start: Key, end: Key): void {
     for (const entry of this.writesWithin({ start, end })) this.write(entry, WriteKind.none, undefined, 0)
     if (this.deletedRanges === undefined) this.deletedRanges = []
     this.deletedRanges.push({ start, end, changed: ++this.changeCount })
+    this.taken = undefined
     this.sortedDeletedRanges?.add(start, end)
     this.undo?.push(undoDeletedRange, undefined, 0, undefined, 0)
   }
@@ -269,6 +280,8 @@ export class Journal {
   /** Adds to a counter. Returns `undefined`, or the reason why the addition is impossible. */
   add(key: Key, delta: number): FailedAddition["reason"] | undefined {
     if (!Number.isSafeInteger(delta)) return "overflow"
+    const { taking } = this
+    if (taking !== undefined) taking.counts = pushed(taking.counts, { key, delta })
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     if (entry.kind === WriteKind.set || entry.kind === WriteKind.append) {
       const before = entry.value === undefined ? undefined : toCounter(entry.value)
@@ -301,13 +314,44 @@ export class Journal {
   take(take: Take): void {
     ;(this.takes ??= []).push(take)
     this.changeCount++
+    this.taken = undefined
     this.undo?.push(undoTake, undefined, 0, undefined, 0)
+  }
+
+  /** See `TxView.asTake`. */
+  asTake<A>(remove: () => A): A {
+    const item: OpenTake = { cells: [], counts: [] }
+    const result = this.keepingTaken(remove, item)
+    this.addTaken(item)
+    return result
+  }
+
+  /** See `TxView.asMaintenance`. */
+  asMaintenance(write: () => void): void {
+    this.keepingTaken(write, undefined)
+  }
+
+  private keepingTaken<A>(write: () => A, item: OpenTake | undefined): A {
+    const { taken, taking } = this
+    this.taking = item
+    try {
+      const result = write()
+      this.taken = taken
+      return result
+    } finally {
+      this.taking = taking
+    }
+  }
+
+  private addTaken(item: TakenItem): void {
+    if (this.taken !== undefined) this.taken = { item, earlier: this.taken }
   }
 
   // Undoing ----------------------------------------------------------------------------------------------------------
 
   /** Starts an operation. `rollback` undoes everything from here on. */
   beginOperation(): void {
+    this.takenEarlier = this.taken
     if (this.undo !== undefined) this.undo.length = 0
     else if (this.entries.length > 0 || this.ranges !== undefined || this.hasWrites) this.undo = []
   }
@@ -347,6 +391,7 @@ export class Journal {
     }
     undo.length = 0
     this.undo = undo
+    this.taken = this.takenEarlier
   }
 
   /** `rollback` for a journal that was empty before the operation, and so has no undo log. */
@@ -360,6 +405,7 @@ export class Journal {
       if (reads && entry.read) forgetRead(entry)
     }
     if (reads) this.ranges = undefined
+    this.taken = this.takenEarlier
   }
 
   // Merging and output -----------------------------------------------------------------------------------------------
@@ -396,6 +442,7 @@ export class Journal {
    * caller must `rollback` the partial merge.
    */
   merge(branch: Journal): FailedAddition | undefined {
+    const { taken } = this
     for (const { end, start } of branch.deletedRanges ?? none) this.deleteRange(start, end)
     for (const entry of branch.entries) {
       const { appendedKey, counter, delta, key, kind, value } = entry
@@ -404,13 +451,16 @@ export class Journal {
       const failed = isUncounted(entry) ? this.setCounted(key, value ?? fromCounter(0), counter!.key) : undefined
       if (failed !== undefined) return failed
       if (kind === WriteKind.set) this.set(key, value!)
-      else if (kind === WriteKind.delete) this.delete(key, value)
+      else if (kind === WriteKind.delete) this.delete(key)
       else if (kind === WriteKind.add) {
         const reason = this.add(key, delta)
         if (reason !== undefined) return { key, delta, reason }
       } else if (kind === WriteKind.append) this.append(key, appendedKey!, value!)
     }
     for (const take of branch.takes ?? none) this.take(take)
+    if (branch.taken === undefined) return undefined
+    this.taken = taken
+    for (const item of itemsIn(branch.taken)) this.addTaken(item)
     return undefined
   }
 

@@ -49,7 +49,7 @@ export class JournalEntry {
   /** The unacknowledged local request that wrote `base`. `undefined` if `base` comes from the store. */
   dependsOn: object | undefined = undefined
   kind: WriteKind = WriteKind.none
-  /** The value to write. For a deletion, the old value if it may have to be requeued (`Journal.delete`). */
+  /** The value to write. */
   value: Value | undefined = undefined
   /**
    * For an addition, the amount. For a set or a deletion, 1 if the store must find out whether the key was absent

@@ -1,101 +1,56 @@
 /**
- * Finds and requeues the items that an interrupted caller has taken.
+ * Requeues the items that an interrupted caller has taken.
  *
  * A caller may be interrupted while the commit of its `take` is in flight. The item is then gone from the store, but
- * the caller never gets it. To prevent that loss, the engine finds such items in the journal (`itemsTakenBy`), and
- * writes them back (`requeueTaken`).
+ * the caller never gets it. To prevent that loss, the journal lists each removal that an operation has made in
+ * `TxView.asTake`, and the engine writes these items back (`requeueTaken`).
  *
- * Operations that remove a cell and return its value must pass that value to `TxView.delete`.
+ * Any other write of the user empties that list, and the commit stays. That write may have stored an item elsewhere,
+ * and other transactions may rely on it at once.
  */
-import {
-  cellPrefix,
-  generationsKey,
-  generationsOf,
-  indexCellsPrefix,
-  isOfTotal,
-  flagAsStale,
-  splitIndexCell
-} from "./Generations.ts"
-import type { Journal } from "./Journal.ts"
-import { WriteKind } from "./JournalEntry.ts"
+import { cellPrefix, generationsKey, generationsOf, isOfTotal } from "./Generations.ts"
 import type { Range } from "./Commit.ts"
 import { buildingValue, masksPrefix, readyValue } from "./TupleMasks.ts"
 import type { Version } from "./Version.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
-import { shared } from "../SystemKeys.ts"
 import { hasSameBytes, Value } from "../values/Value.ts"
 import { encodeString } from "../values/ValueCodec.ts"
 
-export interface TakenItems {
-  /** Removed cells and their values. */
+/** What the take of one item has written. It is requeued in one commit, so that sizes and indexes are always right. */
+export interface TakenItem {
+  /** The removed cells and their values: the item, and its cells in indexes. */
   readonly cells: ReadonlyArray<{ readonly key: Key; readonly value: Value }>
-  /** What the transaction added to counters. */
+  /** What the take has added to counters, such as the size. */
   readonly counts: ReadonlyArray<{ readonly key: Key; readonly delta: number }>
-  /** The version at which the transaction has read the cells. */
+}
+
+export interface TakenItems {
+  readonly items: ReadonlyArray<TakenItem>
+  /** The version at which the transaction has read the items. */
   readonly version: Version
+}
+
+/** An immutable list of taken items, the last one first. A journal undoes a take by keeping the earlier list. */
+export type TakenList = { readonly item: TakenItem; readonly earlier: TakenList } | "empty"
+
+/** Returns the items of a list in the order of their takes. */
+export const itemsIn = (list: TakenList): ReadonlyArray<TakenItem> => {
+  const items: Array<TakenItem> = []
+  for (let rest = list; rest !== "empty"; rest = rest.earlier) items.push(rest.item)
+  return items.reverse()
 }
 
 /** The part of an attempt that `itemsTakenBy` uses. */
 interface ReadState {
-  readonly journal: Journal
+  readonly journal: { readonly taken: TakenList | undefined }
   readonly version: Version
 }
 
-/**
- * Returns the items that a transaction has taken, or `undefined` if there are none. Also returns `undefined` if the
- * transaction wrote anything else. It may have stored the items elsewhere then, and requeuing would duplicate them.
- */
-export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | undefined => {
-  if (journal.deletedRanges !== undefined) return undefined
-  const cells: Array<{ readonly key: Key; readonly value: Value }> = []
-  const counts: Array<{ readonly key: Key; readonly delta: number }> = []
-  for (const { delta, key, kind, value } of journal.writesOfBody ?? journal.entries) {
-    // A total of a map has counters, and for each entry a *share*: a cell with what the entry has added to them. Both
-    // must change in one commit, but a large take is requeued in several. So the requeue leaves totals alone. Instead
-    // it marks the entry as pending, and the next reader of the total counts it again.
-    if (kind === WriteKind.none || isOfTotal(key)) continue
-    // A reminder only asks the cleanup to look, so it may stay.
-    if (key.startsWith(shared.reminders)) continue
-    if (kind === WriteKind.add) counts.push({ key, delta })
-    else if (kind === WriteKind.delete && value !== undefined) cells.push({ key, value })
-    else return undefined
-  }
-  return cells.length === 0 ? undefined : { cells, counts, version }
-}
-
-/**
- * Freezes the list of writes that `itemsTakenBy` looks at. Later writes are Weft's own. A requeue does not undo them,
- * and they don't prevent a requeue as another write of the body would.
- */
-export const fixTakenItems = ({ journal }: ReadState): void => {
-  journal.writesOfBody ??= journal.entries
-    .filter(({ kind }) => kind !== WriteKind.none)
-    .map(({ delta, key, kind, value }) => ({ delta, key, kind, value }))
-}
-
-/**
- * Splits taken items into parts that each fit into a commit of `maxBytes`. The parts must be requeued in their order.
- * Items come last, so none comes back before its index cells. The counters are corrected in the last part.
- */
-export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<TakenItems> => {
-  // This is an estimate. Each key counts 8 times, because the commit has it in its reads and its writes, and also has
-  // the keys of counters.
-  const sizeOf = ({ key, value }: TakenItems["cells"][number]): number => value.size + 8 * key.length
-  if (taken.cells.reduce((sum, cell) => sum + sizeOf(cell), 0) <= maxBytes) return [taken]
-  const parts: Array<Array<TakenItems["cells"][number]>> = []
-  let bytes = Infinity
-  for (const cell of taken.cells.toSorted((a, b) => itemAt(a.key).length - itemAt(b.key).length)) {
-    bytes += sizeOf(cell)
-    if (bytes > maxBytes) {
-      parts.push([])
-      bytes = sizeOf(cell)
-    }
-    parts.at(-1)!.push(cell)
-  }
-  return parts.map((cells, i) => ({ ...taken, cells, counts: i === parts.length - 1 ? taken.counts : [] }))
-}
+/** Returns the items that a transaction has taken, or `undefined` if there are none that may be requeued. */
+export const itemsTakenBy = ({ journal: { taken }, version }: ReadState): TakenItems | undefined =>
+  taken === undefined || taken === "empty" ? undefined : { items: itemsIn(taken), version }
 
 /** The part of `TxView` that `requeueTaken` uses. */
 interface View {
@@ -108,7 +63,7 @@ interface View {
 }
 
 const itemsPart = encodePart(true)
-/** The value of a `todo` cell. Only its key matters. */
+/** The value of a cell of which only the key matters, such as a `todo` cell. */
 const note = new Value(encodeString("", 0))
 
 /** Splits the key of an item, `(name, true, ...suffix)`. Returns nothing for other cells. */
@@ -135,25 +90,6 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
   }
 }
 
-/**
- * When a large take is requeued in parts, index cells come back before their entries. Until its entry is back, which
- * may never happen, such a cell is stale. So this sets the stale flag of each entry that is not in the same part.
- */
-const markCellsWithoutItems = (tx: View, cells: TakenItems["cells"]): void => {
-  const keys = new Set(cells.map(({ key }) => key))
-  for (const cell of cells) {
-    const name = cell.key.slice(0, decodePart(cell.key, 0).next)
-    const meta = name + encodePart(null)
-    const list = cell.key.startsWith(indexCellsPrefix(meta)) ? tx.get(generationsKey(meta)) : undefined
-    for (const generation of list === undefined ? [] : generationsOf(list)) {
-      const prefix = cellPrefix(meta, "by", generation)
-      if (!cell.key.startsWith(prefix)) continue
-      const { entrySuffix } = splitIndexCell(cell, prefix.length)
-      if (!keys.has(name + itemsPart + entrySuffix)) flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
-    }
-  }
-}
-
 const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
 
 /**
@@ -169,18 +105,25 @@ const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
 }
 
 /**
- * Requeues the taken cells under their old keys. Does nothing and returns `false` if one of these keys was set again in
- * the meantime. That includes a key in a unique index which another item now has.
+ * Returns the keys that another item may have got since the take: that of the item, and its keys in unique indexes. The
+ * other cells are not read, because the requeue of an entry with many index keys must fit into a commit as its write did.
  */
-export const requeueTaken = (tx: View, { cells, counts, version }: TakenItems): boolean => {
-  const items = cells.flatMap(({ key }) => itemAt(key))
-  const metas = [...new Set(items.map(({ meta }) => meta))]
-  tx.prefetch([...cells.map(({ key }) => key), ...metas.map(generationsKey)], metas.map(masksOf))
-  for (const { key } of cells) if (tx.get(key) !== undefined) return false
-  for (const { key, value } of cells) tx.set(key, value)
-  for (const { meta, suffix } of items) noteInNewIndexes(tx, meta, suffix, version)
-  markCellsWithoutItems(tx, cells)
+const exclusiveKeysOf = ({ cells }: TakenItem): ReadonlyArray<Key> =>
+  cells.filter(({ key, value }) => itemAt(key).length > 0 || !hasSameBytes(value, note)).map(({ key }) => key)
+
+const locationsOf = ({ cells }: TakenItem) => cells.flatMap(({ key }) => itemAt(key))
+
+/** Requeues items under their old keys. Leaves out an item if its key or one of its unique keys is in use again. */
+export const requeueTaken = (tx: View, { items, version }: TakenItems): void => {
+  const metas = [...new Set(items.flatMap(locationsOf).map(({ meta }) => meta))]
+  tx.prefetch([...items.flatMap(exclusiveKeysOf), ...metas.map(generationsKey)], metas.map(masksOf))
+  for (const item of items) {
+    if (exclusiveKeysOf(item).some((key) => tx.get(key) !== undefined)) continue
+    for (const { key, value } of item.cells) tx.set(key, value)
+    for (const { meta, suffix } of locationsOf(item)) noteInNewIndexes(tx, meta, suffix, version)
+    // A total may have been dropped or built again since the take. So its counters are left alone. The entry is pending
+    // there, and the next reader of the total counts it again.
+    for (const { delta, key } of item.counts) if (!isOfTotal(key)) tx.add(key, -delta)
+  }
   for (const meta of metas) rebuildNewMasks(tx, meta, version)
-  for (const { delta, key } of counts) tx.add(key, -delta)
-  return true
 }

@@ -41,8 +41,7 @@ export type { Range } from "../schema/KeyRange.ts"
  * A set in a store. Each method is a transaction, or joins the one that it runs in.
  *
  * An interrupted write may or may not have happened. For a timeout, use `Tx.transactWith({ timeout })`, which reports
- * the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an interrupted
- * removal, so other callers may briefly find the entry missing, and their removal then has no effect.
+ * the outcome. That includes `remove`: a removal that has committed stays. Only `takeFirst` is a take, and is requeued.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
@@ -113,6 +112,9 @@ export interface DSet<in out A, out R = Store> {
   readonly first: (range?: Range<A>) => Effect.Effect<Option.Option<A>, StoreError, R>
   /**
    * Removes the element that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
+   *
+   * If you interrupt it, a second commit requeues the element, unless the transaction has other writes than takes, or a
+   * `Tx.onCommit`. Until then, other callers find the element missing, and their `remove` of it has no effect.
    *
    * - Errors: `InvalidInput` for a bound that does not match the keys. `Undecodable` if this process can't read an
    *   element.
@@ -283,7 +285,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   #first(tx: TxView, range: Range<A> | undefined, take: boolean): Option.Option<A> {
     const item = this.firstItem(tx, range)
     if (item === undefined) return Option.none()
-    if (take) this.base.remove(tx, item.key, item.value)
+    if (take) tx.asTake(() => this.base.remove(tx, item.key, item.value))
     return Option.some(this.keyOf(tx, item))
   }
 

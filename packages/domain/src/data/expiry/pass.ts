@@ -52,10 +52,7 @@ const searchEveryMillis = 86_400_000
 
 const requestsOf = ({ meta }: Collection<any>): Key => meta + encodePart("search")
 
-/**
- * Asks for a search, because the transaction removes an entry and leaves its index cells. Reads nothing. The request is a
- * counter for the same reason as a stale flag (`flagAsStale`).
- */
+/** Asks for a search, because the transaction removes an entry and leaves its index cells. Reads nothing. */
 export const requestSearch = (tx: TxView, base: Collection<any>): void => {
   const remind = base.expiring?.remind
   // Only the collection of a sweep sets no reminders. Its pass searches anyway.

@@ -634,6 +634,14 @@ export class Attempt implements TxView, TransactionHandle {
     this.journal.delete(key, held)
   }
 
+  asTake<A>(remove: () => A): A {
+    return this.journal.asTake(remove)
+  }
+
+  asMaintenance(write: () => void): void {
+    this.journal.asMaintenance(write)
+  }
+
   deleteRange(start: Key, end: Key): void {
     this.check()
     if (start < end) this.journal.deleteRange(start, end)

@@ -6,9 +6,10 @@ import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import { isTooLarge } from "../../backend/errors.ts"
 import { IsPatient } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
+import { requeueTaken } from "../../core/commits/TakenItems.ts"
 import { noteStoreUser } from "../interop/sharedWork.ts"
 import { isTraced, withRedactedSpan } from "../interop/spans.ts"
 import { CountedCall, countFailure, tallyOf } from "../reports/CountedCall.ts"
@@ -167,24 +168,21 @@ const transactOn = (
  * the commit did not take effect.
  */
 const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommit): Effect.Effect<void> => {
-  let isRefused = false
-  const requeue = (part: TakenItems) => {
-    const body = inAttempt((tx) => void (isRefused = !requeueTaken(tx, part)))
-    return Effect.withFiber(
-      // The cast is right: the requeue needs nothing from the context.
-      (fiber: AnyFiber) =>
-        transactOn(body, engine, fiber, { label: "requeue", isOwn: true }) as Effect.Effect<unknown, StoreError>
-    ).pipe(Effect.provideService(Fences, []))
-  }
-  const requeueEventually = (part: TakenItems) =>
-    eventually(
-      engine,
-      Effect.flatMap(hasTakenEffect(engine, pending), (hasTaken) =>
-        hasTaken && !isRefused ? requeue(part) : Effect.void
-      ),
-      Context.empty()
-    )
-  // A transaction of several operations may have taken more than one commit can write back.
-  const parts = splitTaken(taken, engine.limits.requestBytes)
-  return Effect.uninterruptible(Effect.forEach(parts, requeueEventually, { discard: true }))
+  const { items, version } = taken
+  const body = inAttempt((tx) => requeueTaken(tx, taken))
+  const requeue = Effect.withFiber(
+    // The cast is right: the requeue needs nothing from the context.
+    (fiber: AnyFiber) =>
+      transactOn(body, engine, fiber, { label: "requeue", isOwn: true }) as Effect.Effect<unknown, StoreError>
+  ).pipe(Effect.provideService(Fences, []))
+  // A transaction may have taken more than one commit can write back. Each half is then retried by itself. Otherwise a
+  // failure of the second would repeat the first, whose items others may have taken by then.
+  const half = Math.ceil(items.length / 2)
+  const requeuePart = (part: typeof items) => requeueInterrupted(engine, { pending, taken: { items: part, version } })
+  const orInHalves = Effect.catch(requeue, (error) =>
+    isTooLarge(error) && items.length > 1
+      ? Effect.andThen(requeuePart(items.slice(0, half)), requeuePart(items.slice(half)))
+      : Effect.fail(error)
+  )
+  return eventually(engine, Effect.when(orInHalves, hasTakenEffect(engine, pending)), Context.empty())
 }

@@ -75,9 +75,6 @@ export const takeMethods = <R>({ bounded, map, priority, queue, set }: Handles<R
     size: map.size
   })
   const firstEntry = Effect.map(map.takeFirst(), (found) => optionToArray(Option.map(found, ([key]) => key)))
-  const firstKey = Effect.flatMap(map.first(), (found) =>
-    Option.isNone(found) ? Effect.succeed([]) : Effect.map(map.remove(found.value[0]), optionToArray)
-  )
   return [
     takeFrom("take", (source) => Effect.map(source.take, toArray)),
     takeFrom("take of a bounded queue", (source) => Effect.map(source.take, toArray), bounded),
@@ -88,7 +85,6 @@ export const takeMethods = <R>({ bounded, map, priority, queue, set }: Handles<R
     takeFrom("pollUpTo", (source) => source.pollUpTo(3)),
     takeFrom("stream", (source) => Effect.map(Stream.runHead(source.stream), optionToArray)),
     takeFromMap("takeFirst of a map", firstEntry),
-    takeFromMap("remove of a map", firstKey),
     {
       name: "takeFirst of a set",
       addNumbers: (numbers) => set.addMany(numbers),

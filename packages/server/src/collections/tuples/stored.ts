@@ -161,7 +161,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     interests: rpc("read", {}, Schema.Array(Interest), () =>
       Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
     ),
-    takeDeadLetters: rpc("write", {}, tuples, () => h.space.takeDeadLetters)
+    takeDeadLetters: rpc("take", {}, tuples, () => h.space.takeDeadLetters)
   }
 }
 

@@ -376,7 +376,7 @@ export class IndexCells<K, V> {
 
   /**
    * Deletes an index cell. Each deletion names the cell's value, so that the engine can write the cell back if the
-   * removal of the entry is interrupted (`TakenItems.ts`).
+   * take of the entry is interrupted (`TakenItems.ts`).
    */
   private remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
     if (!this.isUniqueCell(cell)) return tx.delete(cell + entrySuffix, presenceMarker)

@@ -244,8 +244,7 @@ export interface RangeReads<in out I, in out K, in out V, out R = Store> {
  * A map in a store. Each method is a transaction, or joins the one that it runs in.
  *
  * An interrupted write may or may not have happened. For a timeout, use `Tx.transactWith({ timeout })`, which reports
- * the outcome. An interrupted `remove` or `takeFirst` has removed nothing. A second commit undoes an interrupted
- * removal, so other callers may briefly find the entry missing, and their removal then has no effect.
+ * the outcome. That includes `remove`: a removal that has committed stays. Only `takeFirst` is a take, and is requeued.
  *
  * With indexes, a write also reads the entry, and writes one cell for each index key that is added or removed. Each
  * total adds 1 read, 1 write, and up to 2 additions for each key. A key that loses an entry costs 1 more write.
@@ -536,6 +535,10 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
   /**
    * Removes the entry that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
+   *
+   * If you interrupt it, a second commit requeues the entry, unless the transaction has other writes than takes, or a
+   * `Tx.onCommit`. Until then, other callers find the entry missing, and their `remove` of it has no effect. If they use
+   * its key or one of its unique keys, their entry stays instead.
    *
    * - Errors: `Undecodable` if this process can't read a value. `InvalidInput` for a bound that does not match the
    *   keys.

@@ -99,7 +99,7 @@ export const warnOnce = (tx: TxView, owner: object, topic: string, message: () =
     topics.add(topic)
     return Effect.logWarning(message())
   })
-  tx.onCommit({ effect })
+  tx.onCommit({ effect, allowsRequeue: true })
 }
 
 const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => {
@@ -276,7 +276,7 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
     return entries.length === limit ? read(undefined) : entries
   }
   const entries = read(firstPending(index).limit)
-  if (entries.length > 0) addChangedEntries(index, tx, entries)
+  if (entries.length > 0) tx.asMaintenance(() => addChangedEntries(index, tx, entries))
 }
 
 /**

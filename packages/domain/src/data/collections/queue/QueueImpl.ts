@@ -207,7 +207,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const taken = this.#findItems(tx, min, max, isShared)
     for (const { item } of taken) {
       newerReads.noteRemoval(tx, item.key)
-      this.cells.remove(tx, item)
+      tx.asTake(() => this.cells.remove(tx, item))
     }
     if (taken.length > 0) reporterOf(tx)?.tally("take", this.name).call()
     return taken
