@@ -37,6 +37,23 @@ it.live("an interrupted takeAll returns tuples that are too large for one commit
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, Backend.of(later)))))
 })
 
+it("an interrupted take returns its tuple, although it has also removed an expired one", () => {
+  const { sync: _, ...memory } = MemoryBackend.make()
+  let onCommit = (): void => undefined
+  const commit: typeof memory.commit = (requests) =>
+    Effect.tap(memory.commit(requests), () => Effect.andThen(Effect.sync(onCommit), Effect.sleep(1)))
+  return Effect.gen(function* () {
+    yield* Effect.all([space.out(["a", "old"], { timeToLive: 100 }), space.out(["a", "new"]), count])
+    yield* Effect.sleep(100)
+    const taker = yield* Effect.forkChild(space.takeAll(["a", any]))
+    onCommit = () => taker.interruptUnsafe()
+    assert.strictEqual((yield* Fiber.await(taker))._tag, "Failure")
+    assert.deepStrictEqual(yield* space.readAll(["a", any]), [["a", "new"]])
+  }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, { ...memory, commit }))), (program) =>
+    new Sim().run(program)
+  )
+})
+
 it("a lease whose request arrives late is held by nobody", () => {
   const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelay: 5, maxLateDelay: 200 })
   faults.heal()

@@ -5,7 +5,7 @@ import { type KindName, kinds } from "../kinds/kinds.ts"
 import { kindsIn, mayWrite, type Operation, rowOf, type Step, type Steps } from "../plan/Plan.ts"
 import { Choices } from "./Choices.ts"
 import { type Ending, mayTakeEffect, type Observation } from "./History.ts"
-import { requeue, type Undo, undosOf } from "./requeue.ts"
+import { isTake, requeue, type Taken, takenBetween } from "./requeue.ts"
 
 export interface Contents {
   readonly json: string
@@ -15,7 +15,7 @@ export interface Contents {
    */
   readonly expired: ReadonlyArray<string>
   /** What interrupted calls may still requeue, by the tick of their start. */
-  readonly undos?: Readonly<Record<number, ReadonlyArray<Undo> | undefined>>
+  readonly taken?: Readonly<Record<number, ReadonlyArray<Taken> | undefined>>
 }
 
 export type State = Readonly<Partial<Record<KindName, Contents>>>
@@ -39,6 +39,8 @@ const duplicate: Difference = { difference: "other choices have the same outcome
 class Replay {
   private state: State
   private difference: string | undefined
+  /** Whether an operation that is no take has changed something. Nothing may be requeued then. */
+  private hasOtherWrites = false
   private readonly observation: Observation
   private readonly setting: Setting
   private readonly choices: Choices
@@ -64,8 +66,8 @@ class Replay {
     if (this.observation.isRequeue === true) return this.requeue()
     let ending: Ending = "done"
     for (let i = 0; i < steps.length && ending === "done" && this.difference === undefined; i++) {
-      if (this.choices.isDuplicate(() => JSON.stringify([i, this.state, [...this.decided], this.foundExpired])))
-        return duplicate
+      const progress = () => JSON.stringify([i, this.state, this.hasOtherWrites, [...this.decided], this.foundExpired])
+      if (this.choices.isDuplicate(progress)) return duplicate
       ending = this.step(steps[i]!)
     }
     if (this.difference !== undefined) return { difference: this.difference }
@@ -80,29 +82,26 @@ class Replay {
         : { difference: "it has written nothing, unlike the model" }
     for (const [on, entry] of this.foundExpired)
       this.update(on, { expired: [...new Set([...this.state[on]!.expired, entry])].sort() })
-    if (this.observation.isInterrupted === true) this.prepareRequeue(before)
+    if (this.observation.isInterrupted === true && !this.hasOtherWrites) this.prepareRequeue(before)
     return this.state
   }
 
   private prepareRequeue(before: State): void {
     const { start, steps } = this.observation
-    const changes = kindsIn(steps).map((on) => ({
-      on,
-      undos: undosOf(JSON.parse(before[on]!.json), JSON.parse(this.state[on]!.json))
-    }))
-    const all = changes.flatMap(({ undos }) => undos)
-    if (all.includes(undefined) || !all.some((undo) => "item" in undo!)) return
-    for (const { on, undos } of changes)
-      this.update(on, { undos: { ...before[on]!.undos, [start.tick]: undos.filter((undo) => undo !== undefined) } })
+    for (const on of kindsIn(steps)) {
+      const own = takenBetween(JSON.parse(before[on]!.json), JSON.parse(this.state[on]!.json))
+      this.update(on, { taken: { ...before[on]!.taken, [start.tick]: own } })
+    }
   }
 
   private requeue(): State | Difference {
     const { start, steps } = this.observation
     for (const on of kindsIn(steps)) {
-      const { [start.tick]: own, ...undos } = this.state[on]!.undos ?? {}
-      const json = own && requeue(this.state[on]!.json, own)
-      if (json === undefined) return { difference: "it has nothing to requeue" }
-      this.update(on, { json, undos })
+      const { [start.tick]: own, ...taken } = this.state[on]!.taken ?? {}
+      if (own === undefined) return { difference: "it has nothing to requeue" }
+      // An entry does not return if another one has its unique key by now.
+      const returning = own.filter(() => on !== "uniqueMap" || this.choices.choose(2) === 0)
+      this.update(on, { json: requeue(this.state[on]!.json, returning), taken })
     }
     return this.state
   }
@@ -112,11 +111,12 @@ class Replay {
   }
 
   private atomically(steps: Steps): Ending {
-    const before = this.state
+    const { hasOtherWrites, state: before } = this
     for (const step of steps) {
       const ending = this.difference === undefined ? this.step(step) : "failed"
       if (ending === "done") continue
       this.state = before
+      this.hasOtherWrites = hasOtherWrites
       return ending
     }
     return "done"
@@ -157,7 +157,10 @@ class Replay {
     if (results !== undefined && results[operation.id] !== json)
       this.difference = `${operation.row} on ${operation.on} gave ${results[operation.id]}, but the model ${json}`
     if (result === waits || (operation.isAwaited === true && checksum(json) % 2 !== 0)) return "waits"
-    if (row.isWrite && !isFailure(result)) this.update(operation.on, { json: JSON.stringify(model.data) })
+    if (!row.isWrite || isFailure(result)) return "done"
+    const written = JSON.stringify(model.data)
+    this.hasOtherWrites ||= !isTake(operation) && written !== this.state[operation.on]!.json
+    this.update(operation.on, { json: written })
     return "done"
   }
 

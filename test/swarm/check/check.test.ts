@@ -21,6 +21,22 @@ const unknown: Observation = { ...update(1, 2, "a"), ending: "unknown", results:
 const expiring = onRef(1, 2, "DRef.set", ["a", { timeToLive: 10 }])
 const newer = get(0, 3, "a")
 
+type Call = readonly [on: "map" | "counter", row: string, ...args: Array<unknown>]
+
+const transaction = (start: number, calls: Array<Call>, result: unknown = null): Observation => ({
+  ...onRef(start, start + 1, "", [], result),
+  steps: calls.map(([on, row, ...args], id) => ({ is: "operation", id, on, row, args }))
+})
+
+/** An entry is missing after some interrupted calls, and then it is back. */
+const returningAfter = (...calls: Array<Call>): Array<Observation> => [
+  transaction(1, [["map", "DMap.set", 1, "a", {}]]),
+  { ...transaction(3, calls), ending: "unknown", results: undefined, isInterrupted: true },
+  transaction(5, [["map", "DMap.has", 1]], false),
+  transaction(7, [["map", "DMap.has", 1]], true)
+]
+const takeFirst: Call = ["map", "DMap.takeFirst", {}]
+
 const verdictOf = (observations: Array<Observation>) => {
   const history = new History(() => 0)
   history.observations.push(...observations)
@@ -32,6 +48,7 @@ it.each(
     "concurrent updates in any order": [update(1, 3, "a"), update(2, 4, "b"), get(5, 6, "ba")],
     "an unknown outcome that takes effect late": [unknown, get(3, 4, ""), get(5, 6, "a")],
     "an unknown outcome that never takes effect": [unknown, get(3, 4, "")],
+    "the requeue of an interrupted take": returningAfter(takeFirst),
     "both results around an expiry time": [expiring, get(9, 13, "a"), get(10, 14, "")]
   })
 )("accepts %s", (_, observations) => expect(verdictOf(observations)).toBeUndefined())
@@ -49,6 +66,8 @@ it.each(
     "a refused call that takes effect": [{ ...unknown, ending: "refused" }, get(3, 4, "a")],
     "a call that waits for nothing": [{ ...unknown, ending: "waits" }],
     "a watcher that goes back": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
+    "a removal that is reversed": returningAfter(["map", "DMap.remove", 1]),
+    "the requeue of a take beside an addition": returningAfter(takeFirst, ["counter", "DCounter.add", 1]),
     "an early expiry": [expiring, get(3, 4, "")],
     "a late expiry": [expiring, get(13, 14, "a")]
   })

@@ -9,6 +9,7 @@ import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
 import { valuesIn } from "../kinds/arguments.ts"
 import { hasEvent, hasOutages, mayWrite, operationsOf, type Plan, rowOf } from "../plan/Plan.ts"
 import { type Failure, type History, mayTakeEffect, type Observation } from "./History.ts"
+import { isTake } from "./requeue.ts"
 import { type Candidate, never, Search } from "./Search.ts"
 
 type Commit = History["commits"][number]
@@ -64,7 +65,9 @@ const withLog = (history: History, arePrompt = false): Array<Candidate> => {
 export const check = (plan: Plan, history: History, clockErrorMillis: number): Failure | undefined => {
   const calls = withLog(history)
   const requeues = calls
-    .filter(({ ending, isInterrupted }) => ending === "unknown" && isInterrupted)
+    .filter(
+      ({ ending, isInterrupted, steps }) => ending === "unknown" && isInterrupted && operationsOf(steps).some(isTake)
+    )
     .map((call) => ({ ...call, follows: call, isRequeue: true }))
   const candidates = [...calls, ...requeues]
   const circumstances = {

@@ -1,37 +1,43 @@
 /**
- * The model of an interrupted take. If its commit has only removed items and added to counters, Weft undoes that in a
- * second commit. Other calls may run between the two, and find the items missing (docs/internals/GUARANTEES.md).
+ * The model of an interrupted take. If all writes of its commit are takes, Weft requeues their items in a second commit.
+ * Other calls may run between the two, and find the items missing (docs/internals/GUARANTEES.md). No other commit is
+ * ever reversed.
  *
  * This works on the JSON of any kind whose items keep their places: a removed one is absent, or `null` in an array.
  */
 import { Predicate } from "effect"
+import { operationName } from "../kinds/kinds.ts"
+import type { Operation } from "../plan/Plan.ts"
+
+const takes = new Set([
+  ...["take", "takeN", "takeBetween", "poll", "pollUpTo"].map((name) => `DQueue.${name}`),
+  ...["take", "takeIfPresent", "takeAll", "takeDeadLetters"].map((name) => `TupleSpace.${name}`),
+  "DMap.takeFirst",
+  "DSet.takeFirst"
+])
+
+export const isTake = ({ row }: Operation): boolean => takes.has(operationName(row))
 
 type Path = ReadonlyArray<string>
 
-/** One part of the second commit. */
-export type Undo = { readonly path: Path; readonly item: unknown } | { readonly path: Path; readonly added: number }
-
-const isContainer = (part: unknown): part is Record<string, unknown> => typeof part === "object" && part !== null
-
-/** Returns what undoes a change. A part that can't be undone is `undefined`. */
-export const undosOf = (before: unknown, after: unknown, path: Path = ["data"]): Array<Undo | undefined> => {
-  if (before === after) return []
-  if (Predicate.isNullish(after)) return Predicate.isNullish(before) ? [] : [{ path, item: before }]
-  if (Predicate.isNumber(after)) return [{ path, added: after - Number(before ?? 0) }]
-  if (!isContainer(after)) return [undefined]
-  const old = isContainer(before) ? before : {}
-  return Object.keys({ ...old, ...after }).flatMap((name) => undosOf(old[name], after[name], [...path, name]))
+export interface Taken {
+  readonly path: Path
+  readonly item: unknown
 }
 
-/** Returns the JSON after the second commit, or `undefined` if the place of an item is taken. */
-export const requeue = (json: string, undos: ReadonlyArray<Undo>): string | undefined => {
+/** Returns the items that takes have removed. */
+export const takenBetween = (before: unknown, after: any, path: Path = ["data"]): Array<Taken> => {
+  if (Predicate.isNullish(after)) return Predicate.isNullish(before) ? [] : [{ path, item: before }]
+  if (typeof before !== "object" || before === null) return []
+  return Object.entries(before).flatMap(([name, part]) => takenBetween(part, after[name], [...path, name]))
+}
+
+/** Returns the JSON after the second commit. An item whose place is in use again does not return. */
+export const requeue = (json: string, taken: ReadonlyArray<Taken>): string => {
   const root = { data: JSON.parse(json) }
-  for (const undo of undos) {
-    const parent = undo.path.slice(0, -1).reduce<Record<string, any>>((part, name) => (part[name] ??= {}), root)
-    const name = undo.path.at(-1)!
-    if ("added" in undo) parent[name] = (parent[name] ?? 0) - undo.added
-    else if (Predicate.isNullish(parent[name])) parent[name] = undo.item
-    else return undefined
+  for (const { item, path } of taken) {
+    const parent = path.slice(0, -1).reduce<Record<string, any>>((part, name) => (part[name] ??= {}), root)
+    parent[path.at(-1)!] ??= item
   }
   return JSON.stringify(root.data)
 }
