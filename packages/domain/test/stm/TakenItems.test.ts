@@ -77,12 +77,13 @@ const writes: Record<string, Work> = {
 
 const staying = Object.entries(writes).flatMap(([name, write]): Array<[string, Work]> => [
   [name, write],
-  [`${name} before a take`, together(write, queue.take)],
-  [`${name} in a branch after a take`, together(queue.take, together(write))]
+  [`${name} before a take`, together(write, queue.take)]
 ])
 
 it.each<[string, Work]>([
   ...staying,
+  ["a write after a take", together(queue.take, counter.add(5))],
+  ["a write in a branch after a take", together(queue.take, together(counter.add(5)))],
   ["a take in a branch after a write", together(counter.add(5), together(queue.take))],
   ["a take with an onCommit", Tx.transact(Effect.andThen(queue.take, Tx.onCommit(Effect.void)))]
 ])("an interrupted commit stays: %s", async (_, work) => {

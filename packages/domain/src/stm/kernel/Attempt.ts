@@ -607,8 +607,7 @@ export class Attempt implements TxView, TransactionHandle {
 
   private checkValue(key: Key, value: Value): void {
     const max = this.engine.limits.valueBytes
-    if (value.size <= max) return
-    throw valueTooLarge(key, value.size, max)
+    if (value.size > max) throw valueTooLarge(key, value.size, max)
   }
 
   set(key: Key, value: Value): void {
