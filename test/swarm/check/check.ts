@@ -7,6 +7,7 @@
  */
 import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
 import { valuesIn } from "../kinds/arguments.ts"
+import { kinds } from "../kinds/kinds.ts"
 import { hasEvent, hasOutages, mayWrite, operationsOf, type Plan, rowOf } from "../plan/Plan.ts"
 import { type Failure, type History, mayTakeEffect, type Observation } from "./History.ts"
 import { isTake } from "./requeue.ts"
@@ -62,8 +63,36 @@ const withLog = (history: History, arePrompt = false): Array<Candidate> => {
   })
 }
 
+/**
+ * Fails if the log shows that an entry of a map has returned, although each take of that map has reached its caller.
+ * The search notices a reversed removal only if a call has read the key between the two commits.
+ */
+const checkReturns = (history: History): void => {
+  const undelivered = history.observations.filter(({ ending }) => ending === "unknown" || ending === "refused")
+  const takes = undelivered.flatMap(({ steps }) => operationsOf(steps)).filter(isTake)
+  const ofMaps = history.observations
+    .flatMap(({ steps }) => operationsOf(steps))
+    .filter(({ on }) => "DMap.takeFirst" in kinds[on].rows && !takes.some((take) => take.on === on))
+  const values = new Set(valuesIn(JSON.stringify(ofMaps)))
+  const last = new Map<string, string>()
+  const removed = new Set<string>()
+  for (const { record } of history.commits)
+    for (const { after, key } of record.changes) {
+      if (after === undefined) {
+        removed.add(key + last.get(key))
+        continue
+      }
+      const text = Buffer.from(after.value.bytes).toString("latin1")
+      const value = valuesIn(text).find((each) => values.has(each))
+      if (value !== undefined && !isSystemKey(key) && removed.has(key + text))
+        history.fail("wrong commit", `commit ${record.version} has brought back ${value}, which no take had removed`)
+      last.set(key, text)
+    }
+}
+
 export const check = (plan: Plan, history: History, clockErrorMillis: number): Failure | undefined => {
   const calls = withLog(history)
+  checkReturns(history)
   const requeues = calls
     .filter(
       ({ ending, isInterrupted, steps }) => ending === "unknown" && isInterrupted && operationsOf(steps).some(isTake)
