@@ -7,6 +7,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Store } from "@weft/domain/Store"
 import { Denied } from "@weft/domain/StoreError"
 import * as FaultyBackend from "@weft/domain/testing/FaultyBackend"
+import * as Tx from "@weft/domain/Tx"
 import { atEveryMoment } from "@weft/domain/test/internal/Interruptions"
 import { Sim } from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
@@ -43,9 +44,11 @@ it("an interrupted take returns its tuple, although it has also removed an expir
   const commit: typeof memory.commit = (requests) =>
     Effect.tap(memory.commit(requests), () => Effect.andThen(Effect.sync(onCommit), Effect.sleep(1)))
   return Effect.gen(function* () {
-    yield* Effect.all([space.out(["a", "old"], { timeToLive: 100 }), space.out(["a", "new"]), count])
-    yield* Effect.sleep(100)
-    const taker = yield* Effect.forkChild(space.takeAll(["a", any]))
+    const put = Effect.all([space.out(["a", "old"], { timeToLive: 100 }), space.out(["a", "new"]), count])
+    // This process would remove its own tuple as soon as it expires.
+    yield* Effect.andThen(count, Effect.provide(put, Store.layer(Layer.succeed(Backend, memory)), { local: true }))
+    yield* Effect.sleep(200)
+    const taker = yield* Effect.forkChild(Tx.transact(space.takeAll(["a", any])))
     onCommit = () => taker.interruptUnsafe()
     assert.strictEqual((yield* Fiber.await(taker))._tag, "Failure")
     assert.deepStrictEqual(yield* space.readAll(["a", any]), [["a", "new"]])

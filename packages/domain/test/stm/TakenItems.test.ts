@@ -12,20 +12,26 @@ type Work = Effect.Effect<unknown, unknown, Store>
 /** Runs `work`, and interrupts it at its first commit. Another process runs `afterEach` after each commit. */
 type Interrupt = (work: Work, afterEach?: Work) => Effect.Effect<void, never, Store>
 
-const play = (story: (interrupt: Interrupt) => Generator<Work, void>, limits: Partial<Limits> = {}) => {
+/** Runs `work` in another process, which then ends. */
+type Elsewhere = (work: Work) => Effect.Effect<unknown>
+
+const play = (
+  story: (interrupt: Interrupt, elsewhere: Elsewhere) => Generator<Work, void>,
+  limits: Partial<Limits> = {}
+) => {
   const inner = { ...MemoryBackend.make({ limits }), sync: undefined }
   let afterCommit: Effect.Effect<unknown> = Effect.void
   const commit: typeof inner.commit = (requests) => Effect.tap(inner.commit(requests), () => afterCommit)
   const open = (backend: Backend["Service"]) => Store.layer(Layer.succeed(Backend, backend), { reportInterval: 0 })
+  const elsewhere: Elsewhere = (work) => Effect.orDie(Effect.provide(work, open(inner), { local: true }))
   const interrupt: Interrupt = Effect.fnUntraced(function* (work, afterEach = Effect.void) {
     const caller = yield* Effect.forkChild(work)
-    const other = Effect.orDie(Effect.provide(afterEach, open(inner), { local: true }))
-    afterCommit = Effect.all([Effect.sync(() => caller.interruptUnsafe()), Effect.sleep(1), other])
+    afterCommit = Effect.all([Effect.sync(() => caller.interruptUnsafe()), Effect.sleep(1), elsewhere(afterEach)])
     expect(Exit.hasInterrupts(yield* Fiber.await(caller))).toBe(true)
     yield* Effect.sleep("1 second")
     afterCommit = Effect.void
   })
-  const played = Effect.gen(() => story(interrupt))
+  const played = Effect.gen(() => story(interrupt, elsewhere))
   return new Sim().run(Effect.provide(played, open({ ...inner, commit })))
 }
 
@@ -120,14 +126,23 @@ it("a take is requeued beside an operation that has failed after its first write
     expect(yield* queue.values()).toEqual([1, 2])
   }))
 
-it("a take is requeued although Weft has removed expired items and updated an index in its commit", () =>
-  play(function* (interrupt) {
+it.each(
+  Object.entries<Work>({
+    "removed an expired item of a queue": other.take,
+    "removed an expired entry of a map": map.takeFirst(),
+    "updated an index": together(other.take, indexed.by.value.keys())
+  })
+)("a take is requeued although Weft has %s in its commit", (_, work) =>
+  play(function* (interrupt, elsewhere) {
     const life = { timeToLive: 100 }
-    yield* Effect.all([fill, other.clear, other.offer(1, life), other.offer(2), map.set(0, 0, life)])
-    yield* Effect.andThen(DMap.make("indexed", numbers).set(2, 2), Effect.sleep(101))
-    yield* interrupt(together(other.take, map.takeFirst(), indexed.by.value.keys()))
+    yield* Effect.andThen(fill, other.clear)
+    // This process would remove its own items as soon as they expire, and index its own entry at once.
+    yield* elsewhere(together(other.offer(1, life), other.offer(2), map.set(0, 0, life)))
+    yield* elsewhere(DMap.make("indexed", numbers).set(2, 2))
+    yield* Effect.andThen(Effect.sleep(200), interrupt(work))
     expect(yield* Effect.all([other.values(), map.keys()])).toEqual([[2], [1]])
-  }))
+  })
+)
 
 it("an entry whose key is in use again keeps no other item from returning", () =>
   play(function* (interrupt) {
