@@ -88,8 +88,23 @@ export class RawRequests {
     const key = () => (prng.chance(0.7) ? this.ownKey() : this.key())
     const moves = { inFlight: key(), ready: key(), dead: key() }
     const action = prng.pick([
-      { kind: "giveBack", ...moves, taken: key(), maxDeliveries: prng.below(3) },
-      { kind: "restore", ...moves, nonce: "", index: [key()], masks: [], registry: key(), maxReturns: prng.below(3) },
+      {
+        kind: "giveBack",
+        ...moves,
+        taken: key(),
+        maxDeliveries: prng.below(3),
+        backoff: { delayed: moves.ready, tail: "", millis: 0 }
+      },
+      {
+        kind: "restore",
+        inFlight: moves.inFlight,
+        ready: moves.ready,
+        nonce: "",
+        index: [key()],
+        masks: [],
+        registry: key(),
+        delivery: { meta: moves.dead, maxDeliveries: prng.below(3), backoffMillis: 0 }
+      },
       { kind: "moveBack", from: this.key(), to: key() },
       { kind: "remove", keys: [this.key()] },
       { kind: "ticket", prefix: this.key(), nonce: "" },

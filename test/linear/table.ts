@@ -419,7 +419,8 @@ const jobRows = [
 const definition = {
   tuple: Schema.Tuple([Schema.String, value]),
   predicates: { isNegative: counted((n: number) => n < 0) },
-  maxReturns: 1
+  maxDeliveries: 2,
+  redeliverAfter: 0
 }
 const [space, target] = [StoreTupleSpace.make("space", definition), StoreTupleSpace.make("target", definition)]
 const anyNumber = ["n", TupleSpace.any] as const

@@ -170,7 +170,12 @@ type Space = TupleSpace.TupleSpace<Tuple, {}, Store>
 const tuples = subject<{ readonly space: Space; readonly other: Space; leased?: TupleSpace.Leased<unknown> }>({
   name: "a tuple space",
   make: (r) => ({
-    space: StoreTupleSpace.make("space", { tuple, maxReturns: 1, ...someOf(r, { maxTuples: 4 }) }),
+    space: StoreTupleSpace.make("space", {
+      tuple,
+      maxDeliveries: 2,
+      redeliverAfter: 0,
+      ...someOf(r, { maxTuples: 4 })
+    }),
     other: StoreTupleSpace.make("other", { tuple, ...someOf(r, { maxTuples: 4 }) })
   }),
   fills: ["out"],

@@ -14,7 +14,8 @@ export const maxTuples = 20
 export const space = StoreTupleSpace.make("bounded", {
   tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
   maxTuples,
-  maxReturns: 1e9
+  maxDeliveries: 1e9,
+  redeliverAfter: 0
 })
 
 const isFull = ({ reason }: StoreError): boolean => reason._tag === "LimitExceeded" && reason.limit === "maxTuples"

@@ -8,8 +8,8 @@ import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import type { Listed } from "./Corpus.ts"
 
-/** How often a batch may return from dead workers before its files are reported as the cause. */
-export const MAX_RETURNS = 20
+/** How often a batch may be leased by workers that die, before its files are reported as the cause. */
+export const MAX_DELIVERIES = 21
 
 /** Maximum files per batch. Each batch costs one take and one lock. */
 export const MAX_BATCH_FILES = 8
@@ -27,7 +27,11 @@ const Done = Schema.Tuple([Schema.Literal("done"), Schema.String, Schema.Int, Sc
  * Contains `["hand", run, paths]` for each batch, and `["done", run, files, words, returns, pid]` for each result. These
  * names are stored, so they must not change.
  */
-export const space = StoreTupleSpace.make("hands", { tuple: Schema.Union([Batch, Done]), maxReturns: MAX_RETURNS })
+export const space = StoreTupleSpace.make("hands", {
+  tuple: Schema.Union([Batch, Done]),
+  maxDeliveries: MAX_DELIVERIES,
+  redeliverAfter: 0
+})
 
 /** Locks on the paths of the texts. */
 export const tree = Lock.make("texts")

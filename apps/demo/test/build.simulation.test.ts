@@ -20,7 +20,7 @@ import * as Concordance from "../src/Concordance.ts"
 import type { Read } from "../src/Corpus.ts"
 import { digest, recount } from "../src/digest.ts"
 import { drawing } from "../src/draw.ts"
-import { MAX_RETURNS, space } from "../src/Batches.ts"
+import { MAX_DELIVERIES, space } from "../src/Batches.ts"
 import { Workers } from "../src/Worker.ts"
 import { type Asked, Run } from "../src/Run.ts"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -299,7 +299,7 @@ describe("the concordance", () => {
           owner: "test"
         })
         yield* build.run
-        assert.strictEqual(deaths.count, MAX_RETURNS + 1)
+        assert.strictEqual(deaths.count, MAX_DELIVERIES)
         const { files, skipped } = yield* Concordance.summary()
         const reason = "its workers died"
         assert.deepStrictEqual(skipped, [

@@ -12,10 +12,16 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { inMillis } from "@weft/domain/unstable"
-import { isPauseNear, withoutYield } from "@weft/domain/internal"
+import {
+  afterDelivery,
+  type DeliveryEnd,
+  isPauseNear,
+  type Redelivery,
+  redeliveryOf,
+  withoutYield
+} from "@weft/domain/internal"
 import { invalidInput, limitExceeded, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { isDeadLetter } from "@weft/domain/core/sessions/TupleRules"
 import { typeId } from "@weft/domain/core/typeId"
 import { type Entry, SpaceTable } from "./core/SpaceTable.ts"
 import * as Template from "./core/Template.ts"
@@ -25,6 +31,7 @@ import { describer } from "./internal/describer.ts"
 import { endOfLease } from "./internal/endOfLease.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
 import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.ts"
+import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import { checkDeclaration, reportListening, requireKnownOptions, writeOptionNames } from "@weft/domain/internal/client"
 
@@ -53,9 +60,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private readonly arities: ReadonlySet<number> | undefined
   private readonly limits: SpaceLimits
   private readonly listeners = new Set<Listener<T>>()
-  private readonly deadLetters: Array<T> = []
+  private readonly redelivery: Redelivery
+  private readonly backoffs = new LocalBackoffs<T>(Effect.suspend(() => this.now()))
+  private readonly deadLetters: Array<Entry<T>> = []
   private leased = 0
-  /** How many tuples with a time to live were ever added. While it is 0, no operation reads the clock. */
+  /** How many tuples with a time to live were ever added. */
   private expiringTuples = 0
   /** Callbacks of the takers that got a tuple, to run one after the other. */
   private pendingCallbacks: Array<() => void> = []
@@ -69,10 +78,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.predicates = definition.predicates ?? {}
     this.arities = aritiesOf(definition.tuple)
     this.limits = limitsOf(definition)
+    this.redelivery = redeliveryOf(`space ${JSON.stringify(name)}`, definition)
     this.interests = Effect.sync(() =>
       this.table.interests().map(({ stamp, takes, templateText }) => ({ takes, stamp, template: templateText }))
     )
-    this.takeDeadLetters = Effect.sync(() => this.deadLetters.splice(0))
+    this.takeDeadLetters = Effect.sync(() => this.deadLetters.splice(0).map(({ tuple }) => tuple))
   }
 
   readonly out = (
@@ -90,12 +100,13 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     Effect.suspend(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       if (timeToLive === undefined) {
-        if (this.hasRoom(1)) return this.put(tuple, Infinity)
+        if (this.backoffs.size === 0 && this.hasRoom(1)) return this.put(tuple, Infinity)
         return Effect.flatMap(this.now(), (now) => this.putIfRoom(tuple, Infinity, now))
       }
       return Effect.flatMap(inMillis("A time to live", timeToLive), (lifeMillis) =>
         Effect.flatMap(Clock.currentTimeMillis, (now) => {
           if (lifeMillis <= 0) return Effect.void
+          if (this.backoffs.size > 0) this.requeueDue(now)
           if (++this.expiringTuples % tuplesPerCleanup === 0) this.table.expire(now)
           return this.putIfRoom(tuple, now + lifeMillis, now)
         })
@@ -136,12 +147,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
           this.leased++
           return { entry, done: false }
         }),
-        (lease, exit) => Effect.map(this.now(), (now) => lease.done || this.endLease(lease.entry, exit, now)),
+        (lease, exit) => (lease.done ? Effect.void : this.endLease(lease.entry, endOfLease(exit))),
         { interruptible: true }
       ),
       (lease): Leased<Match<T, P>> => ({
         tuple: tupleOf<T, P>(lease.entry),
-        returns: lease.entry.returns,
+        returns: lease.entry.history.deliveries,
         done: Effect.sync(() => {
           if (!lease.done) this.leased--
           lease.done = true
@@ -165,14 +176,14 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       })
     )
 
-  /** Puts back a tuple that its taker never saw. This doesn't count towards `maxReturns`. */
+  /** Puts back a tuple that its taker never saw. This counts as no delivery. */
   private undoTake(entry: Entry<T>): void {
-    this.table.requeue(entry, entry.returns)
+    this.table.requeue(entry)
     this.resumeWaiters()
   }
 
   private hasRoom(count: number): boolean {
-    return this.table.size + this.leased + this.deadLetters.length + count <= this.limits.maxTuples
+    return this.table.size + this.leased + this.backoffs.size + this.deadLetters.length + count <= this.limits.maxTuples
   }
 
   /** If the space is full, removes expired tuples first. */
@@ -196,19 +207,49 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     if (this.listeners.size > 0) for (const listener of Array.from(this.listeners)) notifyOne(listener, tuple)
   }
 
-  private endLease(entry: Entry<T>, exit: Exit.Exit<unknown, unknown>, now: number): void {
-    this.leased--
-    const returns = entry.returns + (endOfLease(exit) === "released" ? 1 : 0)
-    if (isDeadLetter(returns, this.limits.maxReturns)) this.deadLetters.push(entry.tuple)
-    // A tuple that has expired during its lease does not go back, because a waiting taker would get it.
-    else if (entry.expiresAtMillis > now) this.table.requeue(entry, returns)
+  /** Ends a lease without success: the tuple returns, backs off, or becomes a dead letter. */
+  private endLease(entry: Entry<T>, end: DeliveryEnd): Effect.Effect<void> {
+    return Effect.withFiber((fiber) => {
+      const now = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+      const { backoffMillis, maxDeliveries } = this.redelivery
+      const deliveries = entry.history.deliveries + 1
+      const terms = { maxDeliveries, backoffMillis: backoffMillis(deliveries) }
+      const { history, next } = afterDelivery({ ...entry.history, deliveries }, end, terms)
+      this.leased--
+      if (next === "dead") this.deadLetters.push({ ...entry, history, expiresAtMillis: Infinity })
+      else this.backoffs.add({ ...entry, history }, Math.min(now + next, entry.expiresAtMillis), fiber.context)
+      this.requeueDue(now)
+      return Effect.void
+    })
+  }
+
+  /** Requeues the tuples whose backoff is over. */
+  private requeueDue(now: number): void {
+    // An expired tuple does not go back, because a waiting taker would get it.
+    for (const entry of this.backoffs.takeDue(now)) if (entry.expiresAtMillis > now) this.table.requeue(entry)
+    this.setTimer()
     this.resumeWaiters()
   }
 
+  private setTimer(): void {
+    this.backoffs.setTimer(this.backoffs.size > 0 && this.table.waitingCount > 0)
+  }
+
+  /** Whether a tuple can expire, or is in backoff. Otherwise no operation reads the clock. */
+  private get dependsOnTime(): boolean {
+    return this.expiringTuples > 0 || this.backoffs.size > 0
+  }
+
+  /**
+   * Returns the time, and requeues the tuples that are due. The caller runs this as a step of its own, so a fiber that
+   * is about to yield does that here, before it takes a tuple.
+   */
   private now(): Effect.Effect<number> {
-    // The clock is read only if tuples can expire. Otherwise any time will do. The caller runs this as a step of its
-    // own, so a fiber that is about to yield does that here, before it takes a tuple.
-    return this.expiringTuples === 0 ? Effect.succeed(0) : Clock.currentTimeMillis
+    if (!this.dependsOnTime) return Effect.succeed(0)
+    return Effect.map(Clock.currentTimeMillis, (now) => {
+      if (this.backoffs.size > 0) this.requeueDue(now)
+      return now
+    })
   }
 
   /**
@@ -219,7 +260,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     const search = (now: number) => this.matchNow(template, isTake, now, toResult)
     return Effect.withFiber((fiber) => {
       // The fast path. `isPauseNear` says that the scheduler may make this fiber yield within its next few steps.
-      if (this.expiringTuples === 0 && !isPauseNear(fiber)) return search(0)
+      if (!this.dependsOnTime && !isPauseNear(fiber)) return search(0)
       return Effect.flatMap(this.now(), (now) => withoutYield(Effect.suspend(() => search(now))))
     })
   }
@@ -269,15 +310,16 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       deliver: (entry) => settle(Effect.succeed((delivered = entry))),
       fail: (error) => settle(Effect.fail(this.predicateFailed(error)))
     })
+    this.setTimer()
     const wait = Effect.callback<Entry<T>, StoreError>((done) => {
       if (result !== undefined) done(result)
       else resume = () => done(result!)
     })
     return Effect.onExit(wait, (exit) =>
       Effect.sync(() => {
-        if (Exit.isSuccess(exit)) return
         this.table.cancel(waiter)
-        if (isTake && delivered !== undefined) this.undoTake(delivered)
+        this.setTimer()
+        if (Exit.isFailure(exit) && isTake && delivered !== undefined) this.undoTake(delivered)
       })
     )
   }
@@ -363,7 +405,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   private refusalAt(limit: "maxWaiters" | "maxTuples"): StoreError {
     const max = this.limits[limit]
-    const what = limit === "maxWaiters" ? "waiting takes and reads" : "tuples, including leased ones and dead letters"
+    const what =
+      limit === "maxWaiters" ? "waiting takes and reads" : "tuples, including those that are leased, in backoff or dead"
     const message = `Space "${this.name}" is at its limit of ${max} ${what} (${limit}). This one was refused. Retry later, or raise ${limit}`
     return limit === "maxWaiters"
       ? overloaded(message, { limit, max })

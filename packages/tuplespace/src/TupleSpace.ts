@@ -205,8 +205,9 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    */
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
-   * Takes a tuple on a lease. If the scope closes without `done`, the tuple is requeued. After `maxReturns` returns it
-   * becomes a dead letter. An interruption, as in a graceful shutdown, does not count as a return. So put a timeout
+   * Takes a tuple on a lease. If the scope closes without `done`, the delivery has failed. The tuple then returns after
+   * `redeliverAfter`, or becomes a dead letter at `maxDeliveries`. An interruption, as in a graceful shutdown, does not
+   * count as a delivery, though repeated ones cause a backoff. So put a timeout
    * inside the scope, where it is a failure. It can't run inside a transaction.
    *
    * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
@@ -275,15 +276,24 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   readonly tuple: TS & TupleHint
   /** Predicates that templates can use with `where`. */
   readonly predicates?: Ps | undefined
-  /** How many times a leased tuple may go back to the space before it becomes a dead letter. Default: 5. */
-  readonly maxReturns?: number | undefined
+  /**
+   * Leases after whose failure a tuple becomes a dead letter. Default: 10, which takes about eight minutes with the
+   * default backoffs. A change also applies to the tuples that are there, from their next lease on.
+   */
+  readonly maxDeliveries?: number | undefined
+  /**
+   * Backoff after a failed lease, or a function from the number of deliveries to the backoff. Default: one second,
+   * doubled each time, up to one hour. No take or read sees the tuple meanwhile. Then it returns to its old position.
+   * With 0 it returns immediately, so a short outage can use up its deliveries.
+   */
+  readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
   /**
    * The maximum number of takes and reads that may wait concurrently. The next one fails with `Overloaded`. Default:
    * 100,000.
    */
   readonly maxWaiters?: number | undefined
   /**
-   * The maximum number of tuples in the space, including leased ones and dead letters. If it is full, `out` fails with
+   * The maximum number of tuples in the space, including those that are leased, in backoff or dead. If it is full, `out` fails with
    * `LimitExceeded`, even if a taker waits for the tuple. A returned tuple is never refused. Default: 10,000,000 in a
    * local space, unbounded in a store. You can add, change or remove it while a space in a store is in use. Each
    * process applies its own limit, and counts the tuples of all. A lower one removes no tuple.

@@ -117,7 +117,7 @@ it.live("tuples whose Schema needs effects are read together, and counted and mo
 
 it.live("dead letters that are large together are taken in parts", () =>
   Effect.gen(function* () {
-    const space = StoreTupleSpace.make("dead", { tuple, maxReturns: 0 })
+    const space = StoreTupleSpace.make("dead", { tuple, maxDeliveries: 1 })
     for (let i = 0; i < 60; i++) {
       yield* space.out([i, large])
       yield* Effect.scoped(space.takeLeased([any, any]))

@@ -20,7 +20,8 @@ const takers = 8
 
 const space = StoreTupleSpace.make("work", {
   tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
-  maxReturns: 1e6
+  maxDeliveries: 1e6,
+  redeliverAfter: 0
 })
 
 const twoProcesses = (isSync: boolean) => {

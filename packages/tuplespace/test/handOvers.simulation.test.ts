@@ -23,7 +23,7 @@ const makeCluster = () => {
   const server = MemoryBackend.make()
   const counts = { reads: 0, commits: 0, conflicts: 0 }
   // Heartbeats and reports are no part of a hand-over.
-  const isOfSpace = (key: string) => key.startsWith(makeCells(0).keys.tuples.slice(0, -1))
+  const isOfSpace = (key: string) => key.startsWith(makeCells().keys.tuples.slice(0, -1))
   const counting: Backend["Service"] = {
     ...server,
     read: (request) => {
@@ -115,7 +115,7 @@ it("a ticket that no session would remove holds back a tuple only briefly", () =
   simulate(
     Effect.gen(function* () {
       const { run } = yield* makeCluster().start()
-      const cells = makeCells(0)
+      const cells = makeCells()
       const write = (label: string, step: Parameters<typeof Operation.make>[2]) =>
         run(Operation.make(Store, label, step))
       yield* run(space.count([any, any]))
@@ -134,7 +134,7 @@ it("a made-up ticket with the stamp of a take in another space holds back a tupl
   simulate(
     Effect.gen(function* () {
       const { run } = yield* makeCluster().start()
-      const cells = makeCells(0)
+      const cells = makeCells()
       yield* run(space.count([any, any]))
       const forge = Operation.make(Store, "forge", (tx) => {
         const content = ticketContent("victim", "n", [any, any])

@@ -8,7 +8,7 @@ const tuple = Schema.Tuple([Schema.String])
 
 it("a limit that is no whole number throws", () => {
   for (const make of [LocalTupleSpace.make, StoreTupleSpace.make]) {
-    for (const limit of ["maxReturns", "maxWaiters", "maxTuples", "listenerBuffer"]) {
+    for (const limit of ["maxDeliveries", "maxWaiters", "maxTuples", "listenerBuffer"]) {
       assert.throws(
         () => make("jobs", { tuple, [limit]: Number.NaN }),
         RangeError,

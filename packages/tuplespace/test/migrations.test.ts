@@ -13,7 +13,7 @@ import { any } from "../src/TupleSpace.ts"
 const Old = Schema.Tuple([Schema.String, Schema.Int])
 const tuple = Schema.Tuple([Schema.String, Schema.String])
 const spaces = (rename: (kind: string) => string) => ({
-  first: StoreTupleSpace.make("tasks", { tuple: Old, maxReturns: 1 }),
+  first: StoreTupleSpace.make("tasks", { tuple: Old, maxDeliveries: 2, redeliverAfter: 0 }),
   second: StoreTupleSpace.make("tasks", {
     tuple,
     migrations: [Migrations.migration(Old, ([kind, n]) => [rename(kind), `#${n}`] as const)]
@@ -76,7 +76,7 @@ it.live("an older version does not move a tuple to another space without its new
 )
 
 const paying = <const M extends ReadonlyArray<string>>(methods: M) =>
-  StoreTupleSpace.make("payments", { tuple: Schema.Tuple([Schema.Int, Schema.Literals(methods)]), maxReturns: 0 })
+  StoreTupleSpace.make("payments", { tuple: Schema.Tuple([Schema.Int, Schema.Literals(methods)]), maxDeliveries: 1 })
 
 it.live("a tuple that a process can't read fails the operations that it may match, until it is removed", () =>
   Effect.gen(function* () {

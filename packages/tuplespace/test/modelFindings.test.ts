@@ -19,7 +19,7 @@ import { Templates, ticketContent } from "../src/internal/TakerTickets.ts"
 import { makeCells, type Tuple } from "./support/tupleModel/state.ts"
 import * as Schema from "effect/Schema"
 
-const cells = makeCells(3)
+const cells = makeCells()
 const sessionOf = (id: string) => ({ id, existsKey: existsKey(id) })
 
 /** A space with what is done to it, one after the other. */
@@ -109,7 +109,7 @@ describe("known flaws of tuple space designs", () => {
     const keys = { ticketKey: keyBelow(cells.keys.tickets), cleanupKey: keyBelow(takesPrefix("p")) }
     const redeem = (tx: TxView) => cells.redeem(tx, keys, compile([any, any], {}), keyBelow(cells.keys.tuples))
     assert.deepStrictEqual(town.look(redeem)?.tuple, ["job", 1])
-    town.commit((tx) => cells.settle(tx, keys.cleanupKey, "died"))
+    town.commit((tx) => cells.settle(tx, keys.cleanupKey, { error: "died" }))
     assert.isUndefined(town.look(redeem))
   })
 

@@ -11,7 +11,11 @@ import * as Tx from "@weft/domain/Tx"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any, is } from "../src/TupleSpace.ts"
 
-const jobs = StoreTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]), maxReturns: 1 })
+const jobs = StoreTupleSpace.make("jobs", {
+  tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
+  maxDeliveries: 2,
+  redeliverAfter: 0
+})
 const results = DMap.make("results", { key: Schema.Int, value: Schema.String })
 
 /** The keys of all cells of the store. */

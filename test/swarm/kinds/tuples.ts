@@ -30,7 +30,13 @@ export const matches = (template: Template, fields: ReadonlyArray<unknown>) =>
   template.every((wanted, i) => wanted === null || wanted === fields[i])
 
 export const declareSpace = ({ field, name, use }: Declaration, maxReturns: number): Space =>
-  use(StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.Int, Schema.Int, field]), maxReturns }))
+  use(
+    StoreTupleSpace.make(name, {
+      tuple: Schema.Tuple([Schema.Int, Schema.Int, field]),
+      maxDeliveries: maxReturns + 1,
+      redeliverAfter: 0
+    })
+  )
 
 type Side = "left" | "right"
 type Stored = Array<{ readonly tuple: Tuple; readonly expiry: Expiry | undefined }>

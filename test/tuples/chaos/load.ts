@@ -8,7 +8,8 @@ import { any } from "@weft/tuplespace/TupleSpace"
 export const spaceName = "work"
 export const space = StoreTupleSpace.make(spaceName, {
   tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
-  maxReturns: 1e9
+  maxDeliveries: 1e9,
+  redeliverAfter: 0
 })
 
 /** Tuples consumed in a transaction, and how often. */

@@ -392,7 +392,7 @@ describe("what a user held comes back", () => {
         const requeue = { inFlight: item, ready: item, dead: item, taken: noCounter, maxDeliveries: 9 }
         const broken = append(
           Cells.cleanupPrefix("ada/x") + encodePart(0),
-          Cells.cleanupValue({ kind: "giveBack", ...requeue })
+          Cells.cleanupValue({ kind: "giveBack", ...requeue, backoff: { delayed: item, tail: "", millis: 0 } })
         )
         const cells = [item, noCounter].map((key) => set(key, jsonValue({})))
         const odd = Object.values(Cells.prefixes).map((prefix) => set(prefix + "marker", Cells.heartbeatValue(0)))

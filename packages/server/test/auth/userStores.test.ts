@@ -298,7 +298,8 @@ describe("a user who may write to one collection", () => {
     const key = cleanupPrefix("ada/session") + encode(["x"])
     const queue = { inFlight: own, ready: own, dead: own, taken: own, maxDeliveries: 1 }
     const requeue = { kind: "giveBack", ...queue, backoff: { delayed: own, tail: "", millis: 1 } } as const
-    const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], maxReturns: 1 }
+    const delivery = { meta: own, maxDeliveries: 1, backoffMillis: 1 }
+    const tuple = { inFlight: own, ready: own, registry: own, index: [own], masks: [], delivery }
     const restore = { kind: "restore", nonce: "", ...tuple } as const
     const allowed: ReadonlyArray<CleanupAction> = [
       requeue,
@@ -309,8 +310,9 @@ describe("a user who may write to one collection", () => {
     const forbidden: ReadonlyArray<CleanupAction> = [
       ...(["inFlight", "ready", "dead", "taken"] as const).map((name) => ({ ...requeue, [name]: secret })),
       { ...requeue, backoff: { ...requeue.backoff, delayed: secret } },
-      ...(["inFlight", "ready", "dead", "registry"] as const).map((name) => ({ ...restore, [name]: secret })),
+      ...(["inFlight", "ready", "registry"] as const).map((name) => ({ ...restore, [name]: secret })),
       { ...restore, index: [own, secret] },
+      { ...restore, delivery: { ...delivery, meta: secret } },
       { kind: "moveBack", from: secret, to: own },
       { kind: "moveBack", from: own, to: secret },
       { kind: "moveBack", from: own, to: key },

@@ -5,15 +5,17 @@ import type { Limits } from "@weft/tuplespace/test/tuples/testHelpers"
 
 const allLimits: ReadonlyArray<Limits> = [
   {},
-  { maxReturns: 2 },
+  { maxDeliveries: 3, redeliverAfter: 0 },
   { maxWaiters: 3 },
   { maxTuples: 2 },
   { maxTuples: 20 },
-  { maxTuples: 1, maxReturns: 0 }
+  { maxTuples: 1, maxDeliveries: 1 }
 ]
 
-export const nameOf = (which: "space" | "other", { maxReturns, maxTuples, maxWaiters }: Limits): string =>
-  [which, maxReturns, maxTuples, maxWaiters].join("-")
+export const nameOf = (
+  which: "space" | "other",
+  { maxDeliveries, maxTuples, maxWaiters, redeliverAfter }: Limits
+): string => [which, maxDeliveries, maxTuples, maxWaiters, redeliverAfter].join("-")
 
 export const spaces = Object.fromEntries(
   allLimits.flatMap((limits) =>

@@ -10,6 +10,7 @@
  * a match doesn't check tuples with other values. Removed tuples are marked and dropped many at a time, because V8's
  * Map becomes very slow if a hot key is deleted and set again.
  */
+import type { DeliveryHistory } from "@weft/domain/core/values/ValueMetadata"
 import { type Compiled, isIndexableAt, literalsOf, PredicateFailed } from "./Template.ts"
 
 /** A tuple in the space. */
@@ -17,8 +18,8 @@ export interface Entry<T> {
   readonly tuple: T
   /** Smaller is older. */
   readonly stamp: number
-  /** How often it was leased and returned. */
-  returns: number
+  /** What its earlier leases have left. */
+  readonly history: DeliveryHistory
   /** It matches nothing from this time on. `Infinity` means never. */
   readonly expiresAtMillis: number
   /** Whether it was removed or taken, or has expired. */
@@ -67,6 +68,8 @@ interface ArityGroup<T> {
   removedCount: number
 }
 
+const noHistory: DeliveryHistory = { deliveries: 0, interruptions: 0, error: undefined }
+
 /** Removed items are dropped when there are at least so many, and they outnumber the items that are not removed. */
 const minRemovedToDrop = 1024
 /**
@@ -81,14 +84,14 @@ const maxBucketsPerEmptyOne = 4
 class StoredEntry<T> implements Entry<T> {
   readonly tuple: T
   readonly stamp: number
-  readonly returns: number
+  readonly history: DeliveryHistory
   readonly expiresAtMillis: number
   isRemoved: boolean
 
-  constructor(tuple: T, stamp: number, returns: number, expiresAtMillis: number) {
+  constructor(tuple: T, stamp: number, history: DeliveryHistory, expiresAtMillis: number) {
     this.tuple = tuple
     this.stamp = stamp
-    this.returns = returns
+    this.history = history
     this.expiresAtMillis = expiresAtMillis
     this.isRemoved = false
   }
@@ -118,12 +121,12 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
   /** Delivers a tuple to all matching readers and one taker. Without a taker, keeps the tuple and returns true. */
   out(tuple: T, expiresAtMillis: number = Infinity): boolean {
     if (expiresAtMillis !== Infinity) this.canExpire = true
-    return this.deliverOrKeep(new StoredEntry(tuple, ++this.lastStamp, 0, expiresAtMillis))
+    return this.deliverOrKeep(new StoredEntry(tuple, ++this.lastStamp, noHistory, expiresAtMillis))
   }
 
   /** Puts a tuple back with its old age. If a taker waits for it, that taker gets it at once. */
-  requeue({ expiresAtMillis, stamp, tuple }: Entry<T>, returns: number): void {
-    this.deliverOrKeep(new StoredEntry(tuple, stamp, returns, expiresAtMillis))
+  requeue({ expiresAtMillis, history, stamp, tuple }: Entry<T>): void {
+    this.deliverOrKeep(new StoredEntry(tuple, stamp, history, expiresAtMillis))
   }
 
   /** Returns the oldest match. Throws `PredicateFailed`. */

@@ -10,7 +10,6 @@ import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import { inSmallSteps } from "@weft/domain/unstable"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { SpaceCells } from "./SpaceCells.ts"
-import { stampOf } from "./SpaceKeys.ts"
 
 /** Tuples of one page. */
 const pageSize = 256
@@ -53,21 +52,23 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
   /** Searches the next page. Returns when to go on. */
   readonly step: Effect.Effect<number, StoreError, any> = inSmallSteps(pageSize, (limit) =>
     Effect.gen({ self: this }, function* () {
-      const { base, keys } = this.cells
+      const { base, delayed, keys } = this.cells
       const progress = this.progressIn((yield* base.store).engine)
+      // A tuple may have expired in its backoff.
+      if (progress.from === keys.tuples) yield* delayed.promoteAll(false)
       const range = { start: progress.from, end: prefixEnd(keys.tuples), limit }
       const page = yield* base.operation("expired", (tx) => tx.peek(range))
       const now = yield* base.now
-      const stamps: Array<Key> = []
+      const expired: Array<Key> = []
       for (const { key, value } of page) {
         const expiry = expiryOf(value) ?? Infinity
-        if (expiry <= now) stamps.push(stampOf(key))
+        if (expiry <= now) expired.push(key)
         else progress.nextMillis = Math.min(progress.nextMillis, expiry)
       }
-      if (stamps.length > 0) yield* base.operation("reap", (tx) => this.cells.removeExpired(tx, stamps))
+      if (expired.length > 0) yield* base.operation("reap", (tx) => this.cells.removeExpired(tx, expired))
       if (page.length === limit) {
         progress.from = successor(page.at(-1)!.key)
-        return now + (progress.urgentPasses > 0 || stamps.length === limit ? 1 : intervalMillis)
+        return now + (progress.urgentPasses > 0 || expired.length === limit ? 1 : intervalMillis)
       }
       const { nextMillis, urgentPasses } = progress
       Object.assign(progress, { from: keys.tuples, nextMillis: Infinity, urgentPasses: Math.max(0, urgentPasses - 1) })

@@ -8,11 +8,12 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type * as Changes from "@weft/domain/Changes"
 import type { StoreKey } from "@weft/domain/unstable"
-import type { ClientRequests } from "@weft/domain/internal"
+import type { ClientRequests, DeliveryEnd } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { descriptionsOf } from "@weft/domain/internal/copies"
 import type { Notice, TupleSpace } from "../TupleSpace.ts"
 import type { LeasedTuple, Removed } from "./clientTakes.ts"
+import type { Holder } from "./SpaceCells.ts"
 
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 type Position = NonNullable<Changes.Options["from"]>
@@ -34,9 +35,13 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
   /** Takes without waiting: as `take` does before it waits, as `takeIfPresent`, or as `takeAll`. */
   readonly take: (template: unknown, which: "oldest" | "first" | "all") => StoreEffect<Removed<T>>
   readonly requeue: (undo: string) => StoreEffect<void>
-  readonly lease: (template: unknown, id: ClientRequests.RequestId) => StoreEffect<Option.Option<LeasedTuple<T>>>
+  readonly lease: (
+    template: unknown,
+    id: ClientRequests.RequestId,
+    holder: Holder
+  ) => StoreEffect<Option.Option<LeasedTuple<T>>>
   readonly receive: (id: ClientRequests.RequestId) => StoreEffect<Removed<T>>
-  readonly end: (id: ClientRequests.RequestId, how: "cancelled" | "released") => StoreEffect<void>
+  readonly end: (id: ClientRequests.RequestId, how: DeliveryEnd) => StoreEffect<void>
   readonly notices: (template: unknown, from: Position) => Stream.Stream<PlacedNotice<T>, StoreError, any>
 }
 

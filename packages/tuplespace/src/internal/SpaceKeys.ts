@@ -3,12 +3,14 @@
  *
  * | data | key, under the space's name | value |
  * |---|---|---|
- * | tuple | `(true, stamp)` | the tuple, its expiry time, its number of returns |
+ * | tuple | `(true, stamp)` | the tuple, its expiry time, its deliveries and its last error |
  * | index entry | `(false, arity, mask, literals, stamp)` | empty |
  * | index | `(null, "mask", arity, mask)` | whether it is still being built or ready |
  * | ticket | `(null, "wait", arity, mask, literals, stamp)` | session, nonce and template of a waiting take |
  * | in flight | `(null, "flight", stamp)` | a tuple that is leased |
- * | dead letter | `(null, "dead", stamp)` | a tuple that was returned too often |
+ * | in backoff | `(null, "delayed", dueMillis, stamp)` | a tuple that waits for its next delivery |
+ * | dead letter | `(null, "dead", stamp)` | a tuple whose last delivery has failed |
+ * | their entries | `(null, "entries", "delayed", dueMillis, stamp)`, `(null, "entries", "dead", stamp)` | the keys of the index entries with which such a tuple returns |
  * | capacity | `(null, "capacity", shard)` | the counters of `ShardedCapacity`, from which the number of tuples follows |
  *
  * The arity is the number of fields of a tuple. A mask says in which fields an index or template has plain values, the
@@ -16,7 +18,7 @@
  * that have them.
  */
 import type { Collection } from "@weft/domain/unstable"
-import { masksPrefix } from "@weft/domain/internal"
+import { asidePrefixes, entriesKey, masksPrefix } from "@weft/domain/internal"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { type Key, type Part, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encodePart, stampLength } from "@weft/domain/core/keys/KeyCodec"
@@ -27,22 +29,40 @@ import type { Compiled } from "../core/Template.ts"
 const maxLiteralLength = 64
 
 export class SpaceKeys {
+  readonly meta: Key
   readonly tuples: Key
   readonly entries: Key
   readonly masks: Key
   readonly tickets: Key
   readonly inFlight: Key
+  readonly delayed: Key
+  /** The range that each search reads to learn when the next backoff ends. */
+  readonly firstDelayed: Range
   readonly dead: Key
   readonly capacity: Key
 
   constructor(base: Pick<Collection<any>, "index" | "items" | "meta">) {
+    const { dead, delayed } = asidePrefixes(base.meta)
+    this.meta = base.meta
     this.tuples = base.items
     this.entries = base.index
     this.masks = masksPrefix(base.meta)
     this.tickets = base.meta + encodePart("wait")
     this.inFlight = base.meta + encodePart("flight")
-    this.dead = base.meta + encodePart("dead")
+    this.delayed = delayed
+    this.firstDelayed = rangeOf(this.entriesOf(delayed), 1)
+    this.dead = dead
     this.capacity = base.meta + encodePart("capacity")
+  }
+
+  /** Returns the key that has the index entries of the tuple in backoff or the dead letter at `key`. */
+  entriesOf(key: Key): Key {
+    return entriesKey(this.meta, key)
+  }
+
+  /** Whether `key` is that of a tuple in backoff or of a dead letter. */
+  isAside(key: Key): boolean {
+    return key.startsWith(this.delayed) || key.startsWith(this.dead)
   }
 }
 

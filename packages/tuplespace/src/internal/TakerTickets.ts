@@ -5,8 +5,7 @@
 import type { TxView } from "@weft/domain/unstable"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
-import { type CleanupAction, ownPrefix } from "@weft/domain/core/sessions/SessionCells"
-import type { TakeCleanup } from "@weft/domain/core/sessions/TupleRules"
+import { ownPrefix } from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Bytes from "@weft/domain/core/values/ValueCodec"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -69,10 +68,6 @@ export const ticketsBelow = (tx: TxView, tickets: Key): ReadonlyArray<StampedTic
       const { version } = KeyDecode.decodePart(key, 0).part as { readonly version: number }
       return { stamp: version, content }
     })
-
-/** Returns the state of a take from its cleanup action. */
-export const takeCleanupOf = (cleanup: CleanupAction | undefined): TakeCleanup =>
-  cleanup?.kind === "ticket" || cleanup?.kind === "restore" ? cleanup.kind : undefined
 
 /** Why a waiting take fails: a predicate threw, or its process can't read a tuple that may match. */
 export type TakeFailure = Template.PredicateFailed | StoreError

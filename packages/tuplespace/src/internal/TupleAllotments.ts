@@ -179,7 +179,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
     const isOpen = Sessions.exists(tx, session)
     return stamps.flatMap((stamp) => {
       const ticket = { nonce, cleanupKey: takesPrefix(session.id) + stamp }
-      if (this.cells.settle(tx, ticket.cleanupKey, "cancelled") === "nothing") return []
+      if (!this.cells.settle(tx, ticket.cleanupKey, "cancelled")) return []
       const found = tuples.get(stamp)
       return found === undefined || !isOpen ? [] : [request.accept(tx, found, ticket)]
     })

@@ -7,6 +7,7 @@ import { isExpiredNow, type TxView } from "@weft/domain/unstable"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { type Compiled, doesMatch, keyOfPlainTemplate } from "../core/Template.ts"
+import { withDue } from "./DelayedTuples.ts"
 import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { maskPrefix, rangeOf, stampOf, templateClass } from "./SpaceKeys.ts"
@@ -33,7 +34,7 @@ export interface Takers<T extends ReadonlyArray<unknown>> {
 export interface Queue {
   /** Stamps of the tickets with this template, up to the last one of the allotment. */
   readonly tickets: ReadonlyArray<Key>
-  /** Stamps of the tuples for these tickets, as far as there are any. */
+  /** Keys of the tuples for these tickets, as far as there are any. */
   readonly tuples: ReadonlyArray<Key>
   /** Earlier tickets with other templates. */
   readonly rivals: ReadonlyArray<FoundTicket>
@@ -79,7 +80,7 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
     { start: prefixEnd(ofMask), end: prefixEnd(ofArity), limit: maxTickets }
   ]
   const entries = entriesOf(takers)
-  tx.prefetch([cells.maskKey(compiled)], [...ranges, rangeOf(entries, expected)])
+  tx.prefetch([cells.maskKey(compiled)], [...ranges, rangeOf(entries, expected), cells.keys.firstDelayed])
   const pages = ranges.map((range) => tx.range(range))
   if (!cells.isReady(tx, compiled) || pages.some(({ length }) => length === maxTickets)) return undefined
   const name = keyOfPlainTemplate(compiled)
@@ -94,7 +95,8 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
     else rivals.push({ key, stamp, content, template })
   }
   const first = tx.range(rangeOf(entries, Math.max(expected, tickets.length)))
-  return { tickets, rivals, tuples: first.slice(0, tickets.length).map(({ key }) => stampOf(key)) }
+  const indexed = first.map(({ key }) => cells.keys.tuples + stampOf(key))
+  return { tickets, rivals, tuples: withDue(indexed, cells.delayed.dueFor(tx, compiled, true), "", tickets.length) }
 }
 
 /**
@@ -113,7 +115,7 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
   own: ReadonlySet<Key>,
   keys: ReadonlyArray<Key>
 ): ReadonlyMap<Key, Found<T>> | "outdated" | "irregular" => {
-  const places = tuples.map((stamp, i) => ({ stamp, key: cells.keys.tuples + stamp, isOwn: own.has(tickets[i]!) }))
+  const places = tuples.map((key, i) => ({ stamp: stampOf(key), key, isOwn: own.has(tickets[i]!) }))
   const rangeAt = (key: Key) => ({ start: key, end: successor(key), limit: 1 })
   tx.prefetch(
     [...keys, ...places.filter(({ isOwn }) => isOwn).map(({ key }) => key)],
@@ -129,7 +131,7 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
     const read = cells.base.values.decodeOrError(tx, value, key)
     if (read._tag === "Failure" || !doesMatch(compiled, read.success)) return "irregular"
     if (isExpiredNow(tx, value)) {
-      cells.removeExpired(tx, [stamp])
+      cells.removeExpired(tx, [key])
       return "outdated"
     }
     const tuple = read.success

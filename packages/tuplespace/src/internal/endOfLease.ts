@@ -4,10 +4,11 @@
  */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
+import type { DeliveryEnd } from "@weft/domain/internal"
+import { messageOf } from "@weft/domain/internal/client"
 
-/**
- * Returns how a lease ends whose scope closes with `exit`. An interruption, as in an orderly stop, says nothing about the
- * tuple. So it counts as no return, just as it costs a job no attempt.
- */
-export const endOfLease = (exit: Exit.Exit<unknown, unknown>): "cancelled" | "released" =>
-  Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause) ? "cancelled" : "released"
+/** Returns how a lease ends whose scope closes with `exit`. */
+export const endOfLease = (exit: Exit.Exit<unknown, unknown>): DeliveryEnd => {
+  if (Exit.isSuccess(exit)) return { error: "the scope of its lease closed without done" }
+  return Cause.hasInterruptsOnly(exit.cause) ? "interrupted" : { error: messageOf(exit.cause) }
+}

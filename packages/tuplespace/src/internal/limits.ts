@@ -1,7 +1,7 @@
 /** Checks the limits of a space, and gives them their defaults. */
 import { wholeOption } from "@weft/domain/unstable"
 
-const defaults = { maxReturns: 5, maxWaiters: 100_000, maxTuples: 10_000_000, listenerBuffer: 1024 } as const
+const defaults = { maxWaiters: 100_000, maxTuples: 10_000_000, listenerBuffer: 1024 } as const
 
 /** Limits of a space. */
 export type SpaceLimits = { readonly [L in keyof typeof defaults]: number }
@@ -10,7 +10,6 @@ export type SpaceLimits = { readonly [L in keyof typeof defaults]: number }
 export const limitsOf = (definition: { readonly [L in keyof SpaceLimits]?: number | undefined }): SpaceLimits => {
   const limitOf = (name: keyof SpaceLimits) => wholeOption(name, definition[name] ?? defaults[name])
   return {
-    maxReturns: limitOf("maxReturns"),
     maxWaiters: limitOf("maxWaiters"),
     maxTuples: limitOf("maxTuples"),
     listenerBuffer: limitOf("listenerBuffer")
@@ -18,6 +17,12 @@ export const limitsOf = (definition: { readonly [L in keyof SpaceLimits]?: numbe
 }
 
 /** The names of the options of every space. */
-export const spaceOptionNames = { ...defaults, tuple: true, predicates: true }
+export const spaceOptionNames = {
+  ...defaults,
+  tuple: true,
+  predicates: true,
+  maxDeliveries: true,
+  redeliverAfter: true
+}
 
 export const storedSpaceOptionNames = { ...spaceOptionNames, store: true, migrations: true }

@@ -11,12 +11,12 @@ import * as matchTakers from "../core/matchTakers.ts"
 import { type Compiled, PredicateFailed } from "../core/Template.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
 import type { Found } from "./SpaceTypes.ts"
-import { rangeOf, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
+import { rangeOf, type SpaceKeys, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
 
 /** The reads of `SpaceCells` that a plan needs. */
 interface Space<T> {
-  readonly keys: { readonly entries: Key; readonly tickets: Key }
+  readonly keys: SpaceKeys
   isReady(tx: TxView, template: Compiled): boolean
   matches(tx: TxView, template: Compiled): Iterable<Found<T>>
   firstWaiter(tx: TxView, tuple: T, templates: Templates, except: ReadonlySet<Key>): FoundTicket | undefined
@@ -39,10 +39,10 @@ export const plan = <T extends ReadonlyArray<unknown>>(
   // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. The middle of a ticket's key is
   // usually the class under which its matches are indexed (`SpaceKeys.ts`). That is not so if the index is new, which
   // the second prefetch covers.
-  tx.prefetch(
-    keys,
-    keys.map((key) => firstEntry(key.slice(cells.keys.tickets.length, -stampLength)))
-  )
+  tx.prefetch(keys, [
+    cells.keys.firstDelayed,
+    ...keys.map((key) => firstEntry(key.slice(cells.keys.tickets.length, -stampLength)))
+  ])
   const tickets = [...ticketsAt(tx, templates, keys)].sort((a, b) => (a.stamp < b.stamp ? -1 : 1))
   tx.prefetch(
     [],

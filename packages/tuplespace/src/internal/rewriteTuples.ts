@@ -3,7 +3,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { format, formatEntry } from "@weft/domain/core/keys/KeyDecode"
 import { schemaNumberOf } from "@weft/domain/core/values/ValueCodec"
 import type { Item, TxView } from "@weft/domain/unstable"
-import { entryValue } from "@weft/domain/internal"
+import { entryValue, setTupleAside } from "@weft/domain/internal"
 import { undecodable } from "@weft/domain/internal/errors"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { classesOf, stampOf } from "./SpaceKeys.ts"
@@ -18,17 +18,23 @@ export const rewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray
   const writes = base.values.convertAll(items, ({ key, value }) => {
     const next = base.values.reencode(tx, value, key)
     const reading = base.values.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading?.how !== "migrate" || key.startsWith(keys.dead)) return { key, next, removed: [], added: [] }
+    if (reading?.how !== "migrate") return { key, next, removed: [], added: [] }
+    const tuple: Tuple = base.values.decodeIgnoringSchema(tx, base.codec!, next, key)
+    if (keys.isAside(key)) {
+      const aside = cells.entriesFor(tuple, stampOf(key), cells.indexes(tx, tuple.length))
+      return { key, next, removed: [], added: [], aside }
+    }
     const before = entriesOf(base.values.decodeIgnoringSchema(tx, reading.migrations[0]!.codec, value, key), key)
-    const after = entriesOf(base.values.decodeIgnoringSchema(tx, base.codec!, next, key), key)
+    const after = entriesOf(tuple, key)
     const removed = before.filter((entry) => !after.includes(entry))
     const added = after.filter((entry) => !before.includes(entry))
     // A leased tuple would come back under the index entries that its cleanup action lists, so these must not change.
     if (key.startsWith(keys.inFlight) && removed.length + added.length > 0) throw leased(key)
     return { key, next, removed, added }
   })
-  for (const { added, key, next, removed } of writes) {
-    tx.set(key, next)
+  for (const { added, aside, key, next, removed } of writes) {
+    if (aside === undefined) tx.set(key, next)
+    else setTupleAside(tx, keys.meta, key, next, aside)
     for (const entry of removed) tx.delete(entry)
     for (const entry of added) tx.set(entry, entryValue)
   }

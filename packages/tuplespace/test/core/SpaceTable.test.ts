@@ -63,7 +63,7 @@ it("a returned tuple keeps its age, and expired ones are not found", () => {
   table.out(["a", 3])
   const first = table.find(template("a", any), 0)!
   table.remove(first)
-  table.requeue(first, 1)
+  table.requeue(first)
   assert.deepStrictEqual(
     table.findAll(template("a", any), 50).map(({ tuple }) => tuple[1]),
     [1, 2, 3]

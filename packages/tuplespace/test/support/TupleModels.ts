@@ -80,7 +80,7 @@ export const leases = (faults: Faults): ReadonlyArray<Model<State>> => [
   scenario("a lease released, a taker", inOwnProcesses([out(1)], [lease(false)], [take()]), faults),
   scenario("two leases, one tuple", inOwnProcesses([out(1)], [lease(true)], [lease(true)]), faults),
   scenario("a tuple that comes back too often", inOwnProcesses([out(1)], [lease(false)], [lease(false)]), faults, {
-    maxReturns: 0
+    maxDeliveries: 1
   })
 ]
 

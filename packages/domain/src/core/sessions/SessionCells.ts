@@ -183,11 +183,8 @@ export interface RequeueItem {
   readonly maxDeliveries: number
   /** Key of the queue's counter of items in flight and dead letters. */
   readonly taken: Key
-  /**
-   * Where and how long the item waits after a failed delivery. Without it, the item goes back to its old position at
-   * once.
-   */
-  readonly backoff?: { readonly delayed: Key; readonly tail: Key; readonly millis: number } | undefined
+  /** Where and how long the item waits after a failed delivery. With 0 it goes back to its old position at once. */
+  readonly backoff: { readonly delayed: Key; readonly tail: Key; readonly millis: number }
 }
 
 /** Undoes a `Take`: moves the cells whose keys begin with `from` back to the prefix `to`. */
@@ -232,27 +229,30 @@ export interface Ticket {
   readonly nonce: string
 }
 
-/**
- * A tuple that was handed to a taker. Requeues it with its index entries. After `maxReturns` returns it becomes a dead
- * letter.
- */
-export interface RequeueTuple {
-  readonly kind: "restore"
-  readonly nonce: string
-  /** Key of the tuple while it is taken. */
-  readonly inFlight: Key
-  /** Its key when it is available again, and when it is a dead letter. */
-  readonly ready: Key
-  readonly dead: Key
+/** What a tuple needs to return to the indexes of its space. */
+export interface TupleEntries {
   /**
    * The keys of the tuple's index entries, and the masks that they belong to. A mask is the set of fields that an index
-   * covers. If a mask was registered while the tuple was taken, its index lacks the tuple and must be built again.
+   * covers. If a mask was registered while the tuple was away, its index lacks the tuple and must be built again.
    */
   readonly index: ReadonlyArray<Key>
   readonly masks: ReadonlyArray<Key>
   /** Prefix of the masks of the tuple's arity. */
   readonly registry: Key
-  readonly maxReturns: number
+}
+
+/** A tuple that was handed to a taker. Requeues it with its index entries. */
+export interface RequeueTuple extends TupleEntries {
+  readonly kind: "restore"
+  readonly nonce: string
+  /** Key of the tuple while it is taken, and when it is available again. */
+  readonly inFlight: Key
+  readonly ready: Key
+  /**
+   * What a failure leads to, if a handler gets the tuple. `meta` is the prefix under which the tuple then backs off, or
+   * becomes a dead letter. A plain `take` has no handler, so its tuple returns at once.
+   */
+  readonly delivery?: { readonly meta: Key; readonly maxDeliveries: number; readonly backoffMillis: number } | undefined
 }
 
 /** The jobs of a job queue that run under the session. They start again. */

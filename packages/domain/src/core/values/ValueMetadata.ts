@@ -11,6 +11,13 @@
 import { Value } from "./Value.ts"
 import { headerBytes } from "./ValueCodec.ts"
 
+/** What an item or a tuple has been through. `deliveries` includes the one in flight. */
+export interface DeliveryHistory {
+  readonly deliveries: number
+  readonly interruptions: number
+  readonly error: string | undefined
+}
+
 const timedFlag = 0x80
 const deliveredFlag = 0x40
 const failedFlag = 0x20

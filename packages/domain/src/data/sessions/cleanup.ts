@@ -6,15 +6,15 @@
  * each new action against this table. For that check, `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
-import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"
+import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as LockCells from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
-import { settleTake } from "../../core/sessions/TupleRules.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { fractionOf, JobStates } from "../../work/jobs/stored/states/JobStates.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
+import type { DeliveryEnd } from "../leases/redelivery.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
 
 interface Kind<A> {
@@ -39,15 +39,10 @@ const Keys = Schema.Array(StoredKey)
 const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
 
 /**
- * Makes the backoff of an item random, between 0 and twice its length. If one item kills its process, the items beside
- * it fail, too. With equal backoffs they would all meet again, and all become dead letters.
+ * Makes the backoff of an item or a tuple random, between 0 and twice its length. If one item kills its process, the
+ * items beside it fail, too. With equal backoffs they would all meet again, and all become dead letters.
  */
-const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.RequeueItem => {
-  const { backoff } = cleanup
-  return backoff === undefined
-    ? cleanup
-    : { ...cleanup, backoff: { ...backoff, millis: 2 * backoff.millis * fractionOf(seed) } }
-}
+const randomBackoff = (millis: number, seed: Key): number => millis * (2 * fractionOf(seed))
 
 const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
 
@@ -55,6 +50,8 @@ const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
  * Whether the session of the action at `key` has ended in good order, so that its work is not to blame (`closeOwn`).
  */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
+
+const endOf = (tx: TxView, key: Key): DeliveryEnd => (isPlanned(tx, key) ? "cancelled" : { error: sessionEnded })
 
 const kinds: Kinds = {
   // Requeues an item of a queue that was being handled.
@@ -66,11 +63,13 @@ const kinds: Kinds = {
       dead: StoredKey,
       maxDeliveries: Schema.Finite,
       taken: StoredKey,
-      backoff: Schema.optional(Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.Finite }))
+      backoff: Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.Finite })
     }),
-    prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff?.delayed ?? ready],
-    run: (tx, action, key) =>
-      isPlanned(tx, key) ? undoDelivery(tx, action) : requeue(tx, withRandomBackoff(action, key), sessionEnded)
+    prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff.delayed],
+    run: (tx, action, key) => {
+      const backoff = { ...action.backoff, millis: randomBackoff(action.backoff.millis, key) }
+      requeue(tx, { ...action, backoff }, endOf(tx, key))
+    }
   },
   // Moves the items of an allotment back into their queue.
   moveBack: {
@@ -112,15 +111,24 @@ const kinds: Kinds = {
       nonce: Schema.String,
       inFlight: StoredKey,
       ready: StoredKey,
-      dead: StoredKey,
       index: Keys,
       masks: Keys,
       registry: StoredKey,
-      maxReturns: Schema.Finite
+      delivery: Schema.optional(
+        Schema.Struct({ meta: StoredKey, maxDeliveries: Schema.Finite, backoffMillis: Schema.Finite })
+      )
     }),
-    prefixes: ({ dead, index, inFlight, ready, registry }) => [inFlight, ready, dead, registry, ...index],
-    run: (tx, action, key) =>
-      requeueTuple(tx, action, settleTake(action.kind, isPlanned(tx, key) ? "cancelled" : "died") === "return")
+    prefixes: ({ delivery, index, inFlight, ready, registry }) => [
+      inFlight,
+      ready,
+      delivery?.meta ?? ready,
+      registry,
+      ...index
+    ],
+    run: (tx, { delivery: terms, ...action }, key) => {
+      const delivery = terms && { ...terms, backoffMillis: randomBackoff(terms.backoffMillis, key) }
+      requeueTuple(tx, { ...action, delivery }, endOf(tx, key))
+    }
   },
   // Ends the runs of the session's active jobs in one queue.
   jobs: {

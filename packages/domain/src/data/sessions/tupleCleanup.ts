@@ -1,38 +1,55 @@
 /**
- * Requeues a tuple after the process that took it has died. This is not in the package of tuple
- * spaces, because any process may have to clean up after another one.
+ * Requeues a tuple whose lease has ended without success. This is not in the package of tuple spaces, because any
+ * process may have to clean up after another one. `SpaceKeys.ts` of that package lists the keys.
  */
 import { buildingValue } from "../../core/commits/TupleMasks.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
-import type { RequeueTuple } from "../../core/sessions/SessionCells.ts"
-import { isDeadLetter } from "../../core/sessions/TupleRules.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
+import type { RequeueTuple, TupleEntries } from "../../core/sessions/SessionCells.ts"
+import { jsonValue } from "../../core/values/JsonValue.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
-import { deliveriesOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
+import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
+import { afterStoredDelivery, type DeliveryEnd } from "../leases/redelivery.ts"
 
 /** Value of an index entry. Only its key matters. */
 export const entryValue = new Value(encodeString("", 0))
 
-/**
- * Requeues a tuple in flight at its old position. Does nothing if the tuple is no longer in flight. With `counts`, this
- * counts as a return by its taker, and after `maxReturns` returns the tuple becomes a dead letter.
- */
-export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, counts: boolean): void => {
-  const value = tx.get(cleanup.inFlight)
-  if (value === undefined) return
-  tx.delete(cleanup.inFlight)
-  const returns = deliveriesOf(value) + (counts ? 1 : 0)
-  if (isDeadLetter(returns, cleanup.maxReturns)) {
-    tx.set(cleanup.dead, value)
-    return
+/** Returns the prefixes of a space's tuples in backoff and of its dead letters. `meta` is that of its collection. */
+export const asidePrefixes = (meta: Key) => ({ delayed: meta + encodePart("delayed"), dead: meta + encodePart("dead") })
+
+/** Returns the key of the `TupleEntries` of the tuple in backoff or the dead letter at `key`. */
+export const entriesKey = (meta: Key, key: Key): Key => meta + encodePart("entries") + key.slice(meta.length)
+
+/** Writes a tuple in backoff or a dead letter. With its entries beside it, it can return without being decoded. */
+export const setTupleAside = (tx: TxView, meta: Key, key: Key, value: Value, entries: TupleEntries): void => {
+  tx.set(key, value)
+  tx.set(entriesKey(meta, key), jsonValue({ index: entries.index, masks: entries.masks, registry: entries.registry }))
+}
+
+/** Writes a tuple at its old position, `ready`, with its index entries. */
+export const putTupleBack = (tx: TxView, ready: Key, value: Value, { index, masks, registry }: TupleEntries): void => {
+  // An index that is not in `masks` would lack the tuple, so it is set back to `building`.
+  for (const { key } of tx.range({ start: registry, end: prefixEnd(registry) })) {
+    if (!masks.includes(key)) tx.set(key, buildingValue)
   }
-  // The action has the tuple's cells only for the indexes in `masks`. Any other index of the space would lack the
-  // tuple, so it is set back to `building`.
-  const known = new Set(cleanup.masks)
-  for (const { key } of tx.range({ start: cleanup.registry, end: prefixEnd(cleanup.registry) })) {
-    if (!known.has(key)) tx.set(key, buildingValue)
-  }
-  tx.set(cleanup.ready, counts ? withDeliveries(value, returns) : value)
-  for (const key of cleanup.index) tx.set(key, entryValue)
+  tx.set(ready, value)
+  for (const key of index) tx.set(key, entryValue)
+}
+
+/** Ends the flight of a tuple: it returns, backs off, or becomes a dead letter. Does nothing if it is not in flight. */
+export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, end: DeliveryEnd): void => {
+  const { delivery, inFlight, ready } = cleanup
+  const stored = tx.get(inFlight)
+  if (stored === undefined) return
+  tx.delete(inFlight)
+  if (delivery === undefined) return putTupleBack(tx, ready, stored, cleanup)
+  const { next, value } = afterStoredDelivery(tx, stored, end, delivery)
+  if (next === 0) return putTupleBack(tx, ready, value, cleanup)
+  const { dead, delayed } = asidePrefixes(delivery.meta)
+  // A backoff ends when its tuple expires. Otherwise the tuple would take up capacity for longer than it lives.
+  const prefix =
+    next === "dead" ? dead : delayed + encodePart(Math.min(tx.nowMillis() + next, expiryOf(value) ?? Infinity))
+  setTupleAside(tx, delivery.meta, prefix + ready.slice(-stampLength), value, cleanup)
 }

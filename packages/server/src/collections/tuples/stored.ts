@@ -47,6 +47,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
   const which = Schema.Literals(["oldest", "first", "all"])
   const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int }))
   const how = Schema.Literals(["cancelled", "released"])
+  const holder = Schema.Literals(["handler", "waiter"])
   const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
     Effect.map(taking, ({ tuples, undo }) => {
       server.noteTaken(undo)
@@ -60,13 +61,25 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
     take: templates.rpc("take", { which }, Schema.Array(tuple), (template, p, server) =>
       undoable(server, h.take(template, p.which))
     ),
-    lease: templates.rpc("wait", id, leased, (template, p) => h.lease(template, p.id), leasing),
+    lease: templates.rpc(
+      "wait",
+      { ...id, holder },
+      leased,
+      (template, p) => h.lease(template, p.id, p.holder),
+      leasing
+    ),
     /** Removes the leased tuple of a plain `take` that had to wait. Unlike `done`, it can be undone by `requeue`. */
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
       Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
     done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0)),
-    release: rpc("read", { ...id, how }, Schema.Void, (p) => h.end(p.id, p.how), upkeep),
+    release: rpc(
+      "read",
+      { ...id, how },
+      Schema.Void,
+      (p) => h.end(p.id, p.how === "cancelled" ? p.how : endOfLease(Exit.void)),
+      upkeep
+    ),
     requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsPermission: false })
   }
 }
@@ -183,10 +196,13 @@ const doneUnknown = (name: string, id: CallId): StoreError =>
  * that to `done`.
  */
 const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<any>>) => {
-  const leases = (p: WithTemplate): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
+  const leases = (
+    p: WithTemplate,
+    holder: "handler" | "waiter"
+  ): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
     connection,
     store,
-    take: (id) => send("lease", { ...p, id }),
+    take: (id) => send("lease", { ...p, id, holder }),
     end: (id, { _tag }) =>
       Effect.as(send("release", { id, how: _tag === "Cancelled" ? "cancelled" : "released" }), true)
   })
@@ -194,7 +210,7 @@ const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
         for (;;) {
-          const { end, id, item, session } = yield* acquire(leases(p), restore)
+          const { end, id, item, session } = yield* acquire(leases(p, "waiter"), restore)
           // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt
           // the call. Only its response tells whether the tuple was removed or has gone back.
           const receive = Effect.provideService(patiently(connection, send("receive", { id })), UnderSession, session)
@@ -213,12 +229,12 @@ const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<
   const takeLeased = (p: WithTemplate) =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
-        const { call, end, id, item, session } = yield* acquire(leases(p), restore)
+        const { call, end, id, item, session } = yield* acquire(leases(p, "handler"), restore)
         let isDone = false
         yield* Effect.addFinalizer((exit) =>
           isDone
             ? Effect.sync(() => session.requests.release(id))
-            : end({ _tag: endOfLease(exit) === "cancelled" ? "Cancelled" : "Interrupted" })
+            : end({ _tag: endOfLease(exit) === "interrupted" ? "Cancelled" : "Interrupted" })
         )
         const remove = Effect.flatMap(call<boolean | "unknown">(send("done", { id }), "unknown"), (wasHeld) => {
           if (wasHeld === "unknown") return Effect.fail(doneUnknown(name, id))

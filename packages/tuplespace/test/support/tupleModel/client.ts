@@ -88,7 +88,7 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
         const due = cells.redeem(tx, keysOf(client), template, client.offer!)
         if (due === undefined) return undefined
         if (currentAction(client).act !== "lease") return cells.receive(tx, due, client.cleanupKey!)
-        cells.handOver(tx, due, client.cleanupKey!, client.taking!.nonce)
+        cells.handOver(tx, due, client.cleanupKey!, client.taking!.nonce, "handler")
         return "leased"
       }
     case "leaseFirst":
@@ -96,13 +96,13 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
         if (!sessionOps.exists(tx, sid)) return "gone"
         const found = cells.oldestUnlessAwaited(tx, template, templates)
         if (found === undefined) return "none"
-        cells.handOver(tx, found, client.cleanupKey!, client.cleanupKey!)
+        cells.handOver(tx, found, client.cleanupKey!, client.cleanupKey!, "handler")
         return "taken"
       }
     case "done":
-      return (tx) => cells.settle(tx, client.cleanupKey!, "done") === "deleteTuple"
+      return (tx) => cells.settle(tx, client.cleanupKey!, "done")
     case "release":
-      return (tx) => cells.settle(tx, client.cleanupKey!, "released")
+      return (tx) => cells.settle(tx, client.cleanupKey!, { error: "released" })
     case "cancel":
       return (tx) => cells.cancelByNonce(tx, client.taking!.sid, client.taking!.nonce)
     case "requeue":

@@ -27,6 +27,7 @@ const describe = ({ keys }: SpaceCells<any>, key: Key, { value }: Cell): Readonl
   if (key.startsWith(SessionCells.prefixes.cleanup))
     return [...describeKey(key), ...describeCleanup(SessionCells.cleanupOf(value))]
   const isStamped = [keys.tuples, keys.entries, keys.tickets, keys.inFlight, keys.dead].some((at) => key.startsWith(at))
+  if (key.startsWith(keys.entriesOf(keys.dead))) return describeKey(key)
   return isStamped ? [...describeKey(key), text] : [key, text]
 }
 
@@ -41,6 +42,6 @@ const describeCleanup = (cleanup: SessionCells.CleanupAction): ReadonlyArray<str
   // All its keys end with the tuple's stamp.
   const { index, ready, ...rest } = cleanup
   const keys = [...index, ready].map((key) => key.slice(0, -stampLength))
-  const words = JSON.stringify({ ...rest, inFlight: "", dead: "", keys })
+  const words = JSON.stringify({ ...rest, inFlight: "", keys })
   return [words, versionOf(stampOf(ready))]
 }

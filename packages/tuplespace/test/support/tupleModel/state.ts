@@ -40,7 +40,7 @@ export interface Scenario {
   readonly processes: ReadonlyArray<ReadonlyArray<ReadonlyArray<Action>>>
   readonly faults: Faults
   /** How often a tuple may return before it is a dead letter. Default 3. */
-  readonly maxReturns?: number
+  readonly maxDeliveries?: number
   /** Whether time passes once. Then tuples expire. */
   readonly timePasses?: boolean
 }
@@ -155,7 +155,8 @@ const fence = { key: "", cell: undefined, refusal: undefined, firstSchema: undef
 const ownSchema = { number: 1, readings: new Map(), since: 0, fence, purpose: "use" as const }
 base.registration.schemasIn = () => ownSchema
 
-export const makeCells = (maxReturns: number): SpaceCells<Tuple> => new SpaceCells(base, maxReturns)
+export const makeCells = (maxDeliveries = 4): SpaceCells<Tuple> =>
+  new SpaceCells(base, { maxDeliveries, backoffMillis: () => 0 })
 
 export const sessionName = (process: number, sessionNumber: number): string => `${"pqrs"[process]}${sessionNumber}`
 

@@ -37,7 +37,7 @@ export const model = (scenario: Scenario): Model<State> => {
   const templates = scenario.processes.map((_, p) =>
     privateTemplatesOf(clientStates.filter(({ process }) => process === p))
   )
-  const setup: SpaceSetup = { cells: makeCells(scenario.maxReturns ?? 3), templates }
+  const setup: SpaceSetup = { cells: makeCells(scenario.maxDeliveries), templates }
   return {
     name: scenario.name,
     initial: initial(scenario, setup, clientStates),

@@ -34,7 +34,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         yield* Effect.scoped(Effect.flatMap(space.takeLeased(["job", any, any]), (lease) => lease.done))
         assert.strictEqual(yield* space.count([any, any, any]), 0)
       }),
-      { maxReturns: 2 }
+      { maxDeliveries: 3, redeliverAfter: 0 }
     )
 
     test("a tuple is gone after its time to live", (space) =>

@@ -95,7 +95,7 @@ export const limitTests = ({ test }: Helpers): void => {
         assert.isFalse(yield* isFull)
         assert.deepStrictEqual(yield* space.takeAll(["done", any]), [["done", 0]])
       }),
-      { maxTuples: 1, maxReturns: 0 }
+      { maxTuples: 1, maxDeliveries: 1 }
     )
 
     test(

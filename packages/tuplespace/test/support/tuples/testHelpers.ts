@@ -15,7 +15,8 @@ export interface SuiteDefinition {
   readonly predicates: typeof predicates
   readonly maxWaiters?: number | undefined
   readonly maxTuples?: number | undefined
-  readonly maxReturns?: number | undefined
+  readonly maxDeliveries?: number | undefined
+  readonly redeliverAfter?: number | undefined
 }
 
 /** What a test gets: a new, empty space, and what it may need besides. */

@@ -16,7 +16,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { messageOf } from "../../leases/describeCause.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "../../leases/LeasedHandlers.ts"
-import { requeue as requeueCells, type QueueCells, undoDelivery } from "./QueueCells.ts"
+import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
 import type { QueueAllotments } from "./QueueAllotments.ts"
 import type { Delivery } from "./QueueTypes.ts"
 import { UnreadableItems } from "./UnreadableItems.ts"
@@ -117,7 +117,7 @@ export const inFlightAt = <A>(
 const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void => {
   const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
   if (cleanup?.kind !== "giveBack") return
-  undoDelivery(tx, cleanup)
+  requeueCells(tx, cleanup, "cancelled")
   Sessions.dropCleanup(tx, session, cleanupKey)
 }
 
@@ -147,9 +147,8 @@ export const requeue = <A>(
 ): Effect.Effect<boolean, StoreError, any> =>
   queue.base.operation("process.requeue", (tx) => {
     if (!Sessions.exists(tx, held.session)) return false
-    if (!Cause.hasInterruptsOnly(cause)) requeueCells(tx, held.cleanup, messageOf(cause))
-    else if (isOfWorker) undoDelivery(tx, held.cleanup)
-    else queue.cells.requeueInterrupted(tx, held.cleanup)
+    const ifInterrupted = isOfWorker ? "cancelled" : "interrupted"
+    requeueCells(tx, held.cleanup, Cause.hasInterruptsOnly(cause) ? ifInterrupted : { error: messageOf(cause) })
     Sessions.dropCleanup(tx, held.session, held.cleanupKey)
     return true
   })

@@ -2,10 +2,10 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
-import { millisOf, millisOption } from "../../../backend/input/durations.ts"
 import { wholeOption } from "../../../backend/input/numbers.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { eviction } from "../../expiry/reminders.ts"
+import { redeliveryOf } from "../../leases/redelivery.ts"
 import { watchOf } from "../../sessions/SessionWatch.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
@@ -14,9 +14,6 @@ import { Placement } from "../base/Placement.ts"
 import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
-
-/** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
-const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
 
 /**
  * An eviction searches a bounded queue page by page. After a page without an expired item, it pauses for this long, in
@@ -74,11 +71,10 @@ export const makeQueue = <S extends Schema.Constraint>(
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
   const capacity = options.capacity === Infinity ? undefined : options.capacity
-  const { maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
+  const { strategy = "suspend" } = options
   const label = `queue ${JSON.stringify(name)}`
   if (capacity !== undefined) wholeOption(`The capacity of ${label}`, capacity, 1)
-  wholeOption(`maxDeliveries of ${label}`, maxDeliveries, 1)
-  if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
+  const { backoffMillis, maxDeliveries } = redeliveryOf(label, options)
   checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
   const home = new Placement(name, options.partitionBy)
@@ -107,8 +103,6 @@ export const makeQueue = <S extends Schema.Constraint>(
     },
     hooks
   )
-  const backoffMillis = (deliveries: number) =>
-    millisOf("redeliverAfter", typeof redeliverAfter === "function" ? redeliverAfter(deliveries) : redeliverAfter)
   const cells = new QueueCells(base, capacity, maxDeliveries, backoffMillis, first)
   cells.observing = { key: cells.inFlight, store: base.store, step: observeHandlers(base, cells) }
   const { store, value } = options
