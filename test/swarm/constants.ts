@@ -19,6 +19,7 @@ const counts = {
   expectedReads: ["maxExpectedKeys", "maxExpectedRanges"],
   ExpirySearch: ["pageSize"],
   Fetcher: ["maxGatheredReads"],
+  DelayedTuples: ["maxDue"],
   follow: ["decodedAtOnce", "minQueuedChanges"],
   FollowedChanges: ["maxRanges"],
   GroupCommit: ["minHalfLength"],

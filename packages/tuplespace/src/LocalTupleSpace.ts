@@ -209,18 +209,20 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   /** Ends a lease without success: the tuple returns, backs off, or becomes a dead letter. */
   private endLease(entry: Entry<T>, end: DeliveryEnd): Effect.Effect<void> {
-    return Effect.withFiber((fiber) => {
+    const ended = Effect.withFiber((fiber) => {
+      this.leased--
       const now = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
       const { backoffMillis, maxDeliveries } = this.redelivery
       const deliveries = entry.history.deliveries + 1
       const terms = { maxDeliveries, backoffMillis: backoffMillis(deliveries) }
       const { history, next } = afterDelivery({ ...entry.history, deliveries }, end, terms)
-      this.leased--
       if (next === "dead") this.deadLetters.push({ ...entry, history, expiresAtMillis: Infinity })
       else this.backoffs.add({ ...entry, history }, Math.min(now + next, entry.expiresAtMillis), fiber.context)
       this.requeueDue(now)
       return Effect.void
     })
+    // `redeliverAfter` may throw, which must not lose the tuple.
+    return Effect.tapDefect(ended, () => Effect.sync(() => this.undoTake(entry)))
   }
 
   /** Requeues the tuples whose backoff is over. */

@@ -123,6 +123,17 @@ it("allotments leave a tuple to an earlier taker with another template, until it
   expect(arrived.at(-1)).toBe(100)
 })
 
+it("allotments give the tuples whose backoff has ended their old positions", async () => {
+  const failing = StoreTupleSpace.make("bag", {
+    tuple: Schema.Tuple([Schema.String, Schema.Int]),
+    redeliverAfter: 2_000
+  })
+  const failSome = Effect.forEach([3, 40, 41, 90], (n) => failing.takeLeased(["task", n]))
+  const inOrder = Effect.forEach(tasks, (i) => bag.out(["task", i]))
+  const { got } = await drain(4, take, { fill: Effect.all([inOrder, Effect.scoped(failSome), Effect.sleep(2_100)]) })
+  for (const own of got) expect(own).toEqual(own.toSorted((a, b) => a - b))
+})
+
 it("allotments skip expired tuples", async () => {
   const expiring = bag.out(["task", -1], { timeToLive: 1 })
   const fill = Effect.forEach(tasks, (i) => Effect.andThen(i % 40 === 9 ? expiring : Effect.void, bag.out(["task", i])))
@@ -221,8 +232,8 @@ it("an allotment leaves no ticket behind if the store refuses to read its positi
         return backend.commit(requests)
       },
       read: (request) => {
-        // A position is read from three ranges of tickets, and one of tuples.
-        if (!isRefusing || request.ranges.length !== 4) return backend.read(request)
+        // A position is read from three ranges of tickets, one of tuples, and one of backoffs.
+        if (!isRefusing || request.ranges.length !== 5) return backend.read(request)
         refusals++
         return Effect.fail(tooLarge)
       }

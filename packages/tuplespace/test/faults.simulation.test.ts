@@ -21,7 +21,7 @@ const takers = 8
 const space = StoreTupleSpace.make("work", {
   tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
   maxDeliveries: 1e6,
-  redeliverAfter: 0
+  redeliverAfter: (deliveries) => (deliveries % 2) * 5
 })
 
 const twoProcesses = (isSync: boolean) => {

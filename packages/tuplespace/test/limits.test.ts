@@ -12,7 +12,7 @@ it("a limit that is no whole number throws", () => {
       assert.throws(
         () => make("jobs", { tuple, [limit]: Number.NaN }),
         RangeError,
-        `${limit} must be a whole number from 0`
+        new RegExp(`^${limit} .*must be a whole number`)
       )
       make("jobs", { tuple, [limit]: 7 })
     }

@@ -102,6 +102,7 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
   const circumstances = {
     mayRequeue:
       hasOutages(plan) ||
+      plan.calls.some(({ steps }) => operationsOf(steps).some((operation) => rowOf(operation).requeues)) ||
       // An allotment returns its items if the codec waits there for the first time (see modelling-in-depth.md).
       // No process can know that beforehand, and without allotments, competing takers are 2.5 times slower.
       plan.schemas.value === "sometimesWaits" ||

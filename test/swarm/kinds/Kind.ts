@@ -58,6 +58,8 @@ export interface Traits {
   readonly mayWait?: boolean
   /** It retries after each error of the store, and so may take as long as the faults last. */
   readonly isPatient?: boolean
+  /** It hides an item for a while, so that later ones may be taken first. */
+  readonly requeues?: boolean
   /** Where the operation can run. The setup comes before the processes start, and the audit at the end. */
   readonly runsOnly?: "alone" | "inTransaction" | "inSetup" | "inAudit"
   /** A release without the indexes leaves the operation out. */

@@ -157,6 +157,16 @@ export const consumedSpace = kind<Space, Items>({
         Effect.scoped(Effect.flatMap(h.takeLeased(template), ({ done, tuple }) => Effect.tap(handle(tuple[2]), done))),
       (m, template) => take(m, 1, 1, template),
       handling
+    ),
+    "TupleSpace.takeLeased that fails": ofSpace.write(
+      [template],
+      (h, template) =>
+        Effect.andThen(
+          Effect.scoped(h.takeLeased(template)),
+          Effect.map(h.take(template), (tuple) => [tuple[2]])
+        ),
+      (m, template) => take(m, 1, 1, template),
+      { ...handling, requeues: true }
     )
   }
 })

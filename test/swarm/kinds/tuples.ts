@@ -2,7 +2,7 @@
 import { Effect, Schema } from "effect"
 import type { Store } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { type Argument, field, lifetime, oneOf } from "./arguments.ts"
+import { type Argument, dayMillis, field, lifetime, oneOf, several } from "./arguments.ts"
 import { type Declaration, type Expiry, kind, type Model, rowsFor, waits } from "./Kind.ts"
 import type { Value } from "./schemas.ts"
 
@@ -29,13 +29,15 @@ export const template: Argument<Template, readonly [number | TupleSpace.Any, num
 export const matches = (template: Template, fields: ReadonlyArray<unknown>) =>
   template.every((wanted, i) => wanted === null || wanted === fields[i])
 
-export const declareSpace = ({ field, name, use }: Declaration, maxReturns: number): Space =>
+const backoffMillis = 30
+
+export const declareSpace = (
+  { field, name, use }: Declaration,
+  maxDeliveries: number,
+  redeliverAfter = backoffMillis
+): Space =>
   use(
-    StoreTupleSpace.make(name, {
-      tuple: Schema.Tuple([Schema.Int, Schema.Int, field]),
-      maxDeliveries: maxReturns + 1,
-      redeliverAfter: 0
-    })
+    StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.Int, Schema.Int, field]), maxDeliveries, redeliverAfter })
   )
 
 type Side = "left" | "right"
@@ -74,10 +76,14 @@ const addAll = ({ data }: Model<Spaces>, side: Side, found: Stored) => {
   return found.length
 }
 
+/** Adds tuples to an empty space, and lets the first lease of each fail. */
+const failAll = (space: Space, tuples: ReadonlyArray<Tuple<Value>>) =>
+  Effect.scoped(Effect.forEach(tuples, (tuple) => Effect.andThen(space.out(tuple), space.takeLeased(everything))))
+
 export const spaces = kind<Record<Side, Space>, Spaces>({
   declare: (declaration) => ({
-    left: declareSpace(declaration, 1),
-    right: declareSpace({ ...declaration, name: `${declaration.name}Right` }, 1)
+    left: declareSpace(declaration, 2),
+    right: declareSpace({ ...declaration, name: `${declaration.name}Right` }, 2, dayMillis)
   }),
   empty: { left: [], right: [], dead: [] },
   staples: ["TupleSpace.out", "TupleSpace.takeIfPresent"],
@@ -94,6 +100,16 @@ export const spaces = kind<Record<Side, Space>, Spaces>({
       (h, tuple) =>
         Effect.tap(h.left.out(tuple), Effect.replicateEffect(Effect.scoped(h.left.takeLeased(everything)), 2)),
       ({ data }, tuple) => void data.dead.push({ tuple, expiry: undefined }),
+      { runsOnly: "inSetup" }
+    ),
+    // The processes start with tuples that are due, but not promoted, and with one that stays in backoff.
+    backOff: write(
+      [several(tuple, 4), tuple],
+      (h, due, hidden) =>
+        Effect.all([failAll(h.right, [hidden]), failAll(h.left, due), Effect.sleep(10 * backoffMillis)], {
+          discard: true
+        }),
+      ({ data }, due) => void data.left.push(...due.map((tuple) => ({ tuple, expiry: undefined }))),
       { runsOnly: "inSetup" }
     ),
     "TupleSpace.read": read(

@@ -9,7 +9,7 @@ export const spaceName = "work"
 export const space = StoreTupleSpace.make(spaceName, {
   tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
   maxDeliveries: 1e9,
-  redeliverAfter: 0
+  redeliverAfter: 20
 })
 
 /** Tuples consumed in a transaction, and how often. */

@@ -55,6 +55,22 @@ const jobIn = (id: string, state: DJobs.State) =>
   )
 
 describe("a tuple space in a store", () => {
+  it("the tuple of a dead waiter returns at once, and has lost no delivery", () =>
+    run(
+      Effect.gen(function* () {
+        const once = { tasks: StoreTupleSpace.make("tasks", { tuple, maxDeliveries: 1 }) }
+        const { client, local } = yield* twoServers(once)
+        const { disconnect, loseResponses, use } = yield* client({ leaseMillis: 500, timeout: 2_000 })
+        yield* Effect.forkChild(use(Collections.remote(once).tasks.take([any, any])))
+        const untilWaiting = (count: number) => local(until(once.tasks.interests, ({ length }) => length === count))
+        yield* untilWaiting(1)
+        yield* loseResponses
+        yield* local(once.tasks.out(["n", 1]))
+        yield* Effect.andThen(untilWaiting(0), disconnect)
+        expect(yield* local(once.tasks.takeLeased([any, any]))).toMatchObject({ tuple: ["n", 1], returns: 0 })
+      })
+    ))
+
   it("takers keep their positions when their clients go to another server", () =>
     run(
       Effect.gen(function* () {
@@ -106,7 +122,7 @@ describe("a tuple space in a store", () => {
         const { call, session: sessionOf } = yield* use(Effect.service(Remote))
         const session = yield* sessionOf()
         const id = { series: "a", sequence: 1 }
-        yield* session.run(call("space.lease", { template: '[{"a":1},{"a":1}]', id }))
+        yield* session.run(call("space.lease", { template: '[{"a":1},{"a":1}]', id, holder: "handler" }))
         const error = yield* Effect.flip(session.run(call("other.release", { id, how: "released" })))
         expect(error).toMatchObject({ reason: { _tag: "InvalidInput" } })
         const refusal = yield* Effect.flip(session.run(call("other.done", { id })))

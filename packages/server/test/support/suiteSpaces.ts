@@ -6,6 +6,8 @@ import type { Limits } from "@weft/tuplespace/test/tuples/testHelpers"
 const allLimits: ReadonlyArray<Limits> = [
   {},
   { maxDeliveries: 3, redeliverAfter: 0 },
+  { maxTuples: 2, redeliverAfter: 3_600_000 },
+  { redeliverAfter: 50 },
   { maxWaiters: 3 },
   { maxTuples: 2 },
   { maxTuples: 20 },

@@ -47,7 +47,7 @@ export class DelayedTuples {
     if (due.length === 0) return none
     if (isTake && due.length === maxDue) tx.restart("the backoffs of many tuples had ended", this.promoteAll(false))
     const { delayed, entries } = this.keys
-    const step = Effect.map(this.promoteSome(false), (count) => (count > 0 ? 0 : undefined))
+    const step = Effect.map(this.promoteSome(false), (isMore) => (isMore ? 0 : undefined))
     // `scheduleEviction` runs any chore in the background. This one evicts nothing.
     scheduleEviction(tx, { key: delayed, store: this.base.store, step }, tx.nowMillis(), "foreignWrite")
     const [ofArity, ofMask] = [0, template.mask].map((mask) => entries + maskPrefix(template.arity, mask))
@@ -61,15 +61,17 @@ export class DelayedTuples {
 
   /** Promotes all tuples that are due. With `waits`, also waits for those that are not, until no tuple is in backoff. */
   promoteAll(waits: boolean): Effect.Effect<void, StoreError, any> {
-    return Effect.asVoid(Effect.repeat(this.promoteSome(waits), { while: (count) => count > 0 }))
+    return Effect.asVoid(Effect.repeat(this.promoteSome(waits), { while: (isMore) => isMore }))
   }
 
-  private promoteSome(waits: boolean): Effect.Effect<number, StoreError, any> {
+  /** Makes one step of `promoteAll`. Returns whether another must follow. */
+  private promoteSome(waits: boolean): Effect.Effect<boolean, StoreError, any> {
     const step = (limit: number) =>
       this.base.operation("promote", (tx) => {
         const count = this.promote(tx, limit)
-        if (waits && count === 0 && tx.range(this.keys.firstDelayed).length > 0) throw retry
-        return count
+        if (!waits) return count === limit
+        if (count === 0 && tx.range(this.keys.firstDelayed).length > 0) throw retry
+        return count > 0
       })
     return outsideTransactions(inSmallSteps(maxDue, step))
   }

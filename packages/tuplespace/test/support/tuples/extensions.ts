@@ -37,6 +37,30 @@ export const extensionTests = ({ test }: Helpers): void => {
       { maxDeliveries: 3, redeliverAfter: 0 }
     )
 
+    test(
+      "a tuple in backoff is invisible, but counts towards maxTuples",
+      Effect.fnUntraced(function* (space: SuiteSpace) {
+        yield* space.out(["done", 1])
+        yield* Effect.scoped(space.takeLeased(["done", any]))
+        yield* space.out(["done", 2])
+        assert.strictEqual(reasonOf(yield* Effect.flip(space.out(["done", 3]))), "LimitExceeded")
+        assert.deepStrictEqual(yield* space.takeAll(["done", any]), [["done", 2]])
+      }),
+      { maxTuples: 2, redeliverAfter: 3_600_000 }
+    )
+
+    test(
+      "after its backoff a tuple wakes those that wait, and has its old position",
+      Effect.fnUntraced(function* (space: SuiteSpace) {
+        const failOnce = Effect.scoped(space.takeLeased(["done", 1]))
+        yield* Effect.andThen(space.out(["done", 1]), space.out(["done", 2]))
+        yield* Effect.replicateEffect(failOnce, 2)
+        yield* space.read(["done", 1])
+        assert.deepStrictEqual(yield* space.take(["done", any]), ["done", 1])
+      }),
+      { redeliverAfter: 50 }
+    )
+
     test("a tuple is gone after its time to live", (space) =>
       Effect.gen(function* () {
         yield* space.out(["done", 1], { timeToLive: "1 hour" })
