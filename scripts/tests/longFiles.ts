@@ -99,6 +99,7 @@ const takingLong = [
   "packages/server/test/partitions/pages.test.ts",
   "packages/server/test/protocol/declarations.test.ts",
   "packages/server/test/serve/clientMemory.test.ts",
+  "packages/tuplespace/test/DelayedTuples.test.ts",
   "packages/tuplespace/test/LocalTupleSpace.test.ts",
   "packages/tuplespace/test/StoreTupleSpace.test.ts",
   "packages/tuplespace/test/schemaKinds.test.ts",

@@ -2,6 +2,7 @@
 import { assert, describe, it } from "vitest"
 import { Collection } from "../../src/data/collections/base/Collection.ts"
 import { QueueCells } from "../../src/data/collections/queue/QueueCells.ts"
+import { redeliveryOf } from "../../src/data/leases/redelivery.ts"
 import { encode, stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import { type Unlock, type CleanupAction, cleanupOf, cleanupValue } from "../../src/core/sessions/SessionCells.ts"
 import { Value } from "../../src/core/values/Value.ts"
@@ -44,7 +45,8 @@ describe("cleanup actions", () => {
 
   it("an item that is never to be delivered again stays so if its process dies", () => {
     const base = new Collection({ name: "queue", kind: "DQueue" })
-    const cells = new QueueCells(base, undefined, 10, () => Number.POSITIVE_INFINITY)
+    const { backoffMillis } = redeliveryOf("queue", { redeliverAfter: Number.POSITIVE_INFINITY })
+    const cells = new QueueCells(base, undefined, 10, backoffMillis)
     const cleanup = cells.cleanupFor(base.items + stampBytes(7, 0), 1)
     assert.deepStrictEqual(cleanupOf(new Value(cleanupValue(cleanup).bytes)), cleanup)
   })
