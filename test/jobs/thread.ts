@@ -35,7 +35,7 @@ function renderTemplate(): never {
 
 const handle = Effect.fnUntraced(function* (order: typeof Order.Type, run: JobThreads.ThreadRun<never, bigint>) {
   yield* run.progress(`attempt ${run.attempts} of ${run.id}, ${run.idempotencyKey}`)
-  const work: Effect.Effect<bigint | void, TooLarge | DJobs.JobLost | StoreError> = Order.match(order, {
+  const work: Effect.Effect<bigint | void, TooLarge | DJobs.LeaseLost | StoreError> = Order.match(order, {
     Double: ({ amount }) => Effect.succeed(2n * amount),
     Compute: () => Effect.sync(computeForever),
     Wait: ({ farewellFile }) =>

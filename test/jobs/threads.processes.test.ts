@@ -87,7 +87,7 @@ it.live("a cancel and a time limit end a thread that computes without yielding",
     const first = yield* Effect.forkChild(Effect.flip(next))
     yield* untilProgress("cancelled", /attempt 1/)
     yield* orders.cancel("cancelled")
-    expect([(yield* Fiber.join(first))._tag, running.size]).toEqual(["JobLost", 0])
+    expect([(yield* Fiber.join(first))._tag, running.size]).toEqual(["LeaseLost", 0])
     yield* orders.add(endless, { timeout: 100 })
     expect([(yield* Effect.flip(next))._tag, running.size]).toEqual(["JobTimedOut", 0])
   }).pipe(Effect.scoped, inMemory)

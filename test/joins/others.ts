@@ -4,7 +4,7 @@ export const others: Record<string, string> = {
     Query.live RemoteJobs.batchWorker RemoteJobs.process RemoteJobs.worker RemoteTopic.subscribe`,
   "It goes through an operation that has a row.": `
     Job.start Login.as Login.disconnect PartitionsClass.all PartitionsClass.merge PartitionsClass.send
-    ServerFunction.completeJob ServerFunction.withRun Worker.start Tenants.names Tenants.wake`,
+    ServerFunction.complete ServerFunction.withRun Worker.start Tenants.names Tenants.wake`,
   "Its subject is the border of a transaction. See the tests in besideEffect and withSql.": `
     PostgresTx.drizzle PostgresTx.kysely PostgresTx.pg PostgresTx.prisma PostgresTx.transact PostgresTx.transactOn
     Tx.outside Tx.resolver`,
@@ -46,7 +46,7 @@ export const others: Record<string, string> = {
     RedisBackend.layer RedisBackend.make RemoteStore.UrlSettings RemoteStore.layer RemoteStore.layerConnection
     Replicated.define Replicated.inChunks Replicated.layer Replicated.make Replicated.since ReplicatedThread.layer
     ReplicatedThread.make RetryPolicy.layer RetryPolicy.linear RetryPolicy.times RetryPolicy.toSchedule Permissions.Commit
-    Permissions.Entry Permissions.User Permissions.audit Permissions.permissions ServerFunction.JobLease ServerFunction.make ServerQuery.make
+    Permissions.Entry Permissions.User Permissions.audit Permissions.permissions ServerFunction.Lease ServerFunction.make ServerQuery.make
     Sessions.Lease Sessions.Owner SqliteLogStorage.layer StoreError.Reason StoreServer.layer StoreServer.layerMount
     StoreServer.layerRoute StoreServer.layerWith StoreTupleSpace.make Tcp.layerClient Tcp.layerServer
     TcpTransport.make TupleSpace.any TupleSpace.is TupleSpace.where WeftCluster.layer WeftKeyValueStore.layer

@@ -56,10 +56,10 @@ const transfer = ServerFunction.make("transfer", {
 })
 
 const completeJob = ServerFunction.make("completeJob", {
-  payload: { id: Schema.String, lease: ServerFunction.JobLease },
+  payload: { id: Schema.String, lease: ServerFunction.Lease },
   success: Schema.Void,
-  error: DJobs.JobLost,
-  run: ({ id, lease }) => Effect.andThen(add(once("job", id)), ServerFunction.completeJob(jobs, lease))
+  error: DJobs.LeaseLost,
+  run: ({ id, lease }) => Effect.andThen(add(once("job", id)), ServerFunction.complete(jobs, lease))
 })
 
 const isHandled = ServerQuery.make("isHandled", {

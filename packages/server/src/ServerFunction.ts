@@ -15,18 +15,25 @@
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
+import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
-import type { DJobs, JobLost, Run } from "@weft/domain/DJobs"
+import type { DJobs, Run } from "@weft/domain/DJobs"
+import type { DQueue } from "@weft/domain/DQueue"
+import type { LeaseLost } from "@weft/domain/Sessions"
 import { checkFeatures, ClientSessions, Description, millisOption } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreKey } from "@weft/domain/unstable"
 import type { Policy } from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { callSite, Definition } from "@weft/domain/internal/client"
+import { forClients } from "@weft/tuplespace/internal"
+import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { onlyOnOwnStore } from "./auth/ownStore.ts"
 import { visibleCaller } from "./auth/visibleCaller.ts"
-import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
+import type { LocalJobs } from "./collections/jobs.ts"
+import { leaseLost, type LeaseName } from "./collections/leases.ts"
 import { functionOptionNames } from "./collections/optionNames.ts"
 import type { Needs, Options, ServerFunction } from "./collections/serverFunction.ts"
 import { hasNoSession } from "./protocol/calls/sessionHeaders.ts"
@@ -37,7 +44,7 @@ import { inPartition } from "./serve/partitions/partitionOf.ts"
 import { type PayloadInput, type PayloadOption, type PayloadType, schemasOf } from "./protocol/calls/payloads.ts"
 import { withPayload } from "./serve/calls/withPayload.ts"
 
-export { JobLease } from "./collections/jobs.ts"
+export { LeaseName as Lease } from "./collections/leases.ts"
 export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
 
 /** The errors that the options `retry` and `timeout` add. The type of an option that is left out is `unknown`. */
@@ -112,39 +119,73 @@ export const make = <
   })
 }
 
+/** Runs a step under the session that holds a lease. The step returns `None` if the work no longer belongs to that. */
+const underLease = <X>(
+  collection: { readonly name: string },
+  { job, session }: typeof LeaseName.Type,
+  step: () => Effect.Effect<Option.Option<X>, StoreError, any>
+): Effect.Effect<X, LeaseLost | StoreError, any> =>
+  Effect.flatMap(Effect.andThen(onlyOnOwnStore("The lease of a client"), visibleCaller), ({ user }) => {
+    const store = Description.of(collection)?.base.store ?? forClients(collection)?.store
+    if (store === undefined) {
+      const message = `"${collection.name}" is not in a store of this server. Nothing was done. Pass the handle that the server offers, not a remote or a local one`
+      return Effect.fail(invalidInput(message))
+    }
+    return step().pipe(
+      Effect.provideContext(ClientSessions.contextOf(store, sessionId(user, session))),
+      Effect.catchIf(hasNoSession, () => Effect.succeedNone),
+      Effect.flatMap((done) => Effect.fromOption(done, () => leaseLost(collection.name, job)))
+    )
+  })
+
 /**
- * Completes a job whose handler runs in the calling client, as `Run.complete` does. The handler sends its `run.lease`.
- * Call this in the function that stores what the job has done. Then both take effect, or neither does, and nothing is
- * stored twice.
+ * Completes a job, or removes an item or a tuple, that the calling client holds. The client's handler sends the `lease`
+ * of its run or its delivery. Call this in the function that stores the work. Then both take effect, or neither does,
+ * and nothing is stored twice. Pass a `result` only for a job queue that keeps results.
  *
- * - Errors: `JobLost` if the job no longer belongs to that run.
- * - Conflicts: as `Run.complete`.
- * - Cost: as `Run.complete`, and the reads that find the run.
+ * ```ts
+ * export const refund = ServerFunction.make("refund", {
+ *   payload: { lease: ServerFunction.Lease, cents: Schema.Int },
+ *   error: Sessions.LeaseLost,
+ *   run: ({ cents, lease }) => Effect.andThen(refunded.add(cents), ServerFunction.complete(refunds, lease))
+ * })
+ * // client: remote.refunds.process((cents, { lease }) => remote.refund({ lease, cents }))
+ * ```
+ *
+ * - Errors: `LeaseLost` if the work no longer belongs to that lease, as in a second call. Let the function fail with
+ *   it, so that it writes nothing.
+ * - Conflicts: as `Run.complete` or `done`.
+ * - Cost: as `Run.complete` or `done`, and the reads that find the lease.
  */
-export const completeJob = <A, B, R>(
-  jobs: DJobs<A, B, R>,
-  lease: typeof JobLease.Type,
-  ...[result]: unknown extends B ? [] : [result: B]
-): Effect.Effect<void, JobLost | StoreError, R> => withRun(jobs, lease, (run) => completeRun(run, result))
+export const complete: {
+  <A, B, R>(
+    jobs: DJobs<A, B, R>,
+    lease: typeof LeaseName.Type,
+    ...result: unknown extends B ? [] : [result: B]
+  ): Effect.Effect<void, LeaseLost | StoreError, R>
+  <R>(
+    queueOrSpace: DQueue<any, R> | TupleSpace<any, any, R>,
+    lease: typeof LeaseName.Type
+  ): Effect.Effect<void, LeaseLost | StoreError, R>
+} = (collection: { readonly name: string }, lease: typeof LeaseName.Type, ...[result]: ReadonlyArray<unknown>) =>
+  underLease(collection, lease, () => {
+    // The cast is right, because queues have the same member as job queues.
+    const leases = forClients(collection)?.leases ?? (collection as LocalJobs<unknown, unknown>).forClients
+    return Effect.map(leases.complete(lease.id, result), (isOurs) => (isOurs ? Option.void : Option.none()))
+  })
 
 /**
  * Calls `step` with the `Run` of a job whose handler runs in the calling client. The handler sends its `run.lease`. So
  * a function can save a checkpoint, or check the run, in the transaction that stores the work.
  *
- * - Errors: `JobLost` if the job no longer belongs to that run.
+ * - Errors: `LeaseLost` if the job no longer belongs to that run.
  * - Conflicts: as the methods of `Run`.
  * - Cost: that of `step`, and the reads that find the run.
  */
 export const withRun = <A, B, R, C, X>(
   jobs: DJobs<A, B, R, unknown, C>,
-  { id, job, session }: typeof JobLease.Type,
-  step: (run: Run<B, R, C>) => Effect.Effect<X, JobLost | StoreError, NoInfer<R>>
-): Effect.Effect<X, JobLost | StoreError, R> =>
-  Effect.flatMap(Effect.andThen(onlyOnOwnStore("The job of a client"), visibleCaller), ({ user }) =>
-    // The cast is right, because `DJobs.make` has made this handle.
-    (jobs as unknown as LocalJobs<A, B>).forClients.use(id, step).pipe(
-      Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, sessionId(user, session))),
-      Effect.catchIf(hasNoSession, () => Effect.succeedNone),
-      Effect.flatMap((done) => Effect.fromOption(done, () => jobLost(jobs.name, job)))
-    )
-  )
+  lease: typeof LeaseName.Type,
+  step: (run: Run<B, R, C>) => Effect.Effect<X, LeaseLost | StoreError, NoInfer<R>>
+): Effect.Effect<X, LeaseLost | StoreError, R> =>
+  // The cast is right, because `DJobs.make` has made this handle.
+  underLease(jobs, lease, () => (jobs as unknown as LocalJobs<A, B>).forClients.use(lease.id, step))

@@ -15,6 +15,7 @@ import { inMillis } from "@weft/domain/unstable"
 import {
   afterDelivery,
   type DeliveryEnd,
+  deliveryEndOf,
   isPauseNear,
   type Redelivery,
   redeliveryOf,
@@ -28,12 +29,23 @@ import * as Template from "./core/Template.ts"
 import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
-import { endOfLease } from "./internal/endOfLease.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
 import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.ts"
 import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
-import { checkDeclaration, reportListening, requireKnownOptions, writeOptionNames } from "@weft/domain/internal/client"
+import {
+  alreadyEnded,
+  checkDeclaration,
+  exitWithinGrace,
+  failIfInterruptedByItself,
+  failWithoutDone,
+  type GraceOptions,
+  reportListening,
+  requireKnownOptions,
+  withGraceOf,
+  withoutPromise,
+  writeOptionNames
+} from "@weft/domain/internal/client"
 
 /** Creates a space in this process. Each call creates a new space, even with the same name. A server can't offer it. */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
@@ -46,6 +58,9 @@ export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
 
 /** After so many new tuples with a time to live, expired tuples are removed. */
 const tuplesPerCleanup = 1024
+
+/** A local space has no session, so it never loses a lease. */
+const neverLost = { session: { isLost: () => false } }
 
 class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements TupleSpace<T, Ps> {
   static readonly is = typeId(this, "LocalTupleSpace")
@@ -140,25 +155,50 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   readonly copyCollect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> =>
     this.move(template, into, false)
 
+  readonly process = <const P, B, E, R>(
+    template: P,
+    handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>>) => Effect.Effect<B, E, R>,
+    options?: GraceOptions
+  ): Effect.Effect<B, E | StoreError, R> =>
+    withGraceOf(options, (graceMillis) =>
+      Effect.uninterruptibleMask((restore) =>
+        Effect.flatMap(restore(this.lease(template)), ({ end, leased }) =>
+          Effect.gen(function* () {
+            const run = Effect.suspend(() => withoutPromise("handler", handler(leased.tuple, leased)))
+            const exit = yield* exitWithinGrace(run, graceMillis, restore)
+            yield* end(yield* failIfInterruptedByItself(neverLost, exit, restore), graceMillis !== undefined)
+            return yield* exit
+          })
+        )
+      )
+    )
+
   readonly takeLeased = <const P>(template: P) =>
     Effect.map(
-      Effect.acquireRelease(
-        this.match(template, true, (entry) => {
-          this.leased++
-          return { entry, done: false }
-        }),
-        (lease, exit) => (lease.done ? Effect.void : this.endLease(lease.entry, endOfLease(exit))),
-        { interruptible: true }
-      ),
-      (lease): Leased<Match<T, P>> => ({
-        tuple: tupleOf<T, P>(lease.entry),
-        returns: lease.entry.history.deliveries,
-        done: Effect.sync(() => {
-          if (!lease.done) this.leased--
-          lease.done = true
-        })
-      })
+      Effect.acquireRelease(this.lease(template), ({ end }, exit) => end(failWithoutDone(exit), false), {
+        interruptible: true
+      }),
+      ({ leased }) => leased
     )
+
+  /** Takes a tuple under a lease. The caller must call `end`, which does nothing after `done`. */
+  private lease<P>(template: P) {
+    return this.match(template, true, (entry) => {
+      this.leased++
+      let isOver = false
+      const end = (exit: Exit.Exit<unknown, unknown>, isOfWorker: boolean): Effect.Effect<void> => {
+        if (isOver) return Effect.void
+        isOver = true
+        if (Exit.isFailure(exit)) return this.endLease(entry, deliveryEndOf(exit.cause, isOfWorker))
+        this.leased--
+        return Effect.void
+      }
+      const done = Effect.suspend(() =>
+        isOver ? Effect.fail(alreadyEnded(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
+      )
+      return { end, leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done } }
+    })
+  }
 
   readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError> =>
     Stream.unwrap(

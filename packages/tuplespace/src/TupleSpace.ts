@@ -10,23 +10,26 @@ import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { SetOptions } from "@weft/domain/DSet"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { CallbackArgument, TupleHint } from "@weft/domain/internal/client"
+import type { CallbackArgument, NoPromise, TupleHint } from "@weft/domain/internal/client"
 import type { Match, Predicates, Template } from "./core/Template.ts"
 
 export { any, is, where } from "./core/Template.ts"
 export type { Any, Is, Match, Template, Where } from "./core/Template.ts"
 
-/** A leased tuple. If the scope closes before `done`, the tuple goes back to its old position. */
+/** A tuple that `process` or `takeLeased` has taken under a lease. */
 export interface Leased<A> {
   /** The matching tuple, which other callers can't take while the lease lasts. */
   readonly tuple: A
   /** How many times the tuple was leased and returned before. Interruptions don't count. */
   readonly returns: number
   /**
-   * Removes the tuple permanently. Call it when the work is done.
+   * Removes the tuple permanently. In a store, call it in the transaction that stores the work. Then both take effect,
+   * or neither does, and nothing is stored twice. A client has no transactions, so it sends its `lease` to a function
+   * that calls `ServerFunction.complete`.
    *
-   * - Errors: `InvalidInput` if the lease is over and the tuple was requeued. `Unavailable` or `CommitUnknown` if the
-   *   store does not respond. Over RPC also `CommitUnknown` if the session ends during the call.
+   * - Errors: `Unavailable` with the code `LeaseLost` if the lease was lost. The tuple is then delivered again, so take
+   *   again, as `process` does by itself. `InvalidInput` for a second call, or one after the handler or the scope has
+   *   ended. In a client, `CommitUnknown` as for `process`.
    * - Conflicts: none with other takers.
    * - Cost: 1 commit.
    */
@@ -53,7 +56,8 @@ export type Notice<A> =
   | { readonly _tag: "Missed"; readonly count: number }
 
 /**
- * A space of tuples `T`, with predicates `Ps`, that requires `R`.
+ * A space of tuples `T`, with predicates `Ps`, that requires `R`. `L` is what a client adds to each leased
+ * tuple: its `lease`.
  *
  * Conflicts and costs are those of a space in a store. A local space has no conflicts and needs no round trip.
  *
@@ -61,7 +65,7 @@ export type Notice<A> =
  *   does not match the space is `InvalidInput`. A take, read or count fails with `Undecodable` if it encounters a tuple
  *   that this process can't read, and that may match. `Migrations.removeUnreadable` removes such tuples.
  */
-export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {
+export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never, out L = unknown> {
   /** In a store, spaces with the same name share their tuples. Local spaces never do. */
   readonly name: string
   /** Adds a tuple. */
@@ -205,10 +209,51 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    */
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
-   * Takes a tuple on a lease. If the scope closes without `done`, the delivery has failed. The tuple then returns after
-   * `redeliverAfter`, or becomes a dead letter at `maxDeliveries`. An interruption, as in a graceful shutdown, does not
-   * count as a delivery, though repeated ones cause a backoff. So put a timeout
-   * inside the scope, where it is a failure. It can't run inside a transaction.
+   * Takes the oldest match under a lease, waiting for one, and runs `handler` with it. If the handler succeeds, the tuple
+   * is removed permanently. If it fails or its process dies, the tuple returns after `redeliverAfter`, or becomes a dead
+   * letter after the last of `maxDeliveries`. An interruption counts as no delivery, but a tuple that is interrupted
+   * again and again gets a backoff.
+   *
+   * Returns the handler's result once the store has confirmed that the tuple is gone. If the lease is lost, interrupts
+   * the handler and takes the next match. It can't run inside a transaction.
+   *
+   * - Errors: those of the handler, and of `takeLeased`. After `CommitUnknown`, the tuple is either gone or delivered
+   *   again, so a worker can continue.
+   * - Conflicts: as `take`. The handler does not run again for a conflict.
+   * - Cost: as `takeLeased`.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect, Schema } from "effect"
+   * import { Store } from "@weft/domain"
+   * import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+   * import { any } from "@weft/tuplespace/TupleSpace"
+   *
+   * const rides = StoreTupleSpace.make("rides", { tuple: Schema.Tuple([Schema.String, Schema.String]) })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* rides.out(["airport", "Ada"])
+   *   yield* rides.process(["airport", any], ([, name]) => Console.log("picking up", name)) // => picking up Ada
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly process: <const P extends Template<T, Ps>, B, E, R2>(
+    template: P,
+    handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>> & L) => Effect.Effect<B, E, R2> & NoPromise<B>,
+    options?: {
+      /**
+       * How long the handler may continue after you interrupt this call. Default: 0. With `"30 seconds"`, a handler
+       * that needs less than that can finish when a deploy stops its worker.
+       */
+      readonly grace?: Duration.Input | undefined
+    }
+  ) => Effect.Effect<B, E | StoreError, R | R2>
+  /**
+   * Takes the oldest match under a lease, until the scope closes. If the scope closes without `done`, that is a failed
+   * delivery, even if the scope succeeds. An interruption counts as in `process`. Prefer `process` for a worker, because
+   * here a lost lease does not interrupt your code. It can't run inside a transaction.
    *
    * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
    *   `Overloaded` beyond `maxWaiters`.
@@ -217,7 +262,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    */
   readonly takeLeased: <const P extends Template<T, Ps>>(
     template: P
-  ) => Effect.Effect<Leased<Match<T, P>>, StoreError, R | Scope.Scope>
+  ) => Effect.Effect<Leased<Match<T, P>> & L, StoreError, R | Scope.Scope>
   /**
    * Moves all matches into another space in one step. Returns their number.
    *

@@ -25,7 +25,7 @@ export const actorOf = (plan: Plan, history: History, name: string, lacks: Relea
 /** Whether something in the plan explains an error. */
 const isExplained = ({ application, history, plan }: Actor, error: unknown): boolean => {
   const mayLoseStore = hasOutages(plan) || hasEvent(plan, "drop")
-  if (!(error instanceof StoreError)) return ["LockLost", "JobLost"].includes(tagOf(error)) && mayLoseStore
+  if (!(error instanceof StoreError)) return ["LockLost", "LeaseLost"].includes(tagOf(error)) && mayLoseStore
   const { reason } = error
   const mayLoseSnapshot = mayLoseStore || plan.limits.length > 0
   switch (reason._tag) {

@@ -63,12 +63,17 @@ export const isRefusedBy = (error: unknown, limit: "maxCalls" | "maxSubscription
 
 /**
  * Whether a wait goes on after this error. It does if the error is retryable, unless that would hide a defect of a server,
- * or make a bound void.
+ * or make a bound void. A lost lease never comes back, so a transaction with its `done` would run forever.
  */
 export const isTransient = (error: unknown): boolean =>
   Reasons.StoreError.is(error) &&
   error.isRetryable &&
-  !(hasCode(error, "ServerFault") || hasCode(error, "Contended") || isRefusedBy(error, "maxWaiters"))
+  !(
+    hasCode(error, "ServerFault") ||
+    hasCode(error, "Contended") ||
+    hasCode(error, "LeaseLost") ||
+    isRefusedBy(error, "maxWaiters")
+  )
 
 /** Whether the store has failed, and not this call. Any other call would have failed, too. */
 export const isStoreFailure = (error: Reasons.StoreError): boolean => error.isOutage || error.reason._tag === "Closed"

@@ -228,7 +228,7 @@ const take = (
           how === "done" ? patiently(Store, Tx.transact(completeAndNote)) : Effect.andThen(noteBegun(run), requeue)
         // The element may have been removed meanwhile, or have gone to another process. If the handler just returned,
         // `process` would then wait for the next element, and the caller with it. So the handler completes the job
-        // itself, which fails with `JobLost` in that case. And if the end of the session interrupts the handler, it
+        // itself, which fails with `LeaseLost` in that case. And if the end of the session interrupts the handler, it
         // stops `process`, too.
         const completed = Effect.catchIf(
           Effect.flatMap(Deferred.await(ended), (how) => (isCompleted ? Effect.void : commit(how))),

@@ -3,4 +3,5 @@
  * session ends after a lease, and other processes release what it held. Provide `Lease` to choose how long that takes,
  * and `Owner` to give the process a name. A session that has held nothing for a lease closes, and opens again when needed.
  */
+export { LeaseLost } from "../data/leases/LeaseLost.ts"
 export { Lease, Owner, SessionLost } from "../data/sessions/SessionEnd.ts"

@@ -17,11 +17,16 @@ import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import {
+  alreadyEnded,
   describeCause,
   exitWithinGrace,
   failIfInterruptedByItself,
   failUnlessGone,
+  failWithoutDone,
+  isExplainedByLoss,
+  LeaseLost,
   messageOf,
+  notAcknowledged,
   Owner,
   RemoteFailure,
   runWhileLeased,
@@ -35,15 +40,40 @@ import { steadyMillis } from "../client/callTimeouts.ts"
 import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
 import { over, type OwnConnection } from "../client/ownConnection.ts"
 import { beginWait, patiently } from "../client/patiently.ts"
-import type { Remote } from "../client/Remote.ts"
+import type { Remote, RemoteShape } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
-import { hasNoSession } from "../protocol/calls/sessionHeaders.ts"
+import { hasNoSession, Name } from "../protocol/calls/sessionHeaders.ts"
 import { isOfUnreadableResult } from "../protocol/protocolError.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
 import { RequestId } from "./locks/fields.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
+
+/**
+ * Identifies an item, a tuple or a job that a client holds. Put it into the payload of a function that calls
+ * `ServerFunction.complete`. Only the user whose client holds the lease can use it.
+ */
+export const LeaseName = Schema.Struct({
+  /** The id of the job, if it is a job. */
+  job: Schema.optionalKey(Schema.String),
+  /** The session of the client. */
+  session: Name,
+  /** The request by which that client took the work. */
+  id: RequestId
+}).annotate({ isLease: true })
+
+/** What a client adds to the work that it gives to a handler. */
+export type WithLease = {
+  /** Identifies this lease. Send it to a function that calls `ServerFunction.complete`. */
+  readonly lease: typeof LeaseName.Type
+}
+
+export const leaseLost = (collection: string, job: string | undefined): LeaseLost => {
+  const work = job === undefined ? "The item or tuple" : `Job ${JSON.stringify(job)}`
+  const message = `${work} of ${JSON.stringify(collection)} no longer belongs to this handler. It was completed, requeued or removed, or its client lost its lease. Nothing was done`
+  return new LeaseLost({ id: job, message })
+}
 
 /** The Schema of a result that the queue does not keep. It sends `null` in the place of any value. */
 export const Dropped = Schema.Null.pipe(
@@ -174,6 +204,12 @@ export interface Lease<A, B> {
   readonly item: A
   readonly id: CallId
   readonly session: ClientSession
+  /** The connection that holds it. */
+  readonly remote: RemoteShape
+  /** `done`: a server has confirmed its `done`. `ended`: its handler or scope has ended without that. */
+  state?: "done" | "ended"
+  /** Lets a later request continue the series of `id`. Call it once a server has ended the lease. Idempotent. */
+  readonly release: () => void
   /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
@@ -214,6 +250,11 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
+      let isReleased = false
+      const release = () => {
+        if (!isReleased) session.requests.release(id)
+        isReleased = true
+      }
       const end = (how: End<B>, refusal?: StoreError): Effect.Effect<boolean> =>
         Effect.suspend(() => {
           if (session.isLost()) return Effect.succeed(false)
@@ -229,7 +270,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
             }
           )
           const settled = session.settle(
-            Effect.tap(over(remote, sent), () => Effect.sync(() => session.requests.release(id))),
+            Effect.tap(over(remote, sent), () => Effect.sync(release)),
             (error) => hasCode(error, "Dropped") || (how._tag === "Cancelled" && holdsNothing(error, refusal))
           )
           return Effect.map(session.withinGrace(settled), () => {
@@ -262,7 +303,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         // again.
         const call = <C>(call: Calling<C>, ifLost: C) =>
           orIfLost(session.run(over(remote, patiently(calls.connection, call))), ifLost)
-        return { item: taken.value.value, id, session, call, end }
+        return { item: taken.value.value, id, session, remote, call, end, release }
       }
       // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
@@ -314,6 +355,8 @@ interface HandleOptions<A, B> {
 export interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
   /** Returns `false` if the item was removed. Fails if the session has ended. Idempotent while the session lasts. */
   readonly acknowledge: (id: CallId, result: B) => Calling<boolean>
+  /** Returns the name of an item in messages, with that of its collection. */
+  readonly labelOf: (item: A) => string
 }
 
 type Outcome = "acknowledged" | "removed" | "lost"
@@ -322,7 +365,7 @@ type Outcome = "acknowledged" | "removed" | "lost"
  * Acknowledges an item, and waits until a server tells the outcome. Fails with `CommitUnknown` if a copy may have taken
  * effect, and no server can tell that any more.
  */
-const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, session }: Lease<A, B>, result: B): Calling<Outcome> =>
+const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, release, session }: Lease<A, B>, result: B): Calling<Outcome> =>
   Effect.flatMap(calls.connection, ({ outages }) => {
     if (session.isLost()) return Effect.succeed("lost")
     let unknown: StoreError | undefined
@@ -337,11 +380,32 @@ const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, session }: Lease<A, B>, 
       onFailure: (error) =>
         unknown === undefined && hasNoSession(error) ? Effect.succeed<Outcome>("lost") : Effect.fail(unknown ?? error),
       onSuccess: (isOurs) => {
-        session.requests.release(id)
+        release()
         return Effect.succeed<Outcome>(isOurs ? "acknowledged" : "removed")
       }
     })
   })
+
+/**
+ * Like `confirm`. If the wait for the outcome fails or is interrupted, it falls back to `lease.end`, so that the item is
+ * not held for ever.
+ */
+const confirmOrEnd = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, result: B, restore: Restore) =>
+  Effect.onError(restore(confirm(calls, lease, result)), () => lease.end({ _tag: "Succeeded", result }))
+
+/** Returns what the handler of an item or a tuple gets besides it: `done`, and the name of the lease. */
+export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: Lease<A, unknown>) => {
+  const { id, item, remote, session } = lease
+  const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
+    if (lease.state !== undefined) return Effect.fail(alreadyEnded(calls.labelOf(item)))
+    return Effect.flatMap(over(remote, confirmOrEnd(calls, lease, undefined, restore)), (outcome) => {
+      if (outcome === "lost") return Effect.fail(notAcknowledged(calls.labelOf(item)))
+      lease.state = "done"
+      return Effect.void
+    })
+  })
+  return { done, lease: { session: session.id, id } }
+}
 
 const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boolean) =>
   Effect.logWarning(
@@ -350,8 +414,9 @@ const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boole
       : `${label} was removed while its handler ran. What the handler did is not acknowledged`
   )
 
-/** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
-export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: A) => string) => {
+/** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does where the store is. */
+export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
+  const { labelOf } = calls
   const take = acquireReadable(calls)
   // A worker rests as a whole (`runWorker.ts`).
   const takeForWorker = acquireReadable({ ...calls, rest: undefined })
@@ -371,16 +436,12 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
       const { item, session } = lease
       const isLost = session.isLost()
       const warning = warnOfItem(labelOf(item), session, isLost)
-      return Effect.as(warning, !isLost || (Exit.isFailure(exit) && !Exit.hasInterrupts(exit)))
+      return Effect.as(warning, !isLost || (Exit.isFailure(exit) && !isExplainedByLoss(exit)))
     })
 
-  /**
-   * Acknowledges an item, and returns `false` if the lease was lost. If the wait for the outcome fails or is
-   * interrupted, it falls back to `lease.end`, so that the item is not held for ever.
-   */
+  /** Acknowledges an item, and returns `false` if the lease was lost. */
   const acknowledge = (lease: Lease<A, B>, result: B, restore: Restore): Calling<boolean> =>
-    restore(confirm(calls, lease, result)).pipe(
-      Effect.onError(() => lease.end({ _tag: "Succeeded", result })),
+    confirmOrEnd(calls, lease, result, restore).pipe(
       Effect.tap((outcome) =>
         outcome === "acknowledged" ? Effect.void : warnOfItem(labelOf(lease.item), lease.session, outcome === "lost")
       ),
@@ -401,6 +462,11 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
           const lease = yield* take(restore)
           const exit = yield* exitWithinGrace(runWhileLeased(lease, handler), graceMillis, restore)
           const ended = yield* failIfInterruptedByItself(lease, exit, restore)
+          if (lease.state === "done") {
+            if (lease.session.isLost() && isExplainedByLoss(exit)) continue
+            return yield* exit
+          }
+          lease.state = "ended"
           const isOver = yield* Exit.isSuccess(ended) && needsResult(lease)
             ? acknowledge(lease, ended.value, restore)
             : finish(lease, ended, graceMillis !== undefined)
@@ -429,17 +495,19 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: 
     )
 
   /**
-   * Takes an item, and holds it until the scope closes. If the scope ends with a success, acknowledges it with
-   * `result`.
+   * Takes an item, and holds it until the scope closes. A scope that succeeds acknowledges the item with
+   * `result`, unless `needsDone` is set.
    */
-  const scoped = (result: B) =>
+  const scoped = (result: B, { needsDone }: { readonly needsDone: boolean }) =>
     Effect.uninterruptibleMask((restore) =>
       Effect.tap(take(restore), (lease) =>
-        Effect.addFinalizer((exit) =>
-          Exit.isSuccess(exit)
+        Effect.addFinalizer((exit) => {
+          if (lease.state === "done") return Effect.void
+          lease.state = "ended"
+          return Exit.isSuccess(exit) && !needsDone
             ? failUnlessGone(acknowledge(lease, result, restore), labelOf(lease.item))
-            : finish(lease, Exit.failCause(exit.cause))
-        )
+            : finish(lease, failWithoutDone(exit))
+        })
       )
     )
 

@@ -24,7 +24,17 @@ import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { acknowledgeCall, Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
+import {
+  acknowledgeCall,
+  deliveryOf,
+  Dropped,
+  endCall,
+  type HandlerCalls,
+  type Lease,
+  leasing,
+  remoteHandlers,
+  type WithLease
+} from "./leases.ts"
 import { requireKnownOptions, withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
@@ -135,18 +145,36 @@ const listsOf = <A>(
   }
 })
 
-const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTable<A>>): DPriorityQueue<A, Remote> => {
-  const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
-    {
-      connection,
-      store,
-      take: (id) => send("lease", { id }),
-      rest: Effect.suspend(() => send("lease", {})),
-      end: (id, end) => send("end", { id, end }),
-      acknowledge: (id, result) => send("acknowledge", { id, result })
-    },
-    ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
-  )
+/** The takes that must be acknowledged. */
+const leasedTakesOf = <A>({
+  connection,
+  name,
+  send,
+  store
+}: Stub<QueueTable<A>>): Pick<DQueue<A, Remote, WithLease>, "process" | "takeLeased"> => {
+  type Item = Omit<Delivery<A>, "done">
+  const calls: HandlerCalls<Item, unknown> = {
+    connection,
+    store,
+    take: (id) => send("lease", { id }),
+    rest: Effect.suspend(() => send("lease", {})),
+    end: (id, end) => send("end", { id, end }),
+    acknowledge: (id, result) => send("acknowledge", { id, result }),
+    labelOf: ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
+  }
+  const { handle, scoped } = remoteHandlers(calls)
+  const delivery = (lease: Lease<Item, unknown>) => ({ ...lease.item, ...deliveryOf(calls, lease) })
+  return {
+    process: (handler, options) =>
+      withGraceOf(options, (graceMillis) =>
+        handle((lease) => withoutPromise("handler", handler(lease.item.value, delivery(lease))), { graceMillis })
+      ),
+    takeLeased: Effect.map(scoped(undefined, { needsDone: false }), delivery)
+  }
+}
+
+const queueHandle = <A>(stub: Stub<QueueTable<A>>): DPriorityQueue<A, Remote, WithLease> => {
+  const { connection, listen, name, send } = stub
   /**
    * Takes up to `max` items, and fewer if the commit is too large. The server stores the items with the outcome of
    * their take, so fewer fit into a commit than in a local take.
@@ -197,11 +225,7 @@ const queueHandle = <A>({ connection, listen, name, send, store }: Stub<QueueTab
     isFull: send("isFull", {}),
     clear: send("clear", {}),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
-    process: (handler, options) =>
-      withGraceOf(options, (graceMillis) =>
-        handle(({ item }) => withoutPromise("handler", handler(item.value, item)), { graceMillis })
-      ),
-    takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
+    ...leasedTakesOf(stub),
     retryDeadLetters: withOptionalSelection("retryDeadLetters", (which) => send("retryDeadLetters", { which })),
     removeDeadLetters: withOptionalSelection("removeDeadLetters", (which) => send("removeDeadLetters", { which })),
     changes: (options = {}) => withoutStart(listen("changes", options))
@@ -222,7 +246,9 @@ export interface QueueKind extends KindTypes {
   readonly types: this["handle"] extends DQueue<infer A, infer R>
     ? Types<
         QueueTable<A>,
-        HasPriorities<this["handle"]> extends true ? DPriorityQueue<A, Remote> : DQueue<A, Remote>,
+        HasPriorities<this["handle"]> extends true
+          ? DPriorityQueue<A, Remote, WithLease>
+          : DQueue<A, Remote, WithLease>,
         R
       >
     : never

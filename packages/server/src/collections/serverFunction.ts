@@ -138,13 +138,13 @@ interface FunctionTable<P, A, E> {
 
 type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Effect<A, E | StoreError, Remote>
 
-/** Makes the client's handle. `hasLease`: the payload has a `JobLease`, so the caller is the handler of a job. */
+/** Makes the client's handle. `hasLease`: the payload has a `ServerFunction.Lease`, so the caller is a handler. */
 const functionHandle =
   <A, E>({ connection, send }: Stub<FunctionTable<unknown, A, E>>, hasLease: boolean): RemoteFunction<unknown, A, E> =>
   (args = {}, options) => {
     const idempotencyKey = options?.idempotencyKey
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
-    // The call is retried under overload. Otherwise the handler of the job would fail, and its work would be done
+    // The call is retried under overload. Otherwise the handler would fail, and its work would be done
     // again. The retries can't go on for ever, because the handler ends with its lease.
     const sent = hasLease ? patiently(connection, call) : call
     return options === undefined
@@ -164,7 +164,7 @@ type AnyFunction = ServerFunction<unknown, unknown, unknown, unknown>
  * Makes the member for a function. `local` is the real function. A client does not have it, and never runs the table.
  */
 export const functionMember = ({ error, name, payload, store, success }: Declaration, local?: AnyFunction): Member => {
-  const hasLease = Object.values(fieldsOf(payload)).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
+  const hasLease = Object.values(fieldsOf(payload)).some(({ ast }) => ast.annotations?.["isLease"] === true)
   const args = wire<unknown>(argumentsOf(payload))
   // The result needs no check here: the server checks it against `success` before the commit (`serve/conforming.ts`).
   const common = { success, error, mode: "write" } as const

@@ -108,13 +108,13 @@ it("a function that completes a job is retried under overload", () =>
       let refusals = 2
       const overloaded = storeError(new Overloaded({ message: "busy", limit: "test", max: 0 }))
       const book = ServerFunction.make("book", {
-        payload: { lease: ServerFunction.JobLease, cents: Schema.Int },
+        payload: { lease: ServerFunction.Lease, cents: Schema.Int },
         success: Schema.Void,
-        error: DJobs.JobLost,
+        error: DJobs.LeaseLost,
         run: ({ cents, lease }) =>
           refusals-- > 0
             ? Effect.fail(overloaded)
-            : Effect.andThen(balance.add(cents), ServerFunction.completeJob(payments, lease))
+            : Effect.andThen(balance.add(cents), ServerFunction.complete(payments, lease))
       })
       const { client, local } = yield* twoServers({ payments, book })
       const remote = Collections.remote({ payments, book })

@@ -19,9 +19,9 @@ const jobs = DJobs.make("jobs", {
   retry: Schedule.recurs(1)
 })
 const store = ServerFunction.make("store", {
-  payload: { lease: ServerFunction.JobLease, next: Schema.BigInt },
+  payload: { lease: ServerFunction.Lease, next: Schema.BigInt },
   success: Schema.Void,
-  error: DJobs.JobLost,
+  error: DJobs.LeaseLost,
   run: ({ lease, next }) =>
     Effect.andThen(
       stored.add(1),
@@ -54,7 +54,7 @@ it("a client saves checkpoints, also in the function that stores its work, and o
       const resumed = remote.jobs.process(
         Effect.fnUntraced(function* (_, run) {
           for (const late of [check, checkpoint, saveCheckpoint(9n), remote.store({ lease, next: 9n })])
-            expect((yield* Effect.flip(Effect.asVoid(late)))._tag).toBe("JobLost")
+            expect((yield* Effect.flip(Effect.asVoid(late)))._tag).toBe("LeaseLost")
           return Number(Option.getOrThrow(yield* run.checkpoint))
         })
       )

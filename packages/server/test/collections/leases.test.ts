@@ -36,10 +36,10 @@ const all = {
   chores: DJobs.make("chores", { value: Schema.Int }),
   jobs,
   pay: ServerFunction.make("pay", {
-    payload: { lease: ServerFunction.JobLease, amount: Schema.Int },
+    payload: { lease: ServerFunction.Lease, amount: Schema.Int },
     success: Schema.Void,
-    error: DJobs.JobLost,
-    run: ({ amount, lease }) => Effect.andThen(paid.add(amount), ServerFunction.completeJob(jobs, lease, amount))
+    error: DJobs.LeaseLost,
+    run: ({ amount, lease }) => Effect.andThen(paid.add(amount), ServerFunction.complete(jobs, lease, amount))
   })
 }
 const remote = Collections.remote(all)
@@ -290,8 +290,8 @@ describe("a worker in a client", () => {
             Effect.fnUntraced(function* (amount, run) {
               yield* failOver
               yield* pay(amount, run)
-              expect((yield* Effect.flip(pay(amount, run)))._tag).toBe("JobLost")
-              expect((yield* Effect.flip(run.complete(1)))._tag).toBe("JobLost")
+              expect((yield* Effect.flip(pay(amount, run)))._tag).toBe("LeaseLost")
+              expect((yield* Effect.flip(run.complete(1)))._tag).toBe("LeaseLost")
               return 0
             })
           )
@@ -301,7 +301,7 @@ describe("a worker in a client", () => {
         const removed = remote.jobs.process((amount, run) =>
           Effect.as(Effect.andThen(remote.jobs.remove("b"), pay(amount, run)), 0)
         )
-        expect((yield* Effect.flip(use(removed)))._tag).toBe("JobLost")
+        expect((yield* Effect.flip(use(removed)))._tag).toBe("LeaseLost")
         expect(yield* local(paid.get)).toBe(5)
       })
     ))
@@ -317,7 +317,7 @@ describe("a worker in a client", () => {
         yield* Effect.sleep(100)
         yield* failOver
         expect(yield* use(remote.jobs.cancel("a"))).toBe(true)
-        expect((yield* Fiber.join(running))._tag).toBe("JobLost")
+        expect((yield* Fiber.join(running))._tag).toBe("LeaseLost")
         expect((yield* local(jobIn("a", "cancelled"))).attempts).toBe(0)
 
         const handler = (n: number, run: DJobs.Run<number, Remote>) =>

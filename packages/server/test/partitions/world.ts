@@ -85,13 +85,13 @@ export const bank = {
   onOwnStore: ServerFunction.make("onOwnStore", {
     payload: { account: Schema.String, what: Schema.Literals(["permissions", "disconnect", "job"]) },
     success: Schema.Void,
-    error: DJobs.JobLost,
+    error: DJobs.LeaseLost,
     partition: byAccount,
     run: ({ account, what }) =>
       ({
         permissions: Effect.asVoid(Permissions.permissions.remove(account)),
         disconnect: login.disconnect(account),
-        job: ServerFunction.completeJob(credits, { id: { series: "a", sequence: 1 }, job: "b", session: "c" })
+        job: ServerFunction.complete(credits, { id: { series: "a", sequence: 1 }, job: "b", session: "c" })
       })[what]
   }),
   balance: ServerQuery.make("balance", {

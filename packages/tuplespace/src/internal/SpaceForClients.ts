@@ -8,12 +8,13 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type * as Changes from "@weft/domain/Changes"
 import type { StoreKey } from "@weft/domain/unstable"
-import type { ClientRequests, DeliveryEnd } from "@weft/domain/internal"
+import type { ClientLeases, ClientRequests } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { descriptionsOf } from "@weft/domain/internal/copies"
 import type { Notice, TupleSpace } from "../TupleSpace.ts"
 import type { LeasedTuple, Removed } from "./clientTakes.ts"
 import type { Holder } from "./SpaceCells.ts"
+import type { TupleLease } from "./tupleLeases.ts"
 
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 type Position = NonNullable<Changes.Options["from"]>
@@ -41,7 +42,7 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
     holder: Holder
   ) => StoreEffect<Option.Option<LeasedTuple<T>>>
   readonly receive: (id: ClientRequests.RequestId) => StoreEffect<Removed<T>>
-  readonly end: (id: ClientRequests.RequestId, how: DeliveryEnd) => StoreEffect<void>
+  readonly leases: ClientLeases<TupleLease, unknown>
   readonly notices: (template: unknown, from: Position) => Stream.Stream<PlacedNotice<T>, StoreError, any>
 }
 

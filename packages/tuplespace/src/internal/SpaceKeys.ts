@@ -20,7 +20,8 @@
 import type { Collection } from "@weft/domain/unstable"
 import { asidePrefixes, entriesKey, masksPrefix } from "@weft/domain/internal"
 import type { Range } from "@weft/domain/core/commits/Commit"
-import { type Key, type Part, prefixEnd } from "@weft/domain/core/keys/Key"
+import { type Key, type Part, prefixEnd, type Stamp } from "@weft/domain/core/keys/Key"
+import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { encodePart, stampLength } from "@weft/domain/core/keys/KeyCodec"
 import * as SessionCells from "@weft/domain/core/sessions/SessionCells"
 import type { Compiled } from "../core/Template.ts"
@@ -139,4 +140,10 @@ const hash = (text: string): string => {
     b = Math.imul(b ^ (unit + i), 0x01000193)
   }
   return (a >>> 0).toString(16) + (b >>> 0).toString(16)
+}
+
+/** Returns the name of a tuple in messages, from its key in any section. */
+export const labelOf = (key: Key): string => {
+  const { index, version } = decodePart(stampOf(key), 0).part as Stamp
+  return `tuple ${version}.${index}`
 }

@@ -1,6 +1,6 @@
 /**
- * Takes items of a queue, runs a handler with each, and acknowledges them or requeues them. `DQueue.process` and the
- * workers of `DJobs` use it.
+ * Takes items, runs a handler with each, and acknowledges them or requeues them. Queues, tuple spaces and job queues use
+ * it. Queues and job queues also share their take (`takeFrom`). A tuple space has its own, because of its templates.
  *
  * Each item is taken under the lease of this process's session. If the process dies, another process requeues
  * the item. If the lease is lost while a handler runs, the handler is interrupted.
@@ -11,8 +11,8 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { identity } from "effect/Function"
 import { isNoSuchTenant } from "../../backend/errors.ts"
+import { withoutPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -25,13 +25,24 @@ import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { withoutYield } from "../../stm/kernel/withoutYield.ts"
 import { refuseInWorkflow } from "../../stm/context/inWorkflow.ts"
 import { refuseInTransaction, takeInstead } from "../../stm/context/onlyOutside.ts"
+import { beginHandler, countedHandler } from "../../stm/operations/counted.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 import { despiteOutages, patiently } from "../../stm/context/patiently.ts"
 import { saysRemoved } from "../../stm/store/restoreMarker.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import { GroupTakes, type Source } from "../collections/queue/GroupTake.ts"
 import type { QueueAllotments } from "../collections/queue/QueueAllotments.ts"
-import { exitWithinGrace, failIfInterruptedByItself, failUnlessGone, runWhileLeased } from "./leasedRuns.ts"
+import type { Restore } from "../locks/internal/heldLocks.ts"
+import {
+  exitWithinGrace,
+  failIfInterruptedByItself,
+  failUnlessGone,
+  failWithoutDone,
+  type GraceOptions,
+  runWhileLeased,
+  withGraceOf
+} from "./leasedRuns.ts"
+import { alreadyEnded, isExplainedByLoss, notAcknowledged } from "./LeaseLost.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -40,6 +51,8 @@ export interface LeasedItem {
   readonly label: string
   /** The store's time at which it was taken, in milliseconds since 1970. */
   readonly sinceMillis: number
+  /** `done`: its `done` has committed. `ended`: its handler or scope has ended without that. */
+  state?: "done" | "ended"
 }
 
 /**
@@ -91,6 +104,30 @@ export interface ItemProvider<H extends LeasedItem> {
 /** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
 type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
 
+/**
+ * Takes one item under the session of this process, and waits for one. It runs uninterruptibly, and wraps its waits in
+ * `restore`. If it fails or is interrupted, it has taken nothing.
+ */
+export type Take<H> = (restore: Restore) => Effect.Effect<H, StoreError, any>
+
+/** What `process` and `takeLeased` need of a queue or a tuple space. */
+export interface Leasing<H> {
+  readonly take: Take<H>
+  /** As `EndDelivery`. `isOfWorker` says that the caller is a worker, which is only interrupted when it stops. */
+  readonly end: (
+    held: H,
+    exit: Exit.Exit<unknown, unknown>,
+    isOfWorker: boolean
+  ) => Effect.Effect<boolean, StoreError, any>
+  /**
+   * The step of `done`: removes the item and its cleanup action. Returns `false`, and does nothing, if that action is
+   * gone, because the item may then belong to another handler.
+   */
+  readonly remove: (tx: TxView, held: H) => boolean
+}
+
+type Done = Effect.Effect<void, StoreError>
+
 interface HandleOptions<H> {
   /** For how long the handler may go on after its caller is interrupted. */
   readonly graceMillis?: number | undefined
@@ -99,8 +136,6 @@ interface HandleOptions<H> {
    * instead. `handle` then fails with that error.
    */
   readonly refusalOf?: (held: H) => StoreError | undefined
-  /** Wraps each take. Only the take itself is interruptible, so the wrapper can't lose an item. */
-  readonly aroundTake?: (take: Effect.Effect<H, StoreError, any>) => typeof take
 }
 
 /** Nothing was taken, because this session has ended. */
@@ -178,34 +213,44 @@ const sourceOf = <H extends LeasedItem>({
   }
 }
 
+/** Returns the take of a queue or a job queue. Its callers share their commits. */
+export const takeFrom = <H extends LeasedItem>(
+  provider: ItemProvider<H>,
+  handlers: LeasedHandlers<H>
+): Effect.Effect<H, StoreError, any> => {
+  const { takeOne } = new GroupTakes(provider.base, sourceOf(provider))
+  const take: Effect.Effect<H, StoreError, any> = Effect.flatMap(patiently(provider.base.store, takeOne), (taken) =>
+    isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(handlers.handleMissing(taken), take)
+  )
+  return take
+}
+
 /** Least time between two warnings about items that this process cannot read, in milliseconds. */
 const unreadableIntervalMillis = 10_000
 
-/** Runs handlers with the items of one queue. */
+/** Runs handlers with the items of one collection. */
 export class LeasedHandlers<H extends LeasedItem> {
-  private readonly provider: ItemProvider<H>
-  private readonly groupTakes: GroupTakes<TakeAnswer<H>>
+  private readonly provider: Pick<ItemProvider<H>, "base" | "label">
 
   /** When this process last warned about an item that it cannot read. */
   private warnedMillis = Number.NEGATIVE_INFINITY
 
-  constructor(provider: ItemProvider<H>) {
+  constructor(provider: Pick<ItemProvider<H>, "base" | "label">) {
     this.provider = provider
-    this.groupTakes = new GroupTakes(provider.base, sourceOf(provider))
   }
 
-  /** Takes one item under the session of this process. Waits for one. */
-  readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber((fiber) => {
-    const refused =
-      refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead) ?? refuseInWorkflow(fiber, "a leased item")
-    if (refused !== undefined) return refused
-    return Effect.flatMap(patiently(this.provider.base.store, this.groupTakes.takeOne), (taken) => {
-      if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)
+  private take(take: Take<H>, restore: Restore): Effect.Effect<H, StoreError, any> {
+    return Effect.withFiber((fiber) => {
+      const refused =
+        refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead) ?? refuseInWorkflow(fiber, "a leased item")
+      if (refused !== undefined) return refused
       // The commit's outcome may have arrived only after the session's lease was lost. The cleanup of that session then
       // requeues the item, so take another one.
-      return taken.session.isLost() ? this.take : Effect.succeed(taken)
+      return Effect.flatMap(take(restore), (held) =>
+        held.session.isLost() ? this.take(take, restore) : Effect.succeed(held)
+      )
     })
-  })
+  }
 
   /**
    * Called if a take has returned no item. Opens a new session or logs a warning, as needed. The caller then takes
@@ -232,16 +277,17 @@ export class LeasedHandlers<H extends LeasedItem> {
    * Takes an item, runs `handler` with it, and returns the handler's result. `end` acknowledges or requeues the item,
    * and returns `false` if the item no longer belongs to this handler.
    *
-   * If the lease was lost, the handler's success does not count, and the item is delivered again. This then takes
-   * another item and runs the handler again.
+   * If the lease was lost, the item is delivered again. Unless the handler has failed for a reason of its own, this
+   * then takes another item and runs the handler again.
    */
   handle<B, E, R>(
+    take: Take<H>,
     handler: (held: H) => Effect.Effect<B, E, R>,
     end: EndDelivery<H, B, E>,
-    { aroundTake = identity, graceMillis, refusalOf }: HandleOptions<H>
+    { graceMillis, refusalOf }: HandleOptions<H>
   ): Effect.Effect<B, E | StoreError, any> {
     return Effect.uninterruptibleMask((restore) => {
-      const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(aroundTake(restore(this.take)), (held) =>
+      const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(this.take(take, restore), (held) =>
         Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
             Effect.flatMap(this.finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
@@ -255,18 +301,71 @@ export class LeasedHandlers<H extends LeasedItem> {
     })
   }
 
-  /** Takes an item until the scope closes. */
-  scoped(end: EndDelivery<H, unknown, unknown>): Effect.Effect<H, StoreError, any> {
-    return Effect.uninterruptibleMask((restore) =>
-      Effect.tap(restore(this.take), (held) =>
-        Effect.addFinalizer((exit) => {
-          const finished = this.finish(held, exit, end, restore)
-          return Exit.isSuccess(exit)
-            ? failUnlessGone(finished, `${this.provider.label}: ${held.label}`)
-            : Effect.ignore(finished)
-        })
+  /** Implements `process`. */
+  process<B, E, R>(
+    { end, remove, take }: Leasing<H>,
+    handler: (held: H, done: Done) => Effect.Effect<B, E, R>,
+    options: GraceOptions | undefined
+  ): Effect.Effect<B, E | StoreError, any> {
+    const { base } = this.provider
+    const run = (held: H) =>
+      Effect.flatMap(base.store, (store) =>
+        countedHandler(base, () => withoutPromise("handler", handler(held, this.doneOf(held, remove, store))))
       )
+    return withGraceOf(options, (graceMillis) =>
+      this.handle(take, run, (held, exit) => end(held, exit, graceMillis !== undefined), { graceMillis })
     )
+  }
+
+  /**
+   * Implements `takeLeased`: holds an item until the scope closes. A scope that succeeds acknowledges the item, unless
+   * `needsDone` is set. Reports count the time until then, or until `done`, as that of a handler.
+   */
+  scoped(
+    { end, remove, take }: Leasing<H>,
+    { needsDone }: { readonly needsDone: boolean }
+  ): Effect.Effect<{ readonly held: H; readonly done: Done }, StoreError, any> {
+    const { base, label } = this.provider
+    return Effect.uninterruptibleMask((restore) =>
+      Effect.gen({ self: this }, function* () {
+        const held = yield* this.take(take, restore)
+        const count = beginHandler(yield* Effect.context(), base)
+        yield* Effect.addFinalizer((ofScope) => {
+          if (held.state === "done") return Effect.void
+          const exit = needsDone ? failWithoutDone(ofScope) : ofScope
+          count?.(exit)
+          const finished = this.finish(held, exit, () => end(held, exit, false), restore)
+          return Exit.isSuccess(exit) ? failUnlessGone(finished, `${label}: ${held.label}`) : Effect.ignore(finished)
+        })
+        return { held, done: this.doneOf(held, remove, yield* base.store, count) }
+      })
+    )
+  }
+
+  /** Returns the `done` of an item. It joins the caller's transaction, so the item counts as done only at the commit. */
+  private doneOf(
+    held: H,
+    remove: Leasing<H>["remove"],
+    store: StoreShape,
+    count?: (exit: Exit.Exit<void>) => void
+  ): Done {
+    return Effect.suspend(() => {
+      const { base } = this.provider
+      const { session } = held
+      const label = `${this.provider.label}: ${held.label}`
+      const noteDone = Effect.sync(() => {
+        if (held.state === undefined) count?.(Exit.void)
+        held.state = "done"
+      })
+      const removal = base.operation("done", (tx) => {
+        if (held.state !== undefined) throw alreadyEnded(label)
+        if (remove(tx, held)) return tx.onCommit({ effect: noteDone })
+        const isIntact = Sessions.exists(tx, session) && !session.isLost() && !session.isOutdated()
+        throw isIntact ? alreadyEnded(label) : notAcknowledged(label)
+      })
+      // The handler may provide another store, such as a tenant's. The cast is right, because `remove` needs no service.
+      return Effect.provideService(patiently(base.store, removal), base.store, store) as Done
+    })
   }
 
   /**
@@ -279,6 +378,8 @@ export class LeasedHandlers<H extends LeasedItem> {
     end: EndDelivery<H, B, E>,
     restore: (wait: Effect.Effect<boolean, StoreError, any>) => typeof wait
   ): Effect.Effect<boolean, StoreError, any> {
+    if (held.state === "done") return Effect.succeed(!(held.session.isLost() && isExplainedByLoss(exit)))
+    held.state = "ended"
     if (Exit.isFailure(exit)) return this.end(held, exit, end)
     return Effect.flatMap(releaseAndConfirm(this.provider.base.store, end(held, exit), restore), (isOurs) =>
       isOurs ? Effect.succeed(true) : restore(this.warnOfLostItem(held))
@@ -290,7 +391,7 @@ export class LeasedHandlers<H extends LeasedItem> {
    * background, so that the item does not stay in flight.
    *
    * Returns `false` if the handler's run does not count, because the lease is known to be lost: the handler has either
-   * succeeded in vain, or was interrupted by that loss. Otherwise returns `true`. That does not mean that the store has
+   * succeeded in vain, or has ended because of that loss. Otherwise returns `true`. That does not mean that the store has
    * confirmed anything.
    */
   end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
@@ -301,7 +402,10 @@ export class LeasedHandlers<H extends LeasedItem> {
     return Effect.flatMap(releaseInBackground(this.provider.base.store, ending), () =>
       isOurs
         ? Effect.succeed(true)
-        : Effect.map(this.warnOfLostItem(held), (isRemoved) => isRemoved || Exit.isFailure(exit))
+        : Effect.map(
+            this.warnOfLostItem(held),
+            (isRemoved) => isRemoved || (Exit.isFailure(exit) && !isExplainedByLoss(exit))
+          )
     )
   }
 

@@ -2,6 +2,7 @@
  * Decides what becomes of an item or a tuple whose delivery has not succeeded: its counts, its stored error, its
  * backoff, and whether it is a dead letter. Queues and tuple spaces only say where they put it.
  */
+import * as Cause from "effect/Cause"
 import type * as Duration from "effect/Duration"
 import { millisOf, millisOption } from "../../backend/input/durations.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
@@ -10,6 +11,7 @@ import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import type { DeliveryHistory } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../stm/kernel/refusals.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
+import { messageOf } from "./describeCause.ts"
 import { backoffAfterInterruption } from "./interruptions.ts"
 
 /**
@@ -19,6 +21,12 @@ import { backoffAfterInterruption } from "./interruptions.ts"
  * - an error: the handler has failed, or its process has died.
  */
 export type DeliveryEnd = "cancelled" | "interrupted" | { readonly error: string }
+
+/** Returns how a delivery ends whose handler has not succeeded. A worker is only interrupted when it stops. */
+export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean): DeliveryEnd => {
+  if (!Cause.hasInterruptsOnly(cause)) return { error: messageOf(cause) }
+  return isOfWorker ? "cancelled" : "interrupted"
+}
 
 /** What a failure of one delivery leads to. */
 interface Terms {

@@ -6,7 +6,6 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Scope from "effect/Scope"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -29,8 +28,8 @@ interface Handled {
   readonly store: StoreKey<any>
 }
 
-/** Begins the handling of an item, and returns the function that ends it. */
-const begin = (context: Context.Context<never>, { name, store }: Handled, subscription?: string) => {
+/** Begins to count the handling of an item, and returns the function that ends it. Call that once. */
+export const beginHandler = (context: Context.Context<never>, { name, store }: Handled, subscription?: string) => {
   const engine = Context.getOrUndefined(context, store)?.engine
   if (engine?.reporter === undefined) return undefined
   const tally = engine.reporter.breakdown("handler", name, subscription)
@@ -49,25 +48,16 @@ export const countedHandler = <A, E, R>(
   subscription?: string
 ): Effect.Effect<A, E, R> =>
   Effect.suspend(() => {
-    let end: ReturnType<typeof begin>
+    let end: ReturnType<typeof beginHandler>
     const begun = Effect.withFiber(({ context }) => {
-      end = begin(context, collection, subscription)
+      end = beginHandler(context, collection, subscription)
       return handler()
     })
     return Effect.onExitPrimitive(begun, (exit) => end?.(exit))
   })
 
-/**
- * Counts the time for which a scope holds a leased item, as if it were a handler. Call it in an uninterruptible region.
- * Returns an effect that counts the handler as successful before the scope ends.
- */
-export const countLease = (collection: Handled): Effect.Effect<Effect.Effect<void>, never, Scope.Scope> =>
-  Effect.withFiber(({ context }) => {
-    let end = begin(context, collection)
-    const endOnce = (exit: Exit.Exit<unknown, unknown>) =>
-      Effect.sync(() => {
-        end?.(exit)
-        end = undefined
-      })
-    return Effect.as(Effect.addFinalizer(endOnce), endOnce(Exit.void))
-  })
+/** Counts a handler that has run in a client, if the transaction that ends its lease commits. */
+export const countHandlerOfClient = (tx: TxView, name: string, exit: Exit.Exit<unknown, unknown>): void => {
+  const tally = reporterOf(tx)?.tally("handler", name)
+  if (tally !== undefined) tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit)) })
+}

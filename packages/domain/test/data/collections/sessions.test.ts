@@ -411,7 +411,7 @@ describe("acknowledged takes", () => {
         expect(yield* b.run(Sessions.remove(Store, id, 0))).toBe(true)
         const attempt = b.run(jobs.process((_, { attempts }) => Effect.as(Deferred.succeed(go, undefined), attempts)))
         expect(yield* attempt).toBe(2)
-        expect(yield* Fiber.join(late)).toMatchObject({ _tag: "JobLost", id: expect.any(String) })
+        expect(yield* Fiber.join(late)).toMatchObject({ _tag: "LeaseLost", id: expect.any(String) })
         expect(yield* b.run(jobs.counts)).toMatchObject({ waiting: 0, active: 0, dead: 0 })
         expect(w.cleanups()).toBe(1)
       })

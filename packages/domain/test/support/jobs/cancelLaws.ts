@@ -120,7 +120,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
       yield* jobs.add(1, { id: "a" })
       yield* Tx.transact(Effect.andThen(jobs.cancel("a"), jobs.add(2, { id: "a" })))
       yield* letRun
-      assert.equal((yield* Fiber.join(running))._tag, "JobLost")
+      assert.equal((yield* Fiber.join(running))._tag, "LeaseLost")
       // The new run has the same id and session.
       const second = jobs.process((value) => Effect.as(Effect.repeat(letRun, { times: 2 }), value))
       assert.equal(yield* second, 2)
@@ -137,7 +137,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
         succeeds: () => Effect.void,
         fails: () => Effect.fail("no"),
         completes: (run: DJobs.Run) =>
-          Effect.map(Effect.flip(run.complete()), ({ _tag }) => assert.equal(_tag, "JobLost")),
+          Effect.map(Effect.flip(run.complete()), ({ _tag }) => assert.equal(_tag, "LeaseLost")),
         crashes: () => crash
       }
       for (const [id, end] of Object.entries<(run: DJobs.Run) => Effect.Effect<void, unknown, Store>>(endings)) {
@@ -178,7 +178,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
         const handler = Effect.fnUntraced(function* (_: number, run: DJobs.Run) {
           assert.equal(run.attempts, 1)
           yield* run.postpone(100)
-          assert.equal((yield* Effect.flip(run.complete()))._tag, "JobLost")
+          assert.equal((yield* Effect.flip(run.complete()))._tag, "LeaseLost")
           yield* expectStates(jobs, { a: "active" })
           yield* end
         })

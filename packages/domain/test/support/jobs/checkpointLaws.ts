@@ -69,7 +69,7 @@ export const checkpointLaws: ReadonlyArray<Law> = [
       const withWork = <E>(self: Effect.Effect<unknown, E, Store>) => Tx.transact(Effect.andThen(work.add(1), self))
       const expectLost = (run: Run) =>
         Effect.forEach([run.check, run.checkpoint, run.saveCheckpoint(9n)], (each) =>
-          Effect.map(Effect.flip(withWork(each)), ({ _tag }) => assert.equal(_tag, "JobLost"))
+          Effect.map(Effect.flip(withWork(each)), ({ _tag }) => assert.equal(_tag, "LeaseLost"))
         )
       yield* jobs.add(0, { id: "a" })
       let first: Run | undefined

@@ -275,7 +275,7 @@ const completing: Law = {
         })
       )
     )
-    ensure((lost as DJobs.JobLost)._tag === "JobLost" && (yield* sum.get) === 5, "a removed job was completed")
+    ensure((lost as DJobs.LeaseLost)._tag === "LeaseLost" && (yield* sum.get) === 5, "a removed job was completed")
   })
 }
 

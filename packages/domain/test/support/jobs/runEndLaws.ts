@@ -54,7 +54,7 @@ export const runEndLaws: ReadonlyArray<Law> = [
       yield* jobs.addMany(["refused", "put off", "completed"].map((id) => ({ value: 0, id, maxAttempts: 1 })))
       const refused = Effect.catchTag(
         jobs.process(() => Effect.succeed(1.5)),
-        ["JobLost", "JobTimedOut"],
+        ["LeaseLost", "JobTimedOut"],
         Effect.die
       )
       yield* expectRefusal(refused, "InvalidInput", /does not match its Schema/)

@@ -9,30 +9,40 @@
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { commitUnknown, invalidInput } from "@weft/domain/internal/errors"
+import { withGraceOf, withoutPromise } from "@weft/domain/internal/client"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { byLength, endOfLease } from "@weft/tuplespace/internal/client"
-import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
+import { byLength } from "@weft/tuplespace/internal/client"
+import { forClients, type LeasedTuple, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
 import { beginWait, patiently } from "../../client/patiently.ts"
 import type { Remote } from "../../client/Remote.ts"
-import { type CallId, shownId } from "../../protocol/calls/callId.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
-import { acquire, type LeaseCalls, leasing } from "../leases.ts"
+import {
+  acknowledgeCall,
+  acquire,
+  deliveryOf,
+  Dropped,
+  endCall,
+  type HandlerCalls,
+  type Lease,
+  leasing,
+  remoteHandlers,
+  type WithLease
+} from "../leases.ts"
 import { RequestId } from "../locks/fields.ts"
-import { upkeep } from "../locks/sessionTable.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
 
 type Tuple = ReadonlyArray<unknown>
+type RemoteSpace = TupleSpace<any, any, Remote, WithLease>
 
 const Interest = Schema.Struct({ takes: Schema.Boolean, template: Schema.Array(Schema.Json), stamp: Schema.Number })
 
@@ -45,8 +55,7 @@ const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
 const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const id = { id: RequestId }
   const which = Schema.Literals(["oldest", "first", "all"])
-  const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int }))
-  const how = Schema.Literals(["cancelled", "released"])
+  const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int, label: Schema.String }))
   const holder = Schema.Literals(["handler", "waiter"])
   const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
     Effect.map(taking, ({ tuples, undo }) => {
@@ -68,18 +77,12 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
       (template, p) => h.lease(template, p.id, p.holder),
       leasing
     ),
-    /** Removes the leased tuple of a plain `take` that had to wait. Unlike `done`, it can be undone by `requeue`. */
+    /** Removes the leased tuple of a plain `take` that had to wait. `requeue` can undo that. */
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
       Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
-    done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0)),
-    release: rpc(
-      "read",
-      { ...id, how },
-      Schema.Void,
-      (p) => h.end(p.id, p.how === "cancelled" ? p.how : endOfLease(Exit.void)),
-      upkeep
-    ),
+    end: endCall((id, exit) => h.leases.end(id, exit), wire<unknown>(Dropped)),
+    acknowledge: acknowledgeCall((id, given) => h.leases.acknowledge(id, given), wire<unknown>(Dropped)),
     requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsPermission: false })
   }
 }
@@ -180,37 +183,25 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
 
 type StoredTuplesTable<T extends Tuple> = ReturnType<typeof storedTuplesTable<T>>
 
-const leaseLost = (name: string): StoreError =>
-  invalidInput(
-    `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple was requeued, so its work may be done twice`
-  )
-
-const doneUnknown = (name: string, id: CallId): StoreError =>
-  commitUnknown(
-    `In space "${name}" the session of a lease ended before done was confirmed. Either the tuple is removed, or it is requeued and its work may be done twice`,
-    shownId(id)
-  )
-
 /**
- * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple at once, and `takeLeased` leaves
- * that to `done`.
+ * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple at once. `process` and
+ * `takeLeased` hold it while it is handled.
  */
-const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<any>>) => {
-  const leases = (
-    p: WithTemplate,
-    holder: "handler" | "waiter"
-  ): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
+const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<any>>, { method }: Templates) => {
+  type Calls = HandlerCalls<LeasedTuple<any>, unknown>
+  const leases = (p: WithTemplate, holder: "handler" | "waiter" = "handler"): Calls => ({
     connection,
     store,
     take: (id) => send("lease", { ...p, id, holder }),
-    end: (id, { _tag }) =>
-      Effect.as(send("release", { id, how: _tag === "Cancelled" ? "cancelled" : "released" }), true)
+    end: (id, end) => send("end", { id, end }),
+    acknowledge: (id, result) => send("acknowledge", { id, result }),
+    labelOf: ({ label }) => `Space ${JSON.stringify(name)}: ${label}`
   })
   const waitAndTake = (p: WithTemplate): Effect.Effect<Tuple, StoreError, Remote> =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
         for (;;) {
-          const { end, id, item, session } = yield* acquire(leases(p, "waiter"), restore)
+          const { end, id, item, release, session } = yield* acquire(leases(p, "waiter"), restore)
           // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt
           // the call. Only its response tells whether the tuple was removed or has gone back.
           const receive = Effect.provideService(patiently(connection, send("receive", { id })), UnderSession, session)
@@ -218,7 +209,7 @@ const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<
             restore(Effect.catchIf(receive, hasNoSession, () => Effect.succeed(false)))
           )
           if (Exit.isSuccess(received) && received.value) {
-            session.requests.release(id)
+            release()
             return item.tuple
           }
           yield* end({ _tag: "Cancelled" })
@@ -226,39 +217,28 @@ const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<
         }
       })
     )
-  const takeLeased = (p: WithTemplate) =>
-    Effect.uninterruptibleMask(
-      Effect.fnUntraced(function* (restore) {
-        const { call, end, id, item, session } = yield* acquire(leases(p, "handler"), restore)
-        let isDone = false
-        yield* Effect.addFinalizer((exit) =>
-          isDone
-            ? Effect.sync(() => session.requests.release(id))
-            : end({ _tag: endOfLease(exit) === "interrupted" ? "Cancelled" : "Interrupted" })
-        )
-        const remove = Effect.flatMap(call<boolean | "unknown">(send("done", { id }), "unknown"), (wasHeld) => {
-          if (wasHeld === "unknown") return Effect.fail(doneUnknown(name, id))
-          isDone ||= wasHeld
-          return wasHeld ? Effect.void : Effect.fail(leaseLost(name))
-        })
-        // If the caller is interrupted, the removal goes on.
-        const removed = Effect.acquireUseRelease(
-          Effect.forkDetach(remove, { startImmediately: true }),
-          Fiber.join,
-          (fiber) => session.withinGrace(fiber)
-        )
-        return { ...item, done: Effect.suspend(() => (session.isLost() ? Effect.fail(leaseLost(name)) : removed)) }
-      })
-    )
-  return { waitAndTake, takeLeased }
+  const leased = (calls: Calls, lease: Lease<LeasedTuple<any>, unknown>) => {
+    const { returns, tuple } = lease.item
+    return { tuple, returns, ...deliveryOf(calls, lease) }
+  }
+  const process: RemoteSpace["process"] = (template, handler, options) =>
+    method((p) => {
+      const calls = leases(p)
+      const run = (lease: Lease<LeasedTuple<any>, unknown>) =>
+        withoutPromise("handler", handler(lease.item.tuple, leased(calls, lease)))
+      return withGraceOf(options, (graceMillis) => remoteHandlers(calls).handle(run, { graceMillis }))
+    })(template)
+  const takeLeased: RemoteSpace["takeLeased"] = method((p) => {
+    const calls = leases(p)
+    return Effect.map(remoteHandlers(calls).scoped(undefined, { needsDone: true }), (lease) => leased(calls, lease))
+  })
+  return { process, takeLeased, waitAndTake }
 }
 
-const storedTuplesHandle = (
-  stub: Stub<StoredTuplesTable<any>>,
-  { method }: Templates
-): TupleSpace<any, any, Remote> => {
+const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templates): RemoteSpace => {
   const { connection, listen, name, send } = stub
-  const { takeLeased, waitAndTake } = waitingTakes(stub)
+  const { method } = templates
+  const { process, takeLeased, waitAndTake } = waitingTakes(stub, templates)
   const notices = (p: WithTemplate) => Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice))
   return {
     name,
@@ -279,7 +259,8 @@ const storedTuplesHandle = (
     takeAll: method((p) => send("take", { ...p, which: "all" })),
     readAll: method((p) => send("readAll", p)),
     count: method((p) => send("count", p)),
-    takeLeased: method(takeLeased),
+    process,
+    takeLeased,
     collect: (template, into) => method((p) => send("collect", { ...p, into: into.name }))(template),
     copyCollect: (template, into) => method((p) => send("copyCollect", { ...p, into: into.name }))(template),
     notify: (template) => Stream.unwrap(method((p) => Effect.succeed(Stream.flattenIterable(notices(p))))(template)),
@@ -293,7 +274,7 @@ export interface StoredTuplesKind extends KindTypes {
   readonly types: this["handle"] extends TupleSpace<infer T, infer Ps, infer R>
     ? [R] extends [never]
       ? never
-      : Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote>, R>
+      : Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote, WithLease>, R>
     : never
 }
 

@@ -4,7 +4,7 @@
  * A taken item moves to an "in flight" cell. The session of this process stores a cleanup action, which requeues
  * the item if the process dies before it acknowledges the item.
  */
-import * as Cause from "effect/Cause"
+import type * as Cause from "effect/Cause"
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key, Stamp } from "../../../core/keys/Key.ts"
@@ -14,8 +14,8 @@ import { reporterOf } from "../../../stm/operations/counted.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import { messageOf } from "../../leases/describeCause.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "../../leases/LeasedHandlers.ts"
+import { deliveryEndOf } from "../../leases/redelivery.ts"
 import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
 import type { QueueAllotments } from "./QueueAllotments.ts"
 import type { Delivery } from "./QueueTypes.ts"
@@ -23,7 +23,7 @@ import { UnreadableItems } from "./UnreadableItems.ts"
 
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {
-  readonly delivery: Delivery<A>
+  readonly delivery: Omit<Delivery<A>, "done">
   /** The cleanup action that requeues the item if the session ends. `cleanupKey` is its name in the session. */
   readonly cleanup: RequeueItem
   readonly cleanupKey: Key
@@ -131,6 +131,19 @@ export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effec
     return true
   })
 
+/** The step of `done` (`Leasing.remove`). */
+export const remove = (
+  { cells }: Queue<any>,
+  tx: TxView,
+  { cleanup, cleanupKey, session }: InFlight<unknown>
+): boolean => {
+  if (Sessions.cleanupAt(tx, session, cleanupKey) === undefined) return false
+  // A reset of the queue may have removed the item.
+  if (tx.get(cleanup.inFlight) !== undefined) cells.removeTaken(tx, cleanup.inFlight)
+  Sessions.dropCleanup(tx, session, cleanupKey)
+  return true
+}
+
 /**
  * Requeues an item whose handler has not succeeded:
  * - After a failure, the item waits for its next delivery, or becomes a dead letter.
@@ -147,8 +160,7 @@ export const requeue = <A>(
 ): Effect.Effect<boolean, StoreError, any> =>
   queue.base.operation("process.requeue", (tx) => {
     if (!Sessions.exists(tx, held.session)) return false
-    const ifInterrupted = isOfWorker ? "cancelled" : "interrupted"
-    requeueCells(tx, held.cleanup, Cause.hasInterruptsOnly(cause) ? ifInterrupted : { error: messageOf(cause) })
+    requeueCells(tx, held.cleanup, deliveryEndOf(cause, isOfWorker))
     Sessions.dropCleanup(tx, held.session, held.cleanupKey)
     return true
   })

@@ -11,7 +11,6 @@ import { invalidInput, limitExceeded, undecodable } from "../../../backend/error
 import { millisOf } from "../../../backend/input/durations.ts"
 import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
-import { withoutPromise } from "../../../backend/input/promises.ts"
 import { withOptionalSelection } from "../../../backend/selections.ts"
 import type { StoreError, Undecodable } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
@@ -20,7 +19,7 @@ import type { Value } from "../../../core/values/Value.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import * as ValueMetadata from "../../../core/values/ValueMetadata.ts"
 import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
-import { countedHandler, countExit, countLease, reporterOf } from "../../../stm/operations/counted.ts"
+import { reporterOf } from "../../../stm/operations/counted.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { encodeStamp } from "../../schema/Key.ts"
 import { newerReads } from "../../schema/newerValues.ts"
@@ -37,9 +36,9 @@ import { forPages } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { offerOptionNames } from "../base/optionNames.ts"
 import { GroupTakes } from "./GroupTake.ts"
-import { ClientLeases } from "../../leases/ClientLeases.ts"
-import { LeasedHandlers } from "../../leases/LeasedHandlers.ts"
-import { type GraceOptions, withGraceOf } from "../../leases/leasedRuns.ts"
+import { ClientItemLeases } from "../../leases/ClientLeases.ts"
+import { LeasedHandlers, type Leasing, takeFrom } from "../../leases/LeasedHandlers.ts"
+import type { GraceOptions } from "../../leases/leasedRuns.ts"
 import type { QueueCells } from "./QueueCells.ts"
 import { QueueAllotments, type TakeRequest } from "./QueueAllotments.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
@@ -66,7 +65,7 @@ interface TakenItem<A> {
 const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
 
 /** What a server does for the acknowledged takes of its clients. */
-export type QueueForClients<A> = ClientLeases<Deliveries.InFlight<A>, unknown>
+export type QueueForClients<A> = ClientItemLeases<Deliveries.InFlight<A>, unknown>
 
 export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly name: string
@@ -76,6 +75,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly take: Effect.Effect<A, StoreError, any>
   readonly #allotments: QueueAllotments
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
+  readonly #leasing: Leasing<Deliveries.InFlight<A>>
   #clientLeases: QueueForClients<A> | undefined
 
   constructor(base: Collection<A>, cells: QueueCells, strategy: "suspend" | "dropping" | "sliding") {
@@ -90,7 +90,14 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       requeue: one.requeue
     })
     this.take = Effect.map(patiently(base.store, takes.takeOne), ({ value }) => value)
-    this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this, this.#allotments))
+    const provider = Deliveries.itemProviderOf(this, this.#allotments)
+    this.#handlers = new LeasedHandlers(provider)
+    const takeItem = takeFrom(provider, this.#handlers)
+    this.#leasing = {
+      take: (restore) => restore(takeItem),
+      end: this.#endDelivery,
+      remove: (tx, held) => Deliveries.remove(this, tx, held)
+    }
   }
 
   // Offers -----------------------------------------------------------------------------------------------------------
@@ -390,15 +397,12 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly process = <B, E, R2>(
     handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>,
     options?: GraceOptions
-  ) => {
-    const run = ({ delivery }: Deliveries.InFlight<A>) =>
-      countedHandler(this.base, () => withoutPromise("handler", handler(delivery.value, delivery)))
-    return withGraceOf(options, (graceMillis) =>
-      this.#handlers.handle(run, (held, exit) => this.#endDelivery(held, exit, graceMillis !== undefined), {
-        graceMillis
-      })
+  ) =>
+    this.#handlers.process(
+      this.#leasing,
+      ({ delivery }, done) => handler(delivery.value, { ...delivery, done }),
+      options
     )
-  }
 
   /** Acknowledges an item, or requeues it if its handler failed. */
   readonly #endDelivery = (
@@ -409,23 +413,18 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.requeue(this, held, exit.cause, isOfWorker)
 
   get forClients(): QueueForClients<A> {
-    return (this.#clientLeases ??= new ClientLeases({
+    return (this.#clientLeases ??= new ClientItemLeases({
       provider: Deliveries.itemProviderOf(this, this.#allotments),
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
       heldAt: (tx, actionName, session) => Deliveries.inFlightAt(this, tx, actionName, session),
-      end: this.#endDelivery,
-      onEnd: (tx, _, exit) => {
-        const tally = reporterOf(tx)?.tally("handler", this.name)
-        if (tally !== undefined) tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit)) })
-      }
+      end: this.#endDelivery
     }))
   }
 
   get takeLeased() {
-    return Effect.flatMap(this.#handlers.scoped(this.#endDelivery), ({ delivery }) =>
-      Effect.as(countLease(this.base), delivery)
-    )
+    const leased = this.#handlers.scoped(this.#leasing, { needsDone: false })
+    return Effect.map(leased, ({ done, held }) => ({ ...held.delivery, done }))
   }
 
   #toUndelivered(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Undelivered<A>> {

@@ -34,7 +34,8 @@ import { StoreError } from "../../../backend/StoreError.ts"
 import { describeCause, messageOf, RemoteFailure } from "../../../data/leases/describeCause.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
-import { type DJobs, JobLost, type Run } from "../types/JobTypes.ts"
+import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
+import type { DJobs, Run } from "../types/JobTypes.ts"
 import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
 import { callSite, Definition } from "../../../stm/interop/Definition.ts"
 
@@ -61,7 +62,7 @@ export type ThreadRun<R = never, C = unknown> = Pick<
 const defaultCloseTimeout = Duration.seconds(1)
 
 /** The JSON codec for the errors that the worker's process sends back to a thread. */
-const CallError = /* @__PURE__ */ JsonCodec.of(/* @__PURE__ */ Schema.Union([JobLost, StoreError]))
+const CallError = /* @__PURE__ */ JsonCodec.of(/* @__PURE__ */ Schema.Union([LeaseLost, StoreError]))
 
 /** One thread, as its worker sees it. */
 interface Thread {
@@ -87,7 +88,7 @@ const answer = <R>(
   call: Call,
   run: ThreadRun<R, any>,
   checkpoints: Json
-): Effect.Effect<unknown, JobLost | StoreError, R> => {
+): Effect.Effect<unknown, LeaseLost | StoreError, R> => {
   switch (call._tag) {
     case "Progress":
       return run.progress(call.progress)
@@ -217,7 +218,7 @@ type Reply = Extract<ToThread, { _tag: "Reply" }>
 
 /** Makes the methods of a `ThreadRun`, which ask the worker's process. */
 const methodsOf = <C>(
-  call: (request: Call) => Effect.Effect<unknown, JobLost | StoreError>,
+  call: (request: Call) => Effect.Effect<unknown, LeaseLost | StoreError>,
   checkpoints: Json
 ): Omit<ThreadRun<never, C>, "attempts" | "id" | "idempotencyKey" | "name" | "queue" | "scheduledMillis"> => ({
   progress: (progress) =>
@@ -258,18 +259,18 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
     const runJob = (port: number, job: Extract<ToThread, { _tag: "Run" }>) => {
       const { attempts, id, queue: name, scheduledMillis, value } = job
       let hasEnded = false
-      const call = (request: Call): Effect.Effect<unknown, JobLost | StoreError> =>
+      const call = (request: Call): Effect.Effect<unknown, LeaseLost | StoreError> =>
         Effect.gen(function* () {
           // A fiber that has outlived its handler would otherwise change the next job of this thread.
           if (hasEnded)
-            return yield* new JobLost({ id, message: `The handler of job "${id}" has ended. Nothing was done` })
+            return yield* new LeaseLost({ id, message: `The handler of job "${id}" has ended. Nothing was done` })
           const reply = Deferred.makeUnsafe<Reply>()
           replies.set(++calls, reply)
           runner.sendUnsafe(port, { ...request, call: calls })
           const { error, value: answered } = yield* Deferred.await(reply)
           return error === undefined
             ? answered
-            : yield* Effect.fail<JobLost | StoreError>(yield* decode(CallError, error))
+            : yield* Effect.fail<LeaseLost | StoreError>(yield* decode(CallError, error))
         })
       const succeeded = Effect.gen(function* () {
         if (name !== queue.name)

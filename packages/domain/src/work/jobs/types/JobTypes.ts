@@ -11,6 +11,7 @@ import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { NoPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import type { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 import type * as Changes from "../../../data/collections/base/Changes.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Added, AddOptions, JobChange, NewJob, SqlCall } from "./AddTypes.ts"
@@ -145,16 +146,6 @@ export interface Failure<out F = unknown> {
  */
 export type JobEvent = typeof JobSchemas.JobEvent.Type
 
-/**
- * The job no longer belongs to this handler: it was completed, postponed, cancelled or removed, or its process
- * lost its lease.
- */
-export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
-  message: Schema.String,
-  /** The id of the job. */
-  id: Schema.String
-}) {}
-
 /** A handler ran longer than its `timeout`, and was interrupted. The attempt has failed. */
 export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut", {
   message: Schema.String,
@@ -171,7 +162,7 @@ type NoRun = { readonly attempts?: never }
  * One run of a job, for its handler. It keeps the job's store, even where the handler provides another one. In a
  * transaction of another store, its operations die with `StoreMismatch`.
  *
- * - Errors: every operation fails with `JobLost` if the job no longer belongs to this run, and does nothing then. It
+ * - Errors: every operation fails with `LeaseLost` if the job no longer belongs to this run, and does nothing then. It
  *   can also fail as those of `DJobs` do.
  */
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
@@ -194,7 +185,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
    * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
    *
-   * - Errors: `JobLost` if the job no longer belongs to this run. `InvalidInput` or `LimitExceeded` if the result can't
+   * - Errors: `LeaseLost` if the job no longer belongs to this run. `InvalidInput` or `LimitExceeded` if the result can't
    *   be stored.
    * - Conflicts: changes of this job, such as a cancel. For a job with a group or parents, also changes of those.
    * - Cost: 1 read, 1 write. Ids, groups, parents and jobs that are kept add more.
@@ -222,7 +213,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, JobLost | StoreError, R>
+  readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, LeaseLost | StoreError, R>
   /**
    * Postpones the job, without using an attempt. The job runs again `delay` after this call. End the handler afterwards
    * in any way: its result or error is ignored.
@@ -233,52 +224,52 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * **When the handler has ended**, or its process has died, the job is delayed. If its time has passed already, it
    * is `waiting` immediately. It keeps its permit in its group.
    *
-   * **If the job is cancelled or removed**, that wins. `postpone` fails with `JobLost` afterwards, and an earlier
+   * **If the job is cancelled or removed**, that wins. `postpone` fails with `LeaseLost` afterwards, and an earlier
    * `postpone` has no effect.
    *
-   * **In a race with `complete`**, the first commit wins, and the other call fails with `JobLost`.
+   * **In a race with `complete`**, the first commit wins, and the other call fails with `LeaseLost`.
    *
-   * - Errors: `JobLost` if the job no longer belongs to this run. `InvalidInput` for an invalid delay.
+   * - Errors: `LeaseLost` if the job no longer belongs to this run. `InvalidInput` for an invalid delay.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
-  readonly postpone: (delay: Duration.Input) => Effect.Effect<void, JobLost | StoreError, R>
+  readonly postpone: (delay: Duration.Input) => Effect.Effect<void, LeaseLost | StoreError, R>
   /**
    * Reports the handler's progress as `Job.progress`. Accepts any JSON value.
    *
-   * - Errors: `JobLost` if the job no longer belongs to this run. `InvalidInput` if the value is not JSON.
+   * - Errors: `LeaseLost` if the job no longer belongs to this run. `InvalidInput` if the value is not JSON.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
-  readonly progress: (progress: Schema.Json) => Effect.Effect<void, JobLost | StoreError, R>
+  readonly progress: (progress: Schema.Json) => Effect.Effect<void, LeaseLost | StoreError, R>
   /**
    * Returns the checkpoint that this or an earlier run of the job has last saved. Read it in the transaction that saves
    * the next one.
    *
-   * - Errors: `JobLost` if the job no longer belongs to this run.
+   * - Errors: `LeaseLost` if the job no longer belongs to this run.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read.
    */
-  readonly checkpoint: Effect.Effect<Option.Option<C>, JobLost | StoreError, R>
+  readonly checkpoint: Effect.Effect<Option.Option<C>, LeaseLost | StoreError, R>
   /**
    * Saves a checkpoint of the handler's work. Call it in the transaction that stores that work. Then both take effect,
    * or neither does, and the next attempt continues from there. A checkpoint that differs from the last one resets the
    * crash count.
    *
-   * - Errors: `JobLost`, as for `complete`. `InvalidInput` if the queue has no `checkpoint` Schema. `LimitExceeded`
+   * - Errors: `LeaseLost`, as for `complete`. `InvalidInput` if the queue has no `checkpoint` Schema. `LimitExceeded`
    *   above 16,000 characters of JSON.
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: 1 read, 1 write.
    */
-  saveCheckpoint(this: void, checkpoint: C): Effect.Effect<void, JobLost | StoreError, R>
+  saveCheckpoint(this: void, checkpoint: C): Effect.Effect<void, LeaseLost | StoreError, R>
   /**
-   * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while
+   * Fails with `LeaseLost` if the job no longer belongs to this run. A transaction that contains it commits only while
    * the job does. It writes nothing, so many transactions of one handler can run concurrently.
    *
    * - Conflicts: changes of this job, such as a cancel or a checkpoint.
    * - Cost: 1 read.
    */
-  readonly check: Effect.Effect<void, JobLost | StoreError, R>
+  readonly check: Effect.Effect<void, LeaseLost | StoreError, R>
 }
 
 /** Options of `worker`: concurrency and graceful shutdown. */
@@ -503,7 +494,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * Waits for one job, and runs it. Returns the handler's result once the store has confirmed the end of the run.
    *
    * If the handler fails, this call fails, and the job is retried later. If a cancel interrupts the handler, the call
-   * fails with `JobLost`. If this process loses its lease during the run, the call takes another job and runs that.
+   * fails with `LeaseLost`. If this process loses its lease during the run, the call takes another job and runs that.
    *
    * - Errors: also those of the handler, `JobTimedOut` after the job's timeout, and `InvalidInput` or
    *   `LimitExceeded` if the result can't be stored. The attempt has then failed. After `CommitUnknown`, the job is
@@ -530,7 +521,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly process: <B2 extends B, E, R2>(
     handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2> & NoPromise<B2>
-  ) => Effect.Effect<B2, E | JobLost | JobTimedOut | StoreError, R | R2>
+  ) => Effect.Effect<B2, E | LeaseLost | JobTimedOut | StoreError, R | R2>
   /**
    * Returns the newest job with an id, or `None` if there is none. `View.make(jobs.get(id))` follows it.
    *
@@ -681,7 +672,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * **A job that is done**, or does not exist, stays as it is, and the result is `false`.
    *
    * **In a race with the job's completion**, the first commit wins. If that is the completion, this returns `false`,
-   * unless another job has taken the id. If it is the cancel, `run.complete` fails with `JobLost`, so its transaction
+   * unless another job has taken the id. If it is the cancel, `run.complete` fails with `LeaseLost`, so its transaction
    * stores nothing. What the handler has already done is not undone.
    *
    * - Errors: `InvalidInput` for the id of a schedule. Use `remove` for that.
@@ -704,7 +695,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * **In a race with the job's completion**, the first commit wins. If that is the completion, this removes the
    * completed job, or returns `false` if the queue has not kept it. If it is the removal, `run.complete` fails with
-   * `JobLost`, so its transaction stores nothing.
+   * `LeaseLost`, so its transaction stores nothing.
    *
    * - Errors: `InvalidInput` or `LimitExceeded` if the id is not a valid key.
    * - Conflicts: changes of the job.

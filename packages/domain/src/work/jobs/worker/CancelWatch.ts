@@ -10,7 +10,7 @@ import { untraced } from "../../../backend/untraced.ts"
 import { inBackground } from "../../../backend/time/timers.ts"
 import type { Session } from "../../../data/sessions/sessionContext.ts"
 import { type Cancellations, runName } from "../stored/Cancellations.ts"
-import { JobLost } from "../types/JobTypes.ts"
+import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 
 /**
  * The runs are checked in this interval, in milliseconds. The process begins to watch the store when a run has lasted
@@ -156,17 +156,17 @@ export class CancelWatch<S extends AnySession> {
   }
 
   /**
-   * Like `run`, for a caller that waits for the handler. Runs the handler in its own fiber, and fails with `JobLost` if
+   * Like `run`, for a caller that waits for the handler. Runs the handler in its own fiber, and fails with `LeaseLost` if
    * a cancel interrupts it.
    */
-  runOrFail<A, E, R>(run: Cancellable<S>, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E | JobLost, R> {
+  runOrFail<A, E, R>(run: Cancellable<S>, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E | LeaseLost, R> {
     const { id, session, started } = run
     const message = `${this.label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
     return Effect.catchCauseIf(
       // A race of one effect serves to run the handler in a fiber of its own.
       Effect.raceAllFirst([this.run(run, handler)]),
       (cause) => Cause.hasInterruptsOnly(cause) && this.of(session).hasCancelled(id, started),
-      () => Effect.fail(new JobLost({ id, message }))
+      () => Effect.fail(new LeaseLost({ id, message }))
     )
   }
 }

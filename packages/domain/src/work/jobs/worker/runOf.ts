@@ -18,12 +18,13 @@ import { finiteMillis } from "../stored/newJob.ts"
 import { withCheckpoint } from "../stored/outputs/checkpoints.ts"
 import { encodeProgress } from "../stored/outputs/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
-import { JobLost, type Run } from "../types/JobTypes.ts"
+import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
+import type { Run } from "../types/JobTypes.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
-const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
+const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): LeaseLost => {
   const message = `Job queue ${JSON.stringify(queue)}: ${label} no longer belongs to this handler. It was completed, postponed, cancelled or removed, or its process lost its lease. Nothing was done`
-  return new JobLost({ id, message })
+  return new LeaseLost({ id, message })
 }
 
 /** Other systems store these keys, so the format must never change. The escapes keep the parts apart, and fit a header. */
@@ -50,7 +51,7 @@ export const runOf = <A, B>(
   const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
     Effect.flatten(
       inOwnStore(
-        base.operation(label, (tx): Effect.Effect<C, JobLost> => {
+        base.operation(label, (tx): Effect.Effect<C, LeaseLost> => {
           const stored = cells.jobWithKey(tx, job.key)
           // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
           const isOurs = stored !== undefined && stored.metadata.cancel === undefined && !job.session.isOutdated()

@@ -13,7 +13,7 @@ import * as Equal from "effect/Equal"
 import { constVoid } from "effect/Function"
 import { isOutage } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
-import type { JobLost } from "../../jobs/DJobs.ts"
+import type { LeaseLost } from "../../jobs/DJobs.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { patiently } from "../../../stm/context/patiently.ts"
@@ -207,7 +207,7 @@ export class RunStorage {
   }
 
   /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
-  save(starts: ReadonlyArray<Command> = []): Effect.Effect<void, JobLost | StoreError | WorkflowFailed, Store> {
+  save(starts: ReadonlyArray<Command> = []): Effect.Effect<void, LeaseLost | StoreError | WorkflowFailed, Store> {
     const [changes, commands] = [[...this.unsaved], [...this.stops, ...starts]]
     const saveSome = (limit: number) => {
       const some = changes.slice(0, limit)

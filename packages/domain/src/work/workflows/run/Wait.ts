@@ -7,14 +7,14 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Transaction } from "../../../stm/Tx.ts"
-import type { JobLost } from "../../jobs/DJobs.ts"
+import type { LeaseLost } from "../../jobs/DJobs.ts"
 import type { Entry } from "../stored/entries.ts"
 import { describe } from "../stored/timeline.ts"
 import type { Compensation, OuterStep } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 
 /** An effect that runs inside the next commit of the run, such as the start of a child. */
-export type Command = Effect.Effect<void, JobLost | StoreError, Store | Transaction>
+export type Command = Effect.Effect<void, LeaseLost | StoreError, Store | Transaction>
 
 /**
  * What the run must start so that a wait gets its outcome: the code of a step (`plain`), a step that commits together

@@ -28,6 +28,6 @@ export const storeStartedSteps = ({ journal, nowMillis: at, ref, stopped, storag
   const commit = Tx.transact(Effect.all([storage.fence, ...records], together))
   return releaseInBackground(
     Store,
-    Effect.catchTag(commit, "JobLost", () => Effect.void)
+    Effect.catchTag(commit, "LeaseLost", () => Effect.void)
   )
 }

@@ -1,0 +1,38 @@
+/** The errors for work that no longer belongs to its handler. Clients of a server load this, so it imports no engine. */
+import * as Cause from "effect/Cause"
+import * as Exit from "effect/Exit"
+import * as Predicate from "effect/Predicate"
+import * as Schema from "effect/Schema"
+import { hasCode, invalidInput, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+
+/**
+ * A job, an item or a tuple no longer belongs to this handler: it was completed, postponed, cancelled or removed, or its
+ * process lost its lease. The call did nothing, and a retry would fail again.
+ */
+export class LeaseLost extends Schema.TaggedError<LeaseLost>()("LeaseLost", {
+  message: Schema.String,
+  /** The id of the job, if it is a job. */
+  id: Schema.optional(Schema.String)
+}) {}
+
+/** The error of `takeLeased` and `done`. It is retryable, so that a worker which retries such errors takes again. */
+export const notAcknowledged = (label: string): StoreError =>
+  unavailable(
+    `${label} lost its lease. It is not acknowledged, and will be delivered again. Take again, and set a longer Sessions.Lease if this happens often`,
+    { code: "LeaseLost" }
+  )
+
+/** The error of a `done` that comes a second time, or after its scope or handler. */
+export const alreadyEnded = (label: string): StoreError =>
+  invalidInput(`${label} is no longer leased. Nothing was done. Call done once, before its scope or handler ends`)
+
+/** Whether the loss of a lease explains a handler's exit: it was interrupted, or got one of the errors for that loss. */
+export const isExplainedByLoss = (exit: Exit.Exit<unknown, unknown>): boolean =>
+  Exit.isFailure(exit) &&
+  exit.cause.reasons.every(
+    (reason) =>
+      Cause.isInterruptReason(reason) ||
+      (Cause.isFailReason(reason) &&
+        (Predicate.isTagged(reason.error, "LeaseLost") || hasCode(reason.error, "LeaseLost")))
+  )
