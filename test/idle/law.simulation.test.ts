@@ -37,6 +37,7 @@ const isPolling = "The row itself reads again and again."
 /** The rows that don't rest, with the reason. */
 const awake: Record<string, string> = {
   "TupleSpace.take": keepsItsPlace,
+  "TupleSpace.process": keepsItsPlace,
   "TupleSpace.takeLeased": keepsItsPlace,
   "Barrier.await": keepsItsPlace,
   "RangeReads.stream, of a map": isPolling,

@@ -69,6 +69,8 @@ const queue = subject(
   (h) => h.offerAll([1, 2]),
   (h) => h.values()
 )
+const deliveries = DQueue.make("deliveries", { value })
+const delivery = { open: Effect.andThen(deliveries.offer(1), deliveries.takeLeased) }
 const priorities = subject(
   DPriorityQueue.make("priorities", { value }),
   (h) => h.offer(1),
@@ -247,6 +249,7 @@ export const collectionRows: ReadonlyArray<Row> = [
       takeLeased: (h) => h.takeLeased
     }
   }),
+  ...rowsOf("Delivery", delivery, { joins: { done: (h) => h.done } }),
   ...rowsOf("DPriorityQueue", priorities, {
     joins: { offer: (h) => h.offer(7), offerIfRoom: (h) => h.offerIfRoom(7), offerAll: (h) => h.offerAll([7]) }
   }),

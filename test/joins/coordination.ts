@@ -185,7 +185,11 @@ export const coordinationRows: ReadonlyArray<Row> = [
       takeDeadLetters: (h) => h.takeDeadLetters
     },
     waits: { take: (h) => h.take(all), read: (h) => h.read(all) },
-    isRefused: { takeLeased: (h) => h.takeLeased(all), notify: (h) => h.notify(all) }
+    isRefused: {
+      process: (h) => h.process(all, Effect.succeed),
+      takeLeased: (h) => h.takeLeased(all),
+      notify: (h) => h.notify(all)
+    }
   }),
   ...rowsOf("Leased", leased, { joins: { done: (h) => h.done } }),
   ...rowsOf("Workers", workers, {

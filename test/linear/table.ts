@@ -204,6 +204,7 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
     ...offers("DQueue", queue),
     ...offers("DQueue", DQueue.make("queue", { value, capacity: 1e6 }), "with a capacity"),
     ...offers("DPriorityQueue", DPriorityQueue.make("queue", { value })),
+    ...rowsOf(queue, offerAll, variant)("Delivery", { constant: { done: (h) => h.process((_, { done }) => done) } }),
     ...rowsOf(
       queue,
       offerAll,
@@ -441,6 +442,7 @@ const tupleRows = [
       read: (h, { one }) => h.read(["n", one]),
       takeIfPresent: (h) => h.takeIfPresent(anyNumber),
       readIfPresent: (h) => h.readIfPresent(anyNumber),
+      process: (h) => h.process(anyNumber, handler),
       takeLeased: () => returnOne,
       interests: (h) => h.interests
     },

@@ -6,6 +6,7 @@ import { DJobs, DQueue, type StoreError } from "@weft/domain"
 import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Collections } from "@weft/server"
+import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
 import { away, everywhere, type Fault, onStage, silent, type Stage, unknown } from "./stage.ts"
 import type { Step } from "./table.ts"
 
@@ -13,17 +14,20 @@ const value = Schema.Int
 const shop = {
   items: DQueue.make("items", { value }),
   leased: DQueue.make("leased", { value }),
-  jobs: DJobs.make("jobs", { value })
+  jobs: DJobs.make("jobs", { value }),
+  tuples: StoreTupleSpace.make("tuples", { tuple: Schema.Tuple([value]) })
 }
 // The calls of these tests differ only in the service that they need.
 const remote = Collections.remote(shop) as unknown as typeof shop
-const put = (n: number): Step => Effect.all([shop.items.offer(n), shop.leased.offer(n), shop.jobs.add(n)])
+const put = (n: number): Step =>
+  Effect.all([shop.items.offer(n), shop.leased.offer(n), shop.jobs.add(n), shop.tuples.out([n])])
 
 type Consume = (h: typeof shop, work: Effect.Effect<void>) => Effect.Effect<number, unknown, any>
 
 const kinds: Record<string, Consume> = {
   item: (h, work) => h.items.process((n) => Effect.as(work, n)),
   scope: (h, work) => Effect.scoped(Effect.flatMap(h.leased.takeLeased, (item) => Effect.as(work, item.value))),
+  tuple: (h, work) => h.tuples.process([TupleSpace.any], ([n]) => Effect.as(work, n)),
   job: (h, work) => h.jobs.process((n) => Effect.as(work, n))
 }
 

@@ -209,7 +209,10 @@ it(
       const finishing = yield* stage.outage(unanswered, Effect.tap(finish, Effect.sleep(100)))
       return yield* stage.outage({ ...everywhere(away), commit: unknown }, Fiber.join(finishing))
     })
-    expect(yield* client.run(finishBoth)).toMatchObject([{ _tag: "CommitUnknown" }, { _tag: "InvalidInput" }])
+    expect(yield* client.run(finishBoth)).toMatchObject([
+      { _tag: "CommitUnknown" },
+      { _tag: "Unavailable", code: "LeaseLost" }
+    ])
     expect(yield* other.run(Effect.all([takeTuple, space.count([any])]))).toEqual([2, 0])
   })
 )

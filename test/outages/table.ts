@@ -256,6 +256,7 @@ export const table: Readonly<Record<string, Row>> = {
     (event) => event._tag === "Added" && Number(event.id)
   ),
   "TupleSpace.take": repeating(space, (h, see) => Effect.flatMap(h.take(["n", any]), ([, n]) => see(n))),
+  "TupleSpace.process": repeating(space, (h, see) => h.process(["n", any], ([, n]) => see(n))),
   "TupleSpace.takeLeased": repeating(space, (h, see) =>
     Effect.flatMap(h.takeLeased(["n", any]), ({ done, tuple }) => Effect.andThen(see(tuple[1]), done))
   ),

@@ -202,14 +202,15 @@ const anyQueue = {
   refuses: ["delayed"]
 }
 
-const queue = subject<DQueue.DQueue<number>>({
+const queue = subject<DQueue.DQueue<number> & { delivery?: DQueue.Delivery<number> }>({
   ...anyQueue,
   name: "a queue",
   make: (r, schema) => {
     const strategy = r.pick(["dropping", "sliding"] as const)
     return DQueue.make("queue", { ...queueOptions(r, schema), ...(r.chance(0.5) && { capacity: 5, strategy }) })
   },
-  rows: { DQueue: queueCalls }
+  prepare: (h) => Effect.map(h.takeLeased, (delivery) => void (h.delivery = delivery)),
+  rows: { DQueue: queueCalls, Delivery: { done: (h) => h.delivery?.done ?? Effect.void } }
 })
 
 const priorities = subject<DPriorityQueue.DPriorityQueue<number>>({

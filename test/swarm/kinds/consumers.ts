@@ -111,6 +111,12 @@ export const consumedQueue = kind<DQueue.DQueue<Value>, Items>({
       (m) => take(m, 0, 2),
       polling(2)
     ),
+    "Delivery.done": ofQueue.write(
+      [],
+      (h) => h.process((value, { done }) => Effect.tap(handle(value), done)),
+      (m) => take(m, 1, 1),
+      handling
+    ),
     "DQueue.process": ofQueue.write(
       [],
       (h) => h.process(handle),
@@ -150,6 +156,12 @@ export const consumedSpace = kind<Space, Items>({
       (h, template) => Effect.map(h.takeIfPresent(template), (found) => Option.toArray(found).map((tuple) => tuple[2])),
       (m, template) => take(m, 0, 1, template),
       polling(1)
+    ),
+    "TupleSpace.process": ofSpace.write(
+      [template],
+      (h, template) => h.process(template, (tuple) => handle(tuple[2])),
+      (m, template) => take(m, 1, 1, template),
+      handling
     ),
     "Leased.done": ofSpace.write(
       [template],

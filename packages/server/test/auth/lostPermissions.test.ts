@@ -48,6 +48,7 @@ const waits: Record<string, readonly [receive: Receive, put: (text: string) => A
   "queue.process": [(got) => queue.process(got), local.queue.offer],
   "jobs.process": [(got) => jobs.process(got), (text) => local.jobs.add(text)],
   "space.take": [(got) => Effect.flatMap(space.take([any]), got), (text) => local.space.out([text])],
+  "space.process": [(got) => space.process([any], got), (text) => local.space.out([text])],
   "space.takeLeased": [
     (got) =>
       Effect.scoped(Effect.flatMap(space.takeLeased([any]), ({ done, tuple }) => Effect.andThen(got(tuple), done))),

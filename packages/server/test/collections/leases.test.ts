@@ -123,9 +123,9 @@ describe("a tuple space in a store", () => {
         const session = yield* sessionOf()
         const id = { series: "a", sequence: 1 }
         yield* session.run(call("space.lease", { template: '[{"a":1},{"a":1}]', id, holder: "handler" }))
-        const error = yield* Effect.flip(session.run(call("other.release", { id, how: "released" })))
+        const error = yield* Effect.flip(session.run(call("other.end", { id, end: { _tag: "Cancelled" } })))
         expect(error).toMatchObject({ reason: { _tag: "InvalidInput" } })
-        const refusal = yield* Effect.flip(session.run(call("other.done", { id })))
+        const refusal = yield* Effect.flip(session.run(call("other.acknowledge", { id, result: undefined })))
         expect(refusal).toMatchObject({ reason: { _tag: "Denied" } })
         expect(yield* Effect.flip(local(all.other.out(["n", 2])))).toMatchObject({ reason: { limit: "maxTuples" } })
       })
@@ -136,10 +136,7 @@ describe("a tuple space in a store", () => {
 const kinds = {
   tuple: {
     add: (n: number) => all.space.out(["n", n]),
-    process: (handler: (n: number) => Effect.Effect<void>) =>
-      Effect.scoped(
-        Effect.flatMap(space.takeLeased([any, any]), ({ done, tuple }) => Effect.andThen(handler(tuple[1]), done))
-      ),
+    process: (handler: (n: number) => Effect.Effect<void>) => space.process([any, any], ([, n]) => handler(n)),
     left: all.space.count([any, any])
   },
   item: { add: all.queue.offer, process: queue.process, left: all.queue.size },

@@ -27,12 +27,15 @@ export const notAcknowledged = (label: string): StoreError =>
 export const alreadyEnded = (label: string): StoreError =>
   invalidInput(`${label} is no longer leased. Nothing was done. Call done once, before its scope or handler ends`)
 
-/** Whether the loss of a lease explains a handler's exit: it was interrupted, or got one of the errors for that loss. */
+/** The locks of a process are under the same session as its leases, so it loses them together. */
+const isLoss = (error: unknown): boolean =>
+  Predicate.isTagged(error, "LeaseLost") ||
+  hasCode(error, "LeaseLost") ||
+  (Predicate.hasProperty(error, "reason") && Predicate.isTagged(error.reason, "LockLost"))
+
+/** Whether the end of its session explains a handler's exit: it was interrupted, or has failed with an error for that. */
 export const isExplainedByLoss = (exit: Exit.Exit<unknown, unknown>): boolean =>
   Exit.isFailure(exit) &&
-  exit.cause.reasons.every(
-    (reason) =>
-      Cause.isInterruptReason(reason) ||
-      (Cause.isFailReason(reason) &&
-        (Predicate.isTagged(reason.error, "LeaseLost") || hasCode(reason.error, "LeaseLost")))
+  exit.cause.reasons.some(
+    (reason) => Cause.isInterruptReason(reason) || (Cause.isFailReason(reason) && isLoss(reason.error))
   )

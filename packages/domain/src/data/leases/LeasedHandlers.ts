@@ -359,9 +359,10 @@ export class LeasedHandlers<H extends LeasedItem> {
       })
       const removal = base.operation("done", (tx) => {
         if (held.state !== undefined) throw alreadyEnded(label)
+        if (!Sessions.exists(tx, session)) throw notAcknowledged(label)
         if (remove(tx, held)) return tx.onCommit({ effect: noteDone })
-        const isIntact = Sessions.exists(tx, session) && !session.isLost() && !session.isOutdated()
-        throw isIntact ? alreadyEnded(label) : notAcknowledged(label)
+        // A store in a new epoch may have lost the take. Otherwise this transaction has called `done` before.
+        throw session.isOutdated() ? notAcknowledged(label) : alreadyEnded(label)
       })
       // The handler may provide another store, such as a tenant's. The cast is right, because `remove` needs no service.
       return Effect.provideService(patiently(base.store, removal), base.store, store) as Done
