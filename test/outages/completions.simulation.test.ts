@@ -7,7 +7,8 @@ import { Collections, ServerFunction } from "@weft/server"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { away, everywhere, onStage, type Stage } from "./stage.ts"
-import type { Step } from "./table.ts"
+
+type Step = Effect.Effect<any, any, any>
 
 const value = Schema.Int
 const paid = DCounter.make("paid")

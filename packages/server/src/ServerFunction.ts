@@ -138,26 +138,27 @@ const underLease = <X>(
     )
   })
 
-/**
- * Completes a job, or removes an item or a tuple, that the calling client holds. The client's handler sends the `lease`
- * of its run or its delivery. Call this in the function that stores the work. Then both take effect, or neither does,
- * and nothing is stored twice. Pass a `result` only for a job queue that keeps results.
- *
- * ```ts
- * export const refund = ServerFunction.make("refund", {
- *   payload: { lease: ServerFunction.Lease, cents: Schema.Int },
- *   error: Sessions.LeaseLost,
- *   run: ({ cents, lease }) => Effect.andThen(refunded.add(cents), ServerFunction.complete(refunds, lease))
- * })
- * // client: remote.refunds.process((cents, { lease }) => remote.refund({ lease, cents }))
- * ```
- *
- * - Errors: `LeaseLost` if the work no longer belongs to that lease, as in a second call. Let the function fail with
- *   it, so that it writes nothing.
- * - Conflicts: as `Run.complete` or `done`.
- * - Cost: as `Run.complete` or `done`, and the reads that find the lease.
- */
+/** Acknowledges the work of a client, in the transaction of a function. */
 export const complete: {
+  /**
+   * Completes a job, or removes an item or a tuple, that the calling client holds. The client's handler sends the `lease`
+   * of its run or its delivery. Call this in the function that stores the work. Then both take effect, or neither does,
+   * and nothing is stored twice. Pass a `result` only for a job queue that keeps results.
+   *
+   * ```ts
+   * export const refund = ServerFunction.make("refund", {
+   *   payload: { lease: ServerFunction.Lease, cents: Schema.Int },
+   *   error: Sessions.LeaseLost,
+   *   run: ({ cents, lease }) => Effect.andThen(refunded.add(cents), ServerFunction.complete(refunds, lease))
+   * })
+   * // client: remote.refunds.process((cents, { lease }) => remote.refund({ lease, cents }))
+   * ```
+   *
+   * - Errors: `LeaseLost` if the work no longer belongs to that lease, as in a second call. Let the function fail with
+   *   it, so that it writes nothing.
+   * - Conflicts: as `Run.complete` or `done`.
+   * - Cost: as `Run.complete` or `done`, and the reads that find the lease.
+   */
   <A, B, R>(
     jobs: DJobs<A, B, R>,
     lease: typeof LeaseName.Type,

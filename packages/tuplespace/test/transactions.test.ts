@@ -233,7 +233,7 @@ for (const [name, backend] of [
               const { id } = yield* Sessions.current(Store)
               for (let heartbeat = 0; heartbeat < 10; heartbeat++)
                 if (yield* Sessions.remove(Store, id, heartbeat)) break
-              assert.include(String(yield* Effect.flip(lease.done)), "the lease is over")
+              assert.include((yield* Effect.flip(lease.done)).reason, { _tag: "Unavailable", code: "LeaseLost" })
               yield* Sessions.renew(Store, yield* Sessions.current(Store))
             })
           )

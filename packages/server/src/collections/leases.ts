@@ -414,39 +414,36 @@ const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boole
       : `${label} was removed while its handler ran. What the handler did is not acknowledged`
   )
 
+/**
+ * Tells a server how the handler has ended, and warns if the item was no longer ours. Returns `false` if the lease was
+ * lost and the handler has not failed by itself, in which case the caller takes another item.
+ */
+const finish = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker = false) =>
+  Effect.gen(function* () {
+    const { item, session } = lease
+    const how = toEnd(exit, yield* Owner, calls.isTyped)
+    if (yield* lease.end(isOfWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)) return true
+    const isLost = session.isLost()
+    yield* warnOfItem(calls.labelOf(item), session, isLost)
+    return !isLost || (Exit.isFailure(exit) && !isExplainedByLoss(exit))
+  })
+
+/** Acknowledges an item, and returns `false` if the lease was lost. */
+const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, result: B, restore: Restore) =>
+  confirmOrEnd(calls, lease, result, restore).pipe(
+    Effect.tap((outcome) =>
+      outcome === "acknowledged"
+        ? Effect.void
+        : warnOfItem(calls.labelOf(lease.item), lease.session, outcome === "lost")
+    ),
+    Effect.map((outcome) => outcome !== "lost")
+  )
+
 /** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does where the store is. */
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
-  const { labelOf } = calls
   const take = acquireReadable(calls)
   // A worker rests as a whole (`runWorker.ts`).
   const takeForWorker = acquireReadable({ ...calls, rest: undefined })
-  const end = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker: boolean) =>
-    Effect.flatMap(Owner, (worker) => {
-      const how = toEnd(exit, worker, calls.isTyped)
-      return lease.end(isOfWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)
-    })
-
-  /**
-   * Tells a server how the handler has ended, and warns if the item was no longer ours. Returns `false` if the lease
-   * was lost and the handler has not failed by itself, in which case the caller takes another item.
-   */
-  const finish = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker = false): Effect.Effect<boolean> =>
-    Effect.flatMap(end(lease, exit, isOfWorker), (isOurs) => {
-      if (isOurs) return Effect.succeed(true)
-      const { item, session } = lease
-      const isLost = session.isLost()
-      const warning = warnOfItem(labelOf(item), session, isLost)
-      return Effect.as(warning, !isLost || (Exit.isFailure(exit) && !isExplainedByLoss(exit)))
-    })
-
-  /** Acknowledges an item, and returns `false` if the lease was lost. */
-  const acknowledge = (lease: Lease<A, B>, result: B, restore: Restore): Calling<boolean> =>
-    confirmOrEnd(calls, lease, result, restore).pipe(
-      Effect.tap((outcome) =>
-        outcome === "acknowledged" ? Effect.void : warnOfItem(labelOf(lease.item), lease.session, outcome === "lost")
-      ),
-      Effect.map((outcome) => outcome !== "lost")
-    )
 
   /**
    * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and not confirmed. If the
@@ -468,8 +465,8 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
           }
           lease.state = "ended"
           const isOver = yield* Exit.isSuccess(ended) && needsResult(lease)
-            ? acknowledge(lease, ended.value, restore)
-            : finish(lease, ended, graceMillis !== undefined)
+            ? acknowledge(calls, lease, ended.value, restore)
+            : finish(calls, lease, ended, graceMillis !== undefined)
           if (isOver) return yield* exit
         }
       })
@@ -489,7 +486,7 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
         const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
         // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
         // uninterruptible child fiber, so the worker still waits for it before it ends.
-        const finished = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore), true)
+        const finished = finish(calls, lease, yield* failIfInterruptedByItself(lease, exit, restore), true)
         yield* Effect.forkChild(finished, { startImmediately: true, uninterruptible: true })
       })
     )
@@ -505,8 +502,8 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
           if (lease.state === "done") return Effect.void
           lease.state = "ended"
           return Exit.isSuccess(exit) && !needsDone
-            ? failUnlessGone(acknowledge(lease, result, restore), labelOf(lease.item))
-            : finish(lease, failWithoutDone(exit))
+            ? failUnlessGone(acknowledge(calls, lease, result, restore), calls.labelOf(lease.item))
+            : finish(calls, lease, failWithoutDone(exit))
         })
       )
     )

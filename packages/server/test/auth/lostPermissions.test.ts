@@ -74,7 +74,7 @@ describe("a user who loses its permission while it waits", () => {
         yield* Effect.sleep(50)
         const narrowed = permissions.set("ada", { read: [], write: ["other"] })
         yield* servers.local(Tx.transact(Effect.andThen(put("classified"), narrowed)))
-        expect(String(yield* Fiber.join(fiber))).toMatch(/Denied|the lease is over/)
+        expect(String(yield* Fiber.join(fiber))).toMatch(/Denied|lost its lease/)
         expect(JSON.stringify(seen)).not.toContain("classified")
       }) as Effect.Effect<void> // the table of waits has no types
     )

@@ -32,7 +32,6 @@ import { saysRemoved } from "../../stm/store/restoreMarker.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import { GroupTakes, type Source } from "../collections/queue/GroupTake.ts"
 import type { QueueAllotments } from "../collections/queue/QueueAllotments.ts"
-import type { Restore } from "../locks/internal/heldLocks.ts"
 import {
   exitWithinGrace,
   failIfInterruptedByItself,
@@ -103,6 +102,8 @@ export interface ItemProvider<H extends LeasedItem> {
 
 /** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
 type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
+
+type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 /**
  * Takes one item under the session of this process, and waits for one. It runs uninterruptibly, and wraps its waits in

@@ -222,12 +222,12 @@ const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<
     return { tuple, returns, ...deliveryOf(calls, lease) }
   }
   const process: RemoteSpace["process"] = (template, handler, options) =>
-    method((p) => {
+    Effect.flatMap(method(Effect.succeed)(template), (p: WithTemplate) => {
       const calls = leases(p)
       const run = (lease: Lease<LeasedTuple<any>, unknown>) =>
         withoutPromise("handler", handler(lease.item.tuple, leased(calls, lease)))
       return withGraceOf(options, (graceMillis) => remoteHandlers(calls).handle(run, { graceMillis }))
-    })(template)
+    })
   const takeLeased: RemoteSpace["takeLeased"] = method((p) => {
     const calls = leases(p)
     return Effect.map(remoteHandlers(calls).scoped(undefined, { needsDone: true }), (lease) => leased(calls, lease))

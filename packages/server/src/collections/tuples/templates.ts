@@ -115,18 +115,15 @@ export const templatesOf = (
      * here, and gets its type from the interface of the space.
      */
     method:
-      <E, R>(call: (payload: WithTemplate) => Effect.Effect<unknown, E, R>) =>
-      (template: unknown): Effect.Effect<any, E | StoreError, R> => {
+      <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
+      (template: unknown): Effect.Effect<any, StoreError, R> => {
         if (!Array.isArray(template)) return Effect.fail(invalid(name, "it is not an array"))
-        return Effect.flatMap(
-          Effect.all(Array.from(template, fieldToData)),
-          (data): Effect.Effect<unknown, E | StoreError, R> => {
-            const wrong = data.indexOf(undefined)
-            if (wrong < 0) return call({ template: JSON.stringify(data) })
-            const why = `field ${wrong} is a value that the space's Schema does not allow there, or a Schema or a function that the server does not know. For these, use where(predicate)`
-            return Effect.fail(invalid(name, why))
-          }
-        )
+        return Effect.flatMap(Effect.all(Array.from(template, fieldToData)), (data) => {
+          const wrong = data.indexOf(undefined)
+          if (wrong < 0) return call({ template: JSON.stringify(data) })
+          const why = `field ${wrong} is a value that the space's Schema does not allow there, or a Schema or a function that the server does not know. For these, use where(predicate)`
+          return Effect.fail(invalid(name, why))
+        })
       }
   }
 }

@@ -3,7 +3,7 @@
  * between spaces. Also tests of invalid input.
  */
 import { assert, describe } from "@effect/vitest"
-import { Effect, Exit, Fiber, Option, Schema, Stream } from "effect"
+import { Effect, Exit, Fiber, Latch, Option, Schema, Stream } from "effect"
 import { until } from "@weft/domain/test/until"
 import * as TupleSpace from "../../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
@@ -59,6 +59,46 @@ export const extensionTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(yield* space.take(["done", any]), ["done", 1])
       }),
       { redeliverAfter: 50 }
+    )
+
+    test(
+      "process removes a tuple after a success, and counts a handler that fails or interrupts itself",
+      Effect.fnUntraced(function* (space: SuiteSpace) {
+        yield* space.out(["done", 1])
+        assert.strictEqual(yield* Effect.flip(space.process(["done", any], ([, n]) => Effect.fail(n))), 1)
+        assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(space.process(["done", any], () => Effect.interrupt))))
+        assert.strictEqual(yield* space.process(["done", any], (_, { returns }) => Effect.succeed(returns)), 2)
+        assert.strictEqual(yield* space.count(["done", any]), 0)
+      }),
+      { maxDeliveries: 3, redeliverAfter: 0 }
+    )
+
+    test("process lets its handler finish within its grace", (space) =>
+      Effect.gen(function* () {
+        const [started, gate] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+        yield* space.out(["done", 1])
+        const handler = () => Effect.andThen(started.open, gate.await)
+        const worker = yield* Effect.forkChild(space.process(["done", any], handler, { grace: "1 hour" }))
+        yield* started.await
+        worker.interruptUnsafe()
+        yield* Effect.andThen(gate.open, Fiber.await(worker))
+        assert.strictEqual(yield* space.count(["done", any]), 0)
+      }))
+
+    test(
+      "done is refused the second time, and after its scope",
+      Effect.fnUntraced(function* (space: SuiteSpace) {
+        yield* space.out(["done", 1])
+        const stale = yield* Effect.scoped(space.takeLeased(["done", any]))
+        const errors = yield* space.process(["done", any], (_, { done }) =>
+          Effect.all([Effect.flip(stale.done), Effect.andThen(done, Effect.flip(done))])
+        )
+        assert.deepStrictEqual(
+          errors.map(({ reason }) => reason._tag),
+          ["InvalidInput", "InvalidInput"]
+        )
+      }),
+      { maxDeliveries: 3, redeliverAfter: 0 }
     )
 
     test("a tuple is gone after its time to live", (space) =>

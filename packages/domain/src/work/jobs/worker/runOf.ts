@@ -89,3 +89,9 @@ export const runOf = <A, B>(
       )
   }
 }
+
+/** Completes a run. If the queue keeps no results, the type of `complete` has no parameter, and it ignores `result`. */
+export const completeWith =
+  <B>(result: B) =>
+  (run: Run<any, any, any>) =>
+    (run.complete as (result: B) => typeof run.check)(result) // its type hides the parameter then
