@@ -386,19 +386,16 @@ const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, release, session }: Leas
     })
   })
 
-/**
- * Like `confirm`. If the wait for the outcome fails or is interrupted, it falls back to `lease.end`, so that the item is
- * not held for ever.
- */
-const confirmOrEnd = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, result: B, restore: Restore) =>
-  Effect.onError(restore(confirm(calls, lease, result)), () => lease.end({ _tag: "Succeeded", result }))
-
 /** Returns what the handler of an item or a tuple gets besides it: `done`, and the name of the lease. */
 export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: Lease<A, unknown>) => {
   const { id, item, remote, session } = lease
   const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
     if (lease.state !== undefined) return Effect.fail(alreadyEnded(calls.labelOf(item)))
-    return Effect.flatMap(over(remote, confirmOrEnd(calls, lease, undefined, restore)), (outcome) => {
+    // If the caller is interrupted, the removal goes on. After an error, the handler or the scope ends the lease.
+    const confirmed = Effect.onInterrupt(restore(over(remote, confirm(calls, lease, undefined))), () =>
+      lease.end({ _tag: "Succeeded", result: undefined })
+    )
+    return Effect.flatMap(confirmed, (outcome) => {
       if (outcome === "lost") return Effect.fail(notAcknowledged(calls.labelOf(item)))
       lease.state = "done"
       return Effect.void
@@ -428,9 +425,13 @@ const finish = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, exit: Exit.
     return !isLost || (Exit.isFailure(exit) && !isExplainedByLoss(exit))
   })
 
-/** Acknowledges an item, and returns `false` if the lease was lost. */
+/**
+ * Acknowledges an item, and returns `false` if the lease was lost. If the wait for the outcome fails or is interrupted,
+ * it falls back to `lease.end`, so that the item is not held for ever.
+ */
 const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, result: B, restore: Restore) =>
-  confirmOrEnd(calls, lease, result, restore).pipe(
+  restore(confirm(calls, lease, result)).pipe(
+    Effect.onError(() => lease.end({ _tag: "Succeeded", result })),
     Effect.tap((outcome) =>
       outcome === "acknowledged"
         ? Effect.void
