@@ -207,7 +207,8 @@ it(
       const leases = yield* Effect.all([lease, lease])
       const finish = Effect.forkChild(Effect.forEach(leases, ({ done }) => reasonOf(done)))
       const finishing = yield* stage.outage(unanswered, Effect.tap(finish, Effect.sleep(100)))
-      return yield* stage.outage({ ...everywhere(away), commit: unknown }, Fiber.join(finishing))
+      yield* stage.outage({ ...everywhere(away), commit: unknown }, Effect.sleep("45 seconds"))
+      return yield* Fiber.join(finishing)
     })
     expect(yield* client.run(finishBoth)).toMatchObject([
       { _tag: "CommitUnknown" },

@@ -1,11 +1,13 @@
 /** Work commits together with its acknowledgement, once: for items, tuples and jobs, locally and in a client. */
 import { Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DCounter, DJobs, DQueue, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
+import { Catalog, DCounter, DJobs, DQueue, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
 import { endSession, InspectProcesses } from "@weft/domain/internal"
 import { Collections, ServerFunction } from "@weft/server"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { statusOf } from "../../packages/server/src/admin/status.ts"
+import { administrator } from "../../packages/server/src/admin/Viewer.ts"
 import { away, everywhere, onStage, type Stage } from "./stage.ts"
 
 type Step = Effect.Effect<any, any, any>
@@ -59,6 +61,7 @@ const endSessions = Effect.flatMap(
 )
 
 const reasonOf = (step: Step) => Effect.map(Effect.flip(step), (error: any) => error.reason ?? error)
+const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
 const lost = { _tag: "Unavailable", code: "LeaseLost" }
 
 describe.each(Object.keys(processes))("%s", (way) => {
@@ -224,6 +227,18 @@ describe.each(Object.keys(processes))("%s", (way) => {
       expect(counts).toEqual([1, 1, 1, 0])
       yield* worker.run(Effect.scoped(h.tuple.takeLeased([any])))
       expect((yield* outcome).next).toBe(2)
+    })
+  )
+
+  it(
+    "a tuple's handler that fails is a problem, with its error",
+    onStage(function* (stage) {
+      const { other, worker } = yield* setUp(stage, "tuple")
+      yield* worker.run(Effect.flip(h.tuple.process([any], () => Effect.fail(new RangeError("disk full")))))
+      const status = Effect.flatMap(Catalog.list, (all) => statusOf(administrator, all, [], noneLost))
+      const { problems } = yield* other.run(Effect.delay(status, "2 minutes"))
+      expect(problems).toContainEqual(expect.objectContaining({ kind: "failing" }))
+      expect(JSON.stringify(problems)).toContain("disk full")
     })
   )
 

@@ -5,11 +5,10 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import * as Schema from "effect/Schema"
 import * as RetryPolicy from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
-import { any } from "@weft/tuplespace/TupleSpace"
+import { any, type Leased } from "@weft/tuplespace/TupleSpace"
 import * as Concordance from "./Concordance.ts"
 import * as Corpus from "./Corpus.ts"
 import { space, tree } from "./Batches.ts"
@@ -30,9 +29,6 @@ export const nothingYet: Tally = { commits: 0, conflicts: 0, batches: 0, at: "" 
 
 /** Workers conflict when they reach for the same batch or lock. The one that loses tries again by this schedule. */
 const retry = Schedule.jittered(Schedule.spaced("2 millis"))
-
-/** The lease has expired, so another worker has the batch. */
-class BatchLost extends Schema.TaggedError<BatchLost>()("BatchLost", { message: Schema.String }) {}
 
 /** The worker fibers of this process, and their figures. */
 export class Workers {
@@ -56,39 +52,38 @@ export class Workers {
 
   /** Works until it is interrupted. A worker that loses its lease continues with the next batch. */
   forever(fibers: number) {
-    const one = Effect.scoped(this.batch()).pipe(
-      Effect.catchTag("BatchLost", () => Effect.void),
-      Effect.catchReason("LockError", "LockLost", () => Effect.void),
-      // The batch is either done, or goes back to the space.
-      Effect.catchReason("StoreError", "CommitUnknown", () => Effect.void),
-      Effect.forever,
-      Effect.provide(RetryPolicy.layer(retry))
-    )
+    const one = space
+      .process(["hand", this.run, any], ([, , paths], lease) => Effect.scoped(this.batch(paths, lease)))
+      .pipe(
+        Effect.catchReason("LockError", "LockLost", () => Effect.void),
+        // The batch is either done, or goes back to the space.
+        Effect.catchReason("StoreError", "CommitUnknown", () => Effect.void),
+        Effect.forever,
+        Effect.provide(RetryPolicy.layer(retry))
+      )
     return Effect.all(
       Array.from({ length: fibers }, () => one),
       { concurrency: "unbounded", discard: true }
     )
   }
 
-  private readonly batch = Effect.fnUntraced({ self: this }, function* (this: Workers) {
-    const lease = yield* space.takeLeased(["hand", this.run, any])
-    const [, , paths] = lease.tuple
-    this.batches += 1
-    yield* Effect.addFinalizer(() => Effect.sync(() => (this.batches -= 1)))
-    const done = Effect.catchReason(lease.done, "StoreError", "InvalidInput", ({ message }) =>
-      Effect.fail(new BatchLost({ message }))
-    )
-    const [first = "", ...rest] = paths
-    const lock = tree.read(first, ...rest)
-    yield* lock.withLock(
-      Effect.gen({ self: this }, function* () {
-        let words = 0
-        for (const path of paths) words += yield* this.file(path)
-        const report = space.out(["done", this.run, paths.length, words, lease.returns, process.pid])
-        yield* Tx.transact(Effect.andThen(done, report))
-      })
-    )
-  })
+  private readonly batch = Effect.fnUntraced(
+    { self: this },
+    function* (this: Workers, paths: ReadonlyArray<string>, { done, returns }: Leased<unknown>) {
+      this.batches += 1
+      yield* Effect.addFinalizer(() => Effect.sync(() => (this.batches -= 1)))
+      const [first = "", ...rest] = paths
+      const lock = tree.read(first, ...rest)
+      yield* lock.withLock(
+        Effect.gen({ self: this }, function* () {
+          let words = 0
+          for (const path of paths) words += yield* this.file(path)
+          const report = space.out(["done", this.run, paths.length, words, returns, process.pid])
+          yield* Tx.transact(Effect.andThen(done, report))
+        })
+      )
+    }
+  )
 
   /** Indexes one file and returns its number of words. Reads the file again if the index changed in the meantime. */
   private file(path: string) {

@@ -95,6 +95,9 @@ export const interruptionTests = ({ test }: Helpers): void => {
         Effect.flatMap(space.takeLeased(["done", any]), ({ done }) => Effect.uninterruptible(Effect.map(done, got)))
       )
     )
+    testEveryMoment("process finds a tuple", true, (space, got) =>
+      space.process(["done", any], (_, { done }) => Effect.uninterruptible(Effect.map(done, got)))
+    )
     testEveryMoment("takeLeased waits for a tuple", false, (space, got) =>
       Effect.scoped(
         Effect.flatMap(space.takeLeased(["done", any]), ({ done }) => Effect.uninterruptible(Effect.map(done, got)))
