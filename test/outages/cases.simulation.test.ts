@@ -198,22 +198,19 @@ for (const isMoved of [false, true])
   )
 
 it(
-  "a remote done has an unknown outcome if its session ends before the response",
+  "a remote done learns its outcome even if its session ends before the response",
   onStage(function* (stage) {
     const [client, other] = [yield* stage.client(shop), yield* stage.healthy]
     yield* other.run(outAll([1, 2]))
     const lease = remote.space.takeLeased([any])
     const finishBoth = Effect.gen(function* () {
       const leases = yield* Effect.all([lease, lease])
-      const finish = Effect.forkChild(Effect.forEach(leases, ({ done }) => reasonOf(done)))
+      const finish = Effect.forkChild(Effect.all([leases[0].done, reasonOf(leases[1].done)]))
       const finishing = yield* stage.outage(unanswered, Effect.tap(finish, Effect.sleep(100)))
       yield* stage.outage({ ...everywhere(away), commit: unknown }, Effect.sleep("45 seconds"))
       return yield* Fiber.join(finishing)
     })
-    expect(yield* client.run(finishBoth)).toMatchObject([
-      { _tag: "CommitUnknown" },
-      { _tag: "Unavailable", code: "LeaseLost" }
-    ])
+    expect(yield* client.run(finishBoth)).toMatchObject([undefined, { _tag: "Unavailable", code: "LeaseLost" }])
     expect(yield* other.run(Effect.all([takeTuple, space.count([any])]))).toEqual([2, 0])
   })
 )

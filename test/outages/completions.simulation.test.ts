@@ -231,12 +231,13 @@ describe.each(Object.keys(processes))("%s", (way) => {
   )
 
   it(
-    "a tuple's handler that fails is a problem, with its error",
+    "a tuple's handler that keeps failing is a problem, with its error",
     onStage(function* (stage) {
       const { other, worker } = yield* setUp(stage, "tuple")
-      yield* worker.run(Effect.flip(h.tuple.process([any], () => Effect.fail(new RangeError("disk full")))))
+      const failing = Effect.flip(h.tuple.process([any], () => Effect.fail(new RangeError("disk full"))))
+      yield* Effect.replicateEffect(Effect.andThen(other.run(put.tuple), worker.run(failing)), 12)
       const status = Effect.flatMap(Catalog.list, (all) => statusOf(administrator, all, [], noneLost))
-      const { problems } = yield* other.run(Effect.delay(status, "2 minutes"))
+      const { problems } = yield* other.run(Effect.delay(status, "1 minute"))
       expect(problems).toContainEqual(expect.objectContaining({ kind: "failing" }))
       expect(JSON.stringify(problems)).toContain("disk full")
     })

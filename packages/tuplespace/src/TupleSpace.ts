@@ -3,6 +3,7 @@
  * wait for a tuple that matches a template, and `take` also removes it. `LocalTupleSpace` implements it within one
  * process, and `StoreTupleSpace` in a store.
  */
+import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
