@@ -1,12 +1,13 @@
 /**
  * A tuple space within one process, without a store. Processes add tuples to a space, and take or read those that match
  * a template. It is fast, since nothing is encoded or stored. Callers share the tuples by reference, so never change
- * one.
+ * one. It can't join a transaction, so it refuses changes inside one.
  */
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -16,10 +17,13 @@ import {
   afterDelivery,
   type DeliveryEnd,
   deliveryEndOf,
+  isInEffectTx,
   isPauseNear,
   type Redelivery,
   redeliveryOf,
-  withoutYield
+  refuseInTransaction,
+  withoutYield,
+  writeInEffectTx
 } from "@weft/domain/internal"
 import { invalidInput, limitExceeded, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
@@ -61,6 +65,17 @@ const tuplesPerCleanup = 1024
 
 /** A local space has no session, so it never loses a lease. */
 const neverLost = { session: { isLost: () => false } }
+
+/** Refuses a change inside a transaction. No rollback would undo it, and each retry would repeat it. */
+const refuseChange = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<never, StoreError> | undefined =>
+  refuseInTransaction(
+    fiber,
+    "A change of a LocalTupleSpace",
+    "Use a StoreTupleSpace, or make the change in Tx.onCommit."
+  ) ?? (isInEffectTx(fiber.context) ? Effect.fail(writeInEffectTx()) : undefined)
+
+const outsideOnly = <A>(change: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>
+  Effect.withFiber((fiber) => refuseChange(fiber) ?? change())
 
 class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements TupleSpace<T, Ps> {
   static readonly is = typeId(this, "LocalTupleSpace")
@@ -112,7 +127,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         )
 
   private readonly outFor = (tuple: T, timeToLive?: Duration.Input): Effect.Effect<void, StoreError> =>
-    Effect.suspend(() => {
+    outsideOnly(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       if (timeToLive === undefined) {
         if (this.backoffs.size === 0 && this.hasRoom(1)) return this.put(tuple, Infinity)
@@ -193,7 +208,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         this.leased--
         return Effect.void
       }
-      const done = Effect.suspend(() =>
+      const done = outsideOnly(() =>
         isOver ? Effect.fail(alreadyEnded(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
       )
       return { end, leased: { tuple: tupleOf<T, P>(entry), returns: entry.history.deliveries, done } }
@@ -301,6 +316,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private match<A>(template: unknown, isTake: boolean, toResult: (entry: Entry<T>) => A): Effect.Effect<A, StoreError> {
     const search = (now: number) => this.matchNow(template, isTake, now, toResult)
     return Effect.withFiber((fiber) => {
+      const refused = isTake ? refuseChange(fiber) : undefined
+      if (refused !== undefined) return refused
       // The fast path. `isPauseNear` says that the scheduler may make this fiber yield within its next few steps.
       if (!this.dependsOnTime && !isPauseNear(fiber)) return search(0)
       return Effect.flatMap(this.now(), (now) => withoutYield(Effect.suspend(() => search(now))))
@@ -380,7 +397,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       if (isTake) for (const entry of found) this.table.remove(entry)
       return Effect.succeed(toResult(found))
     }
-    return Effect.flatMap(this.now(), (now) => withoutYield(Effect.suspend(() => search(now))))
+    return Effect.flatMap(isTake ? outsideOnly(() => this.now()) : this.now(), (now) =>
+      withoutYield(Effect.suspend(() => search(now)))
+    )
   }
 
   private move(template: unknown, into: TupleSpace<T, any, any>, isTake: boolean): Effect.Effect<number, StoreError> {
@@ -388,18 +407,21 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const message = `Tuples of the local space "${this.name}" can't go to "${into.name}", which is not local. Nothing was moved or copied. Take or read them, then use out`
       return Effect.fail(invalidInput(message))
     }
-    return Effect.flatMap(this.matchAll(template, false, undefined, identity), (found) => {
-      const invalid = found.find(({ tuple }) => !into.isTuple(tuple))
-      if (invalid !== undefined) return Effect.fail(into.invalidTuple(invalid.tuple))
-      if (!into.hasRoom(found.length)) return Effect.fail(into.refusalAt("maxTuples"))
-      for (const entry of found) {
-        if (isTake) this.table.remove(entry)
-        if (entry.expiresAtMillis !== Infinity) into.expiringTuples++
-        into.add(entry.tuple, entry.expiresAtMillis)
+    return Effect.flatMap(
+      outsideOnly(() => this.matchAll(template, false, undefined, identity)),
+      (found) => {
+        const invalid = found.find(({ tuple }) => !into.isTuple(tuple))
+        if (invalid !== undefined) return Effect.fail(into.invalidTuple(invalid.tuple))
+        if (!into.hasRoom(isTake && into === this ? 0 : found.length)) return Effect.fail(into.refusalAt("maxTuples"))
+        for (const entry of found) {
+          if (isTake) this.table.remove(entry)
+          if (entry.expiresAtMillis !== Infinity) into.expiringTuples++
+          into.add(entry.tuple, entry.expiresAtMillis)
+        }
+        into.resumeWaiters()
+        return Effect.succeed(found.length)
       }
-      into.resumeWaiters()
-      return Effect.succeed(found.length)
-    })
+    )
   }
 
   private compileOrError(template: unknown): Compiled | StoreError {

@@ -256,8 +256,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * delivery, even if the scope succeeds. An interruption counts as in `process`. Prefer `process` for a worker, because
    * here a lost lease does not interrupt your code. It can't run inside a transaction.
    *
-   * - Errors: `InvalidInput` for an invalid template. `Undecodable` if this process can't read a tuple that may match.
-   *   `Overloaded` beyond `maxWaiters`.
+   * - Errors: `InvalidInput` for an invalid template. `Overloaded` beyond `maxWaiters`. It skips a tuple that this
+   *   process can't read, and then waits behind the other takers.
    * - Conflicts: as `take`.
    * - Cost: as `take`, a session for the process, and 1 commit to end the lease.
    */
@@ -267,7 +267,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Moves all matches into another space in one step. Returns their number.
    *
-   * - Errors: `InvalidInput` if `into` is not in the same store. `Undecodable` for a tuple with fields that this
+   * - Errors: `InvalidInput` if `into` is not in the same store, or not of the same client. `Undecodable` for a tuple with fields that this
    *   process does not know.
    * - Conflicts: as `takeAll`.
    * - Cost: as `takeAll`, and an `out` for each tuple, in one commit.

@@ -1,6 +1,7 @@
 /** Runs the tuple space suite on the implementation for one process. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema, Scope, Stream } from "effect"
+import { Store, Tx } from "@weft/domain"
 import * as LocalTupleSpace from "../src/LocalTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 import * as TupleSpaceSuite from "./support/TupleSpaceSuite.ts"
@@ -66,4 +67,30 @@ it.live("a listener that falls behind learns how many tuples it has missed, even
     yield* space.out(["job", 0])
     assert.deepStrictEqual(yield* Fiber.join(heard), [0, 1, 2, "missed 3"])
   })
+)
+
+it.effect("refuses each change inside a transaction, and allows reads and a change after the commit", () =>
+  Effect.gen(function* () {
+    const space = LocalTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.Int]) })
+    yield* Effect.forEach([[1], [2]] as const, space.out)
+    const { done } = yield* space.takeLeased([1])
+    const changes: ReadonlyArray<Effect.Effect<unknown, unknown, Scope.Scope>> = [
+      space.out([3]),
+      space.take([any]),
+      space.takeIfPresent([any]),
+      space.takeAll([any]),
+      space.takeLeased([any]),
+      space.process([any], () => Effect.void),
+      space.collect([any], space),
+      space.copyCollect([any], space),
+      done
+    ]
+    for (const change of changes) {
+      assert.include(String(yield* Effect.exit(Tx.transact(change))), "CannotJoinTransaction")
+      assert.include(String(yield* Effect.exit(Effect.tx(change))), "InvalidInput")
+    }
+    assert.deepStrictEqual(yield* Tx.transact(Effect.tap(space.read([any]), Tx.onCommit(Effect.orDie(done)))), [2])
+    assert.deepStrictEqual(yield* space.readAll([any]), [[2]])
+    assert.isTrue(Exit.isFailure(yield* Effect.exit(done)))
+  }).pipe(Effect.provide(Store.layerMemory))
 )

@@ -95,7 +95,6 @@ it.live("a tuple that a process can't read fails the operations that it may matc
       older.readIfPresent(template),
       older.takeAll(template),
       older.count(template),
-      Effect.scoped(older.takeLeased(template)),
       older.takeDeadLetters
     ]) {
       assert.equal((yield* Effect.flip<unknown, StoreError, Store>(operation)).reason._tag, "Undecodable")

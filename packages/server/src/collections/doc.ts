@@ -3,7 +3,6 @@
  * as JSON, together with its path, because its Schema depends on the path.
  */
 import * as Effect from "effect/Effect"
-import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
@@ -11,16 +10,17 @@ import * as Stream from "effect/Stream"
 import type { Change, Options } from "@weft/domain/Changes"
 import type { DDoc } from "@weft/domain/DDoc"
 import { JsonCodec } from "@weft/domain/internal"
-import { docChildOf, isSameValue, noSuchDocChild } from "@weft/domain/internal/client"
+import { docChildOf, noSuchDocChild } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import { unreadableValue } from "../protocol/protocolError.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
-import { nondeterministic } from "./nondeterministic.ts"
+import { isStill } from "./nondeterministic.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 import { decodeNoticing, wouldDrop } from "./sentFields.ts"
 
@@ -95,6 +95,14 @@ class PartCodec {
     )
   }
 
+  /** Decodes a part that the server has sent of the document `name`. */
+  read(name: string, keys: Path, { value }: PartJson): Effect.Effect<unknown, StoreError, any> {
+    if (value === undefined) return Effect.undefined
+    // A change may be of a part that only the server's Schema has.
+    const codec = this.codec(keys) ?? Schema.Never
+    return Effect.mapError(Schema.decodeUnknownEffect(codec)(value), (why) => unreadableValue(name, why))
+  }
+
   /** Converts the values of a change. */
   change(
     change: Change<Path, any>,
@@ -124,17 +132,6 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       Effect.flatMap(partAt(sent.path), (doc) => run(doc, value))
     )
   const jsonOf = (doc: AnyDoc) => Effect.flatMap(doc.get, (value) => parts.toJson(doc.path, value))
-  /** Whether a part is as a client has read it. If its JSON differs at each read, the decoded values decide. */
-  const isStill = Effect.fnUntraced(function* (doc: AnyDoc, before: PartJson) {
-    const now = yield* jsonOf(doc)
-    if (Equal.equals(now, before)) return true
-    const again = yield* jsonOf(doc)
-    if (Equal.equals(now, again)) return false
-    const value = yield* parts.fromJson(doc.path, now)
-    if (!isSameValue(value, yield* parts.fromJson(doc.path, again), "asStored"))
-      return yield* nondeterministic(JSON.stringify(h.name), "a client's update")
-    return isSameValue(value, yield* parts.fromJson(doc.path, before), "asStored")
-  })
   const changesOf = (doc: AnyDoc, from: Options["from"]) =>
     Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => parts.toJson(at, value)))
   return {
@@ -145,7 +142,8 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       withPart(p, (doc, value) => {
         const current = () => Effect.map(doc.get, Option.fromUndefinedOr)
         const write = doc.update(() => value)
-        return onlyIf(isStill(doc, p.before), parts.fieldsOf(p.path).guard(h.name, p, current, write))
+        const isUnchanged = isStill(h.name, p.before, jsonOf(doc), (json) => parts.fromJson(doc.path, json))
+        return onlyIf(isUnchanged, parts.fieldsOf(p.path).guard(h.name, p, current, write))
       })
     ),
     changes: changesFeed(
@@ -167,17 +165,17 @@ const docHandle = (stub: Stub<DocTable>, keys: Path, parts: PartCodec): DDoc<any
     name,
     path: keys,
     at: (key) => docHandle(stub, parts.childPath(name, keys, key), parts),
-    get: Effect.flatMap(get, (json) => parts.fromJson(keys, json)),
+    get: Effect.flatMap(get, (json) => parts.read(name, keys, json)),
     set: (value) => Effect.flatMap(sent(value), (payload) => send("set", payload)),
     update: (f) =>
       retryUntilWritten(stub, get, (before) =>
-        Effect.flatMap(parts.fromJson(keys, before), (old) => sent(f(old))).pipe(
+        Effect.flatMap(parts.read(name, keys, before), (old) => sent(f(old))).pipe(
           Effect.flatMap((next) => send("replace", { ...next, before, known: parts.fieldsOf(keys).known }))
         )
       ).pipe(Effect.asVoid),
     changes: (options) =>
       Stream.mapEffect(withoutStart(listen("changes", { path: keys, ...options })), (change) =>
-        parts.change(change, (at, json) => parts.fromJson(at, json))
+        parts.change(change, (at, json) => parts.read(name, at, json))
       )
   }
 }

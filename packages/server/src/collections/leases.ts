@@ -7,7 +7,6 @@
  * user's handlers.
  */
 import * as Cause from "effect/Cause"
-import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -36,16 +35,15 @@ import {
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
-import { steadyMillis } from "../client/callTimeouts.ts"
 import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
 import { over, type OwnConnection } from "../client/ownConnection.ts"
 import { beginWait, patiently } from "../client/patiently.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import { hasNoSession, Name } from "../protocol/calls/sessionHeaders.ts"
-import { isOfUnreadableResult } from "../protocol/protocolError.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
+import type { Reader } from "./Reader.ts"
 import { RequestId } from "./locks/fields.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
@@ -89,12 +87,22 @@ export const Dropped = Schema.Null.pipe(
  */
 export const leasing = { runs: "standalone", permission: "write" } as const
 
+/** In the call that waits for a lease: skips what this reader has failed to decode. */
+export const readerField = { reader: omittable(Schema.Int) }
+
+/** The payload of that call for a queue or a job queue. Without an `id`, the client only rests. */
+export const leaseFields = { id: omittable(RequestId), ...readerField }
+
 /**
  * The call that ends a lease. Giving an item back needs no permission. Reporting a success or a failure does. Its mode
  * is `read` although it writes, because it is idempotent and needs no stored result.
  */
 export const endCall = <B>(
-  end: (id: CallId, exit: Exit.Exit<B, unknown> | undefined) => Effect.Effect<boolean, StoreError, any>,
+  end: (
+    id: CallId,
+    exit: Exit.Exit<B, unknown> | undefined,
+    reader?: number
+  ) => Effect.Effect<boolean, StoreError, any>,
   result: Wire<B>,
   error?: Wire<any>
 ): Call<{ readonly id: typeof RequestId.Type; readonly end: End<B> }, boolean, never> => ({
@@ -102,7 +110,9 @@ export const endCall = <B>(
   payload: { id: RequestId, end: endOf(result, error) },
   success: Schema.Boolean,
   run: ({ end: how, id }, { permit }) =>
-    how._tag === "Succeeded" || how._tag === "Failed" ? permit(end(id, toExit(how))) : end(id, toExit(how)),
+    how._tag === "Succeeded" || how._tag === "Failed"
+      ? permit(end(id, toExit(how)))
+      : end(id, toExit(how), how._tag === "Cancelled" ? how.reader : undefined),
   permission: "own",
   isUpkeep: true
 })
@@ -137,14 +147,14 @@ const failureFields = {
 
 /**
  * How a handler has ended. `Cancelled` means that the handler never got the item, or that its worker is stopping. The
- * item then goes back without counting as a delivery.
+ * item then goes back without counting as a delivery. It has a `reader` if the client could not decode the item.
  */
 const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
     Schema.TaggedStruct("Failed", { ...failureFields, error: omittable(error) }),
     Schema.TaggedStruct("Interrupted", {}),
-    Schema.TaggedStruct("Cancelled", {})
+    Schema.TaggedStruct("Cancelled", readerField)
   ])
 
 type End<B> = ReturnType<typeof endOf<Schema.Codec<B>>>["Type"]
@@ -188,12 +198,14 @@ export interface LeaseCalls<A, B> {
   /** Key of the member's store. */
   readonly store: string | undefined
   /** Waits for an item. `None`: the request has ended without one. */
-  readonly take: (id: CallId) => Calling<Option.Option<A>>
+  readonly take: (id: CallId, reader: number | undefined) => Calling<Option.Option<A>>
   /**
    * Waits without a session until there may be an item. With it, a take that has waited long lets its session close.
    * A tuple space lacks it, because its takers would lose their places.
    */
-  readonly rest?: Calling<unknown> | undefined
+  readonly rest?: ((reader: number | undefined) => Calling<unknown>) | undefined
+  /** With it, a take skips the items that this client can't decode. Otherwise it fails there. */
+  readonly reader?: Reader | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
   readonly end: (id: CallId, end: End<B>) => Calling<boolean>
   /** Whether an error of a handler fits the Schema that `end` has for it. */
@@ -236,6 +248,9 @@ const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
   StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
 
+/** The backoff after an item that this client can't read, if the store could not note that. In milliseconds. */
+const unreadableMillis = 1_000
+
 /** A take that has waited for so many leases rests (`LeaseCalls.rest`). */
 const leasesUntilRest = 3
 
@@ -250,6 +265,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
+      const reader = calls.reader?.digest
       let isReleased = false
       const release = () => {
         if (!isReleased) session.requests.release(id)
@@ -284,9 +300,9 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       // If the machine has slept while the response was waiting, the lease may be over. So in that case ask again with
       // the same id. The server returns the item only if it is still ours.
       const take = Effect.filterOrElse(
-        beginWait(calls.connection, calls.take(id)),
+        beginWait(calls.connection, calls.take(id, reader)),
         () => !session.mayBeOver(),
-        () => patiently(calls.connection, calls.take(id))
+        () => patiently(calls.connection, calls.take(id, reader))
       )
       let mustRest = false
       const tired = Effect.sync(() => {
@@ -306,41 +322,20 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         return { item: taken.value.value, id, session, remote, call, end, release }
       }
       // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
-      yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
+      const refusal = Option.getOrUndefined(Exit.findErrorOption(taken))
+      if (refusal?.reason._tag === "Undecodable" && calls.reader !== undefined) {
+        const isNoted = yield* end({ _tag: "Cancelled", reader: yield* calls.reader.noteFailure(refusal) }, refusal)
+        if (!isNoted) yield* restore(Effect.sleep(unreadableMillis))
+        continue
+      }
+      yield* end({ _tag: "Cancelled" }, refusal)
       yield* taken
-      if (mustRest) yield* restore(patiently(calls.connection, calls.rest!))
+      if (mustRest) yield* restore(patiently(calls.connection, calls.rest!(reader)))
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.
     (self) => beginWait(calls.connection, self)
   )
-
-/** How long a taker leaves an item that it can't read to others, and the least time between two warnings about that. */
-const unreadableMillis = { backoff: 1_000, warning: 10_000 }
-
-/**
- * Like `acquire`, but gives back an item that this client can't decode, so that a client of a newer release can take
- * it. It then tries again after a backoff. The server offers the same item again, so this client gets nothing while
- * that item is the first in the queue.
- */
-const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => Calling<Lease<A, B>>) => {
-  let warnedMillis = Number.NEGATIVE_INFINITY
-  const leave = Effect.fnUntraced(function* ({ message }: StoreError) {
-    const now = steadyMillis(yield* Clock.Clock)
-    if (now - warnedMillis >= unreadableMillis.warning) {
-      warnedMillis = now
-      yield* Effect.logWarning(
-        `This client cannot read its next job or item, and leaves it for one that can. ${message}`
-      )
-    }
-    yield* Effect.sleep(unreadableMillis.backoff)
-  })
-  const next = (restore: Restore): Calling<Lease<A, B>> =>
-    Effect.catchIf(acquire(calls, restore), isOfUnreadableResult, (error) =>
-      Effect.flatMap(restore(leave(error)), () => next(restore))
-    )
-  return next
-}
 
 interface HandleOptions<A, B> {
   /** For how long the handler may go on after its caller is interrupted. */
@@ -442,9 +437,9 @@ const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, result
 
 /** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does where the store is. */
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
-  const take = acquireReadable(calls)
+  const take = (restore: Restore) => acquire(calls, restore)
   // A worker rests as a whole (`runWorker.ts`).
-  const takeForWorker = acquireReadable({ ...calls, rest: undefined })
+  const takeForWorker = (restore: Restore) => acquire({ ...calls, rest: undefined }, restore)
 
   /**
    * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and not confirmed. If the

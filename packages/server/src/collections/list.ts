@@ -8,6 +8,7 @@ import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
+import { readFirst } from "./readFirst.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const at = { index: Schema.Int }
@@ -16,13 +17,15 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const bound = omittable(Schema.Int)
   return {
     get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index)),
-    set: rpc("write", { ...at, value, ...knownField }, Schema.Option(value), (p) =>
-      fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value))
+    set: readFirst(
+      rpc("write", { ...at, value, ...knownField }, Schema.Option(value), (p) =>
+        fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value))
+      )
     ),
     appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values)),
     prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),
     insert: rpc("write", { ...at, value }, Schema.Boolean, (p) => h.insert(p.index, p.value)),
-    remove: rpc("write", at, Schema.Option(value), (p) => h.remove(p.index)),
+    remove: readFirst(rpc("write", at, Schema.Option(value), (p) => h.remove(p.index))),
     indexOf: rpc("read", { value }, Schema.Option(Schema.Int), (p) => h.indexOf(p.value)),
     count: rpc("read", { value }, Schema.Int, (p) => h.count(p.value)),
     removeValue: rpc("write", { value }, Schema.Boolean, (p) => h.removeValue(p.value)),

@@ -46,6 +46,7 @@ import {
 } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
+import { readFirst } from "./readFirst.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 /**
@@ -60,8 +61,8 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const isAt = ({ key, version }: { readonly key: K; readonly version: number }) =>
     Effect.map(h.getVersioned(key), (found) => Option.isSome(found) && found.value.version === version)
   return {
-    getAndSet: rpc("write", update, Schema.Option(v), (p) =>
-      guarded(p, h.getAndSet(p.key, p.value, Fields.optionsOf(p)))
+    getAndSet: readFirst(
+      rpc("write", update, Schema.Option(v), (p) => guarded(p, h.getAndSet(p.key, p.value, Fields.optionsOf(p))))
     ),
     compareAndSet: rpc("write", { ...update, expected: Fields.Expected }, Schema.Boolean, (p) => {
       const write = h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
@@ -98,13 +99,14 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>
       h.setMany(p.entries, Fields.optionsOf(p))
     ),
-    getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p))),
+    getOrSet: readFirst(rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p)))),
     ...updateTable(h, k, v),
-    remove: rpc("write", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
+    remove: readFirst(rpc("write", { key: k }, Schema.Option(v), (p) => h.remove(p.key))),
     removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (p) => h.removeMany(p.keys)),
     ...rangeReadsTable(h, k, k, v),
-    takeFirst: rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range)),
+    takeFirst: readFirst(rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range))),
     size: rpc("read", {}, Schema.Int, () => h.size),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: Fields.requeueCall(),
@@ -161,7 +163,7 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DM
     modifyAt: (key, f, options) => Effect.asVoid(swap(key, f, options)),
     takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
     size: send("size", {}),
-    isEmpty: Effect.map(send("keys", { range: { limit: 1 } }), ({ length }) => length === 0),
+    isEmpty: send("isEmpty", {}),
     clear: send("clear", {}),
     evictExpired: (limit) => send("evictExpired", { limit }),
     changes: (options = {}) => withoutStart(listen("changes", options)),

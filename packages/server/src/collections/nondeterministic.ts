@@ -1,11 +1,37 @@
-/** The error for values that a server must compare, but can compare neither by their JSON nor by their content. */
+/** Compares values for a server, although a Schema that encrypts may give them another JSON each time. */
+import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import { isSameValue } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** `subject` names the Schema, and `purpose` says what needs the comparison. */
+/**
+ * The error for values that can be compared neither by their JSON nor by their content. `subject` names the Schema, and
+ * `purpose` says what needs the comparison.
+ */
 export const nondeterministic = (subject: string, purpose: string): StoreError =>
   invalidInput(
     `The Schema of ${subject} has to be deterministic for ${purpose}, but it gives a different result each time. Nothing was written. ` +
       "Make each default a constant. If the Schema encrypts, declare your own classes in it with `Schema.Class`, so that Weft can compare the decoded values",
     { code: "NondeterministicSchema" }
   )
+
+/**
+ * Returns whether a value of the collection `name` is as a client has read it `before`. If `encode` gives another JSON
+ * each time, the decoded values decide.
+ */
+export const isStill = Effect.fnUntraced(function* <J>(
+  name: string,
+  before: J,
+  encode: Effect.Effect<J, StoreError, any>,
+  decode: (json: J) => Effect.Effect<unknown, StoreError, any>
+) {
+  const now = yield* encode
+  if (Equal.equals(now, before)) return true
+  const again = yield* encode
+  if (Equal.equals(now, again)) return false
+  const value = yield* decode(now)
+  if (!isSameValue(value, yield* decode(again), "asStored"))
+    return yield* nondeterministic(JSON.stringify(name), "a client's update")
+  return isSameValue(value, yield* decode(before), "asStored")
+})

@@ -19,7 +19,6 @@ import { isTooLarge } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Remote } from "../client/Remote.ts"
-import { RequestId } from "./locks/fields.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
@@ -32,9 +31,12 @@ import {
   type HandlerCalls,
   type Lease,
   leasing,
+  leaseFields,
   remoteHandlers,
   type WithLease
 } from "./leases.ts"
+import { Reader } from "./Reader.ts"
+import { readFirst, upTo } from "./readFirst.ts"
 import { requireKnownOptions, withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
@@ -70,8 +72,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
   /** Which dead letters: the oldest, up to this number, or those with these stamps. */
   const which = { which: omittable(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
   const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })
-  const lease = (id: typeof RequestId.Type | undefined) =>
-    Effect.map(h.forClients.take(id), Option.map(Struct.get("delivery")))
+  const lease = ({ id, reader }: Schema.Struct.Type<typeof leaseFields>) =>
+    Effect.map(h.forClients.take(id, reader), Option.map(Struct.get("delivery")))
   const between = { min: Schema.Int, max: Schema.Int }
   return {
     offer: rpc("write", { value, ...offering }, Schema.Option(Schema.Boolean), (p, server) =>
@@ -85,9 +87,15 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     // This and `takeBetweenReady` run the real operation only to wait as it does. The server discards the writes of a
     // `wait`.
     offerAllReady: rpc("wait", { values }, Schema.Void, (p) => Effect.asVoid(h.offerAll(p.values))),
-    takeBetween: rpc("take", between, Schema.Option(values), (p, server) => server.orNone(h.takeBetween(p.min, p.max))),
+    takeBetween: readFirst(
+      rpc("take", between, Schema.Option(values), (p, server) => server.orNone(h.takeBetween(p.min, p.max))),
+      upTo
+    ),
     takeBetweenReady: rpc("wait", between, Schema.Void, (p) => Effect.asVoid(h.takeBetween(p.min, p.max))),
-    pollUpTo: rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
+    pollUpTo: readFirst(
+      rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
+      upTo
+    ),
     peek: rpc("read", {}, Schema.Option(value), () => h.peek),
     values: rpc("read", limitField, values, (p) => h.values(p)),
     size: rpc("read", {}, Schema.Int, () => h.size),
@@ -102,8 +110,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     removeDeadLetters: rpc("write", which, Schema.Int, (p) =>
       "which" in p ? h.removeDeadLetters(p.which) : h.removeDeadLetters()
     ),
-    lease: rpc("wait", { id: omittable(RequestId) }, Schema.Option(delivery), (p) => lease(p.id), leasing),
-    end: endCall((id, exit) => h.forClients.end(id, exit), wire<unknown>(Dropped)),
+    lease: rpc("wait", leaseFields, Schema.Option(delivery), lease, leasing),
+    end: endCall((...args) => h.forClients.end(...args), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.forClients.acknowledge(id, given), wire<unknown>(Dropped)),
     requeue: requeueCall({ needsPermission: false }),
     changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
@@ -146,18 +154,17 @@ const listsOf = <A>(
 })
 
 /** The takes that must be acknowledged. */
-const leasedTakesOf = <A>({
-  connection,
-  name,
-  send,
-  store
-}: Stub<QueueTable<A>>): Pick<DQueue<A, Remote, WithLease>, "process" | "takeLeased"> => {
+const leasedTakesOf = <A>(
+  { connection, name, send, store }: Stub<QueueTable<A>>,
+  reader: Reader
+): Pick<DQueue<A, Remote, WithLease>, "process" | "takeLeased"> => {
   type Item = Omit<Delivery<A>, "done">
   const calls: HandlerCalls<Item, unknown> = {
     connection,
     store,
-    take: (id) => send("lease", { id }),
-    rest: Effect.suspend(() => send("lease", {})),
+    reader,
+    take: (id, reader) => send("lease", { id, reader }),
+    rest: (reader) => send("lease", { reader }),
     end: (id, end) => send("end", { id, end }),
     acknowledge: (id, result) => send("acknowledge", { id, result }),
     labelOf: ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
@@ -173,7 +180,7 @@ const leasedTakesOf = <A>({
   }
 }
 
-const queueHandle = <A>(stub: Stub<QueueTable<A>>): DPriorityQueue<A, Remote, WithLease> => {
+const queueHandle = <A>(stub: Stub<QueueTable<A>>, reader: Reader): DPriorityQueue<A, Remote, WithLease> => {
   const { connection, listen, name, send } = stub
   /**
    * Takes up to `max` items, and fewer if the commit is too large. The server stores the items with the outcome of
@@ -225,7 +232,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>): DPriorityQueue<A, Remote, Wi
     isFull: send("isFull", {}),
     clear: send("clear", {}),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
-    ...leasedTakesOf(stub),
+    ...leasedTakesOf(stub, reader),
     retryDeadLetters: withOptionalSelection("retryDeadLetters", (which) => send("retryDeadLetters", { which })),
     removeDeadLetters: withOptionalSelection("removeDeadLetters", (which) => send("removeDeadLetters", { which })),
     changes: (options = {}) => withoutStart(listen("changes", options))
@@ -256,5 +263,5 @@ export interface QueueKind extends KindTypes {
 
 export const queueKind = collectionKind<QueueKind>(["DQueue", "DPriorityQueue"], (handle, { value }) => ({
   table: queueTable(handle, wire(value!)),
-  client: queueHandle
+  client: (stub) => queueHandle(stub, new Reader(value!))
 }))

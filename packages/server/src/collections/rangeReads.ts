@@ -3,8 +3,10 @@
  * map and of each index.
  */
 import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { MapIndex, RangeReads } from "@weft/domain/DMap"
+import { undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { omittable, rangeOf, type Wire } from "../protocol/Wire.ts"
@@ -16,7 +18,19 @@ type Reads<I, K, V, R> = RangeReads<I, K, V, R> & Pick<MapIndex<I, K, V, R>, "re
 export const rangeReadsTable = <I, K, V>(h: Reads<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
   const range = { range: omittable(rangeOf(i)) }
   const entry = Schema.Tuple([k, v])
-  const results = Schema.Array(Schema.Tuple([k, Schema.Result(v, StoreError)]))
+  // A value that only the client can't decode is a failure in its place, too.
+  const result = Schema.Result(v, StoreError).pipe(
+    Schema.catchDecoding((issue) =>
+      Effect.succeedSome(
+        Result.fail(
+          undecodable(`The value does not decode with this client's Schema: ${new Schema.SchemaError(issue).message}`, {
+            key: ""
+          })
+        )
+      )
+    )
+  )
+  const results = Schema.Array(Schema.Tuple([k, result]))
   const span = { cursor: omittable(Schema.String), untilCursor: omittable(Schema.String) }
   const page = Schema.Struct({
     entries: Schema.Array(entry),

@@ -14,6 +14,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
+import { readFirst } from "./readFirst.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
@@ -25,8 +26,10 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
     get: rpc("read", {}, value, () => h.get),
     getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned),
     set: rpc("write", { value, ...timeToLive }, Schema.Void, (p) => h.set(p.value, optionsOf(p))),
-    getAndSet: rpc("write", { value, ...knownField, ...timeToLive }, value, (p) =>
-      guarded(p, h.getAndSet(p.value, optionsOf(p)))
+    getAndSet: readFirst(
+      rpc("write", { value, ...knownField, ...timeToLive }, value, (p) =>
+        guarded(p, h.getAndSet(p.value, optionsOf(p)))
+      )
     ),
     compareAndSet: rpc("write", { value, expected: Expected, ...knownField, ...timeToLive }, Schema.Boolean, (p) =>
       guarded(p, h.compareAndSet(p.expected, p.value, optionsOf(p)))

@@ -1,6 +1,4 @@
 /** Sets (`DSet`) over RPC: the table of operations that a server runs, and the client's handle that calls them. */
-import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Range, SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
@@ -10,6 +8,7 @@ import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire }
 import { changesFeed, withoutStart } from "./changes.ts"
 import { fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { readFirst } from "./readFirst.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
   const range = { range: omittable(rangeOf(value)) }
@@ -22,8 +21,9 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     removeMany: rpc("write", many, Schema.Int, (p) => h.removeMany(p.values)),
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
-    takeFirst: rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range)),
+    takeFirst: readFirst(rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range))),
     size: rpc("read", {}, Schema.Int, () => h.size),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: requeueCall(),
@@ -49,7 +49,7 @@ const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote
   first: (range) => send("first", { range }),
   takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
   size: send("size", {}),
-  isEmpty: Effect.map(send("first", {}), Option.isNone),
+  isEmpty: send("isEmpty", {}),
   clear: send("clear", {}),
   evictExpired: (limit) => send("evictExpired", { limit }),
   changes: (options = {}) => withoutStart(listen("changes", options)),

@@ -68,7 +68,14 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
         const taken = Effect.flatMap(h.subscription(p.name, p.hasMissed === false).take, ({ position }) =>
           server.check(Equal.equals({ ...position }, { ...p.position }))
         )
-        return Effect.asVoid(server.orNone(taken))
+        // The handler, or another reader, may have removed the subscription.
+        return Effect.asVoid(
+          Effect.catchIf(
+            server.orNone(taken),
+            ({ reason }) => reason._tag === "InvalidInput",
+            () => Effect.void
+          )
+        )
       }
     ),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),

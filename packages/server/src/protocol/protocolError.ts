@@ -7,7 +7,7 @@ import type * as Cause from "effect/Cause"
 import { memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
 import { RetriesExhausted, TransactionTimeout } from "@weft/domain/internal/client"
-import { denied } from "@weft/domain/internal/errors"
+import { denied, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { wire } from "./Wire.ts"
 
@@ -78,15 +78,16 @@ export const misunderstanding = (call: string, defect: unknown): string =>
 export const protocolError = (call: string, defect: unknown): StoreError =>
   denied(`${misunderstanding(call, defect)}. Nothing was changed`)
 
-const atResult = /\n\s+at \["value"\]/
+/** The error of a call whose result has a value of the collection `name` that this client can't decode. */
+export const unreadableValue = (name: string, why: unknown): StoreError =>
+  undecodable(
+    `A value of ${JSON.stringify(name)} does not decode with this client's Schema: ${textOf(why)}. Nothing was changed. Use a newer client`,
+    { key: name }
+  )
 
 /** Whether a call has succeeded, and only its result does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableResult = (defect: unknown): boolean =>
-  Schema.isSchemaError(defect) && atResult.test(defect.message)
-
-/** Whether `protocolError` has made this error of an unreadable result, for which Effect has no code. */
-export const isOfUnreadableResult = ({ reason }: StoreError): boolean =>
-  reason._tag === "Denied" && atResult.test(reason.message)
+  Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
 
 /** Whether a call has failed with an error that does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableError = (defect: unknown): boolean =>

@@ -10,7 +10,7 @@ import * as Schema from "effect/Schema"
 import * as Tracer from "effect/Tracer"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { expect, it } from "vitest"
-import { DCounter, DJobs, DList, DMap, DQueue, DRef, Store } from "@weft/domain"
+import { DCounter, DJobs, DList, DMap, DQueue, DRef, DTopic, Store } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import { storeError } from "@weft/domain/internal/errors"
 import * as Lock from "@weft/domain/Lock"
@@ -83,14 +83,15 @@ it("a template may have any value of the space's Schema", () =>
     })
   ))
 
-it("a write whose result the client can't read says that it has taken effect", () =>
+it("if only the code of a check differs, a write with an unreadable result says that it has taken effect", () =>
   run(
     Effect.gen(function* () {
       const apiOf = (value: Schema.Codec<any>) => ({
         list: DList.make("list", { value }),
         ref: DRef.make("ref", { value, initial: 0 })
       })
-      const [theirs, ours] = [apiOf(Schema.Finite), apiOf(Schema.Int)]
+      const checked = (isValid: (value: number) => boolean) => apiOf(Schema.Finite.check(Schema.makeFilter(isValid)))
+      const [theirs, ours] = [checked(Number.isFinite), checked(Number.isInteger)]
       const { client, local } = yield* twoServers(theirs)
       const { use } = yield* client({ collections: ours })
       const { list, ref } = Collections.remote(ours)
@@ -222,5 +223,44 @@ it("the spans that a server shows without a login name no lock, tool or job", ()
         expect.arrayContaining(["semaphore.request", "process jobs"])
       )
       expect(JSON.stringify(spans.latest)).not.toMatch(/of \\"|secret/)
+    })
+  ))
+
+it("collect refuses a space of another server, and one that is no remote handle", () =>
+  run(
+    Effect.gen(function* () {
+      const open = Effect.fnUntraced(function* () {
+        const api = { tasks: StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.Int]) }) }
+        const { use } = yield* (yield* twoServers(api)).client()
+        return { api, use, tasks: Collections.remote(api).tasks }
+      })
+      const [europe, america] = [yield* open(), yield* open()]
+      yield* europe.use(europe.tasks.out([1]))
+      for (const into of [america.tasks, europe.api.tasks]) {
+        for (const move of [europe.tasks.collect, europe.tasks.copyCollect])
+          expect((yield* europe.use(america.use(Effect.flip(move([1], into))))).reason._tag).toBe("InvalidInput")
+      }
+      expect(yield* europe.use(europe.tasks.count([1]))).toBe(1)
+    })
+  ))
+
+it("a handler may remove its own subscription, and a long lock path exceeds the same limit", () =>
+  run(
+    Effect.gen(function* () {
+      const api = { locks: Lock.make("locks"), news: DTopic.make("news", { value: Schema.Int }) }
+      const { client, local } = yield* twoServers(api)
+      const { use } = yield* client()
+      const remote = Collections.remote(api)
+      const check = Effect.fnUntraced(function* ({ locks, news }: typeof remote) {
+        const subscription = yield* news.subscribe("once")
+        yield* news.publish(1)
+        yield* subscription.process(() => subscription.remove)
+        expect(yield* news.subscriptions).toEqual([])
+        const refused = yield* Effect.flip(locks.write("x".repeat(20_000)).withLock(Effect.void))
+        expect(refused).toMatchObject({ reason: { _tag: "LimitExceeded", limit: "keyBytes" } })
+      })
+      yield* use(check(remote))
+      // The handles differ only in the service that they need.
+      yield* use(local(check(api as unknown as typeof remote)))
     })
   ))

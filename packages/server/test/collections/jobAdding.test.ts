@@ -113,6 +113,7 @@ it("a client finds and cancels jobs in steps, but sends no predicate, and change
         expect(new Set(steps).size).toBeGreaterThan(2)
         expect(yield* jobs.list({ group: "g1", state: "cancelled" })).toHaveLength(20)
         const byValue = { state: "blocked", where: () => false } as const
+        // @ts-expect-error: a client can't send `where`
         for (const refused of [Effect.asVoid(jobs.list(byValue)), Effect.asVoid(jobs.removeAll(byValue))])
           expect((yield* Effect.flip(refused)).reason._tag).toBe("InvalidInput")
         yield* expectDenied(jobs.cancelAll({ flow: "top" }))

@@ -193,7 +193,7 @@ it("a server that lacks a field refuses a write that has it", () =>
     })
   ))
 
-it("an item that a client takes and can't read goes back", () =>
+it("an item that a client can't read is not taken", () =>
   run(
     Effect.gen(function* () {
       const theirs = withUrl(Struct({ city: Schema.Literals(["Oslo", "Rome"]) }))
@@ -209,7 +209,7 @@ it("an item that a client takes and can't read goes back", () =>
         map.takeFirst()
       ]
       for (const take of takes) {
-        expect((yield* inClient(Effect.flip(take))).message).toMatch(/^Denied[^]*Nothing was taken/)
+        expect((yield* inClient(Effect.flip(take))).message).toMatch(/^Undecodable/)
         expect(yield* inOther(Effect.all([theirs.queue.values(), theirs.map.values()]))).toEqual([[value], [value]])
       }
     })

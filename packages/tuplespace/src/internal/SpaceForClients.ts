@@ -33,13 +33,14 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
   readonly tuple: Schema.Constraint
   /** Checks a template, and indexes the tuples for it, even within a transaction. */
   readonly prepare: (template: unknown) => StoreEffect<unknown>
-  /** Takes without waiting: as `take` does before it waits, as `takeIfPresent`, or as `takeAll`. */
-  readonly take: (template: unknown, which: "oldest" | "first" | "all") => StoreEffect<Removed<T>>
+  /** Takes without waiting: as `take` does before it waits, as `takeIfPresent`, or as `takeAll` up to `max`. */
+  readonly take: (template: unknown, which: "oldest" | "first" | "all", max?: number) => StoreEffect<Removed<T>>
   readonly requeue: (undo: string) => StoreEffect<void>
   readonly lease: (
     template: unknown,
     id: ClientRequests.RequestId,
-    holder: Holder
+    holder: Holder,
+    reader: number | undefined
   ) => StoreEffect<Option.Option<LeasedTuple<T>>>
   readonly receive: (id: ClientRequests.RequestId) => StoreEffect<Removed<T>>
   readonly leases: ClientLeases<TupleLease, unknown>

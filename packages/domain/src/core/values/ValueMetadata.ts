@@ -32,6 +32,9 @@ const lengthBytes = 2
 /** Characters kept of an error. */
 const maxFailureCharacters = 500
 
+/** Begins an error that lists the Schemas which could not decode the value (`leases/readers.ts`). */
+const readersPrefix = "Unreadable for clients with the Schemas"
+
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
@@ -148,15 +151,27 @@ export const withoutExpiry = (value: Value): Value =>
 
 /**
  * Sets the number of deliveries. Keeps the expiry time. Keeps the last error unless another one is given or there were
- * no deliveries.
+ * no deliveries. Readers need no delivery.
  */
 export const withDeliveries = (value: Value, deliveries: number, failure = failureOf(value)): Value =>
   withMetadata(
     value,
     joinCounts(deliveries, interruptionsOf(value)),
-    deliveries === 0 ? undefined : failure,
+    deliveries === 0 && !failure?.startsWith(readersPrefix) ? undefined : failure,
     expiryOf(value)
   )
 
 export const withInterruptions = (value: Value, interruptions: number): Value =>
   withMetadata(value, joinCounts(deliveriesOf(value), interruptions), failureOf(value), expiryOf(value))
+
+/** Whether a reader has failed to decode the value since its last failed delivery. */
+export const hasReader = (value: Value, reader: number | undefined): boolean =>
+  reader !== undefined && failureOf(value)?.includes(` #${reader};`) === true
+
+/** Notes that a reader can't decode the value. The note goes before the last error, where operators see it. */
+export const withReader = (value: Value, reader: number): Value => {
+  if (hasReader(value, reader)) return value
+  const last = failureOf(value) ?? readersPrefix
+  const rest = last.startsWith(readersPrefix) ? last.slice(readersPrefix.length) : ` last error: ${last}`
+  return withDeliveries(value, deliveriesOf(value), `${readersPrefix} #${reader};${rest}`)
+}

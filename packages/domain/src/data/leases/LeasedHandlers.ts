@@ -78,10 +78,18 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly label: string
   /** Cells that every take reads. They are fetched together with the session. */
   readonly keys?: ReadonlyArray<Key>
-  /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
-  readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
+  /**
+   * Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. Skips those that `reader`
+   * has left (`readers.ts`).
+   */
+  readonly take: (
+    tx: TxView,
+    count: number,
+    session: Sessions.Session,
+    reader?: number
+  ) => ReadonlyArray<H | Unreadable | Prepared>
   /** Waits (`retry`) as long as `take` would, but takes nothing. `sid` is the taker's last session, if known. */
-  readonly awaitItem: (tx: TxView, sid: string) => void
+  readonly awaitItem: (tx: TxView, sid: string, reader?: number) => void
   /**
    * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the
    * allotted items what `take` does for the items that it reads.
@@ -151,10 +159,11 @@ const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "sess
 /** Waits without a session until there may be an item. Meanwhile, this process still takes over from dead ones. */
 export const restUntilItem = (
   { awaitItem, base }: Pick<ItemProvider<any>, "awaitItem" | "base">,
-  sid = ""
+  sid = "",
+  reader?: number
 ): Effect.Effect<void, StoreError, any> =>
   Effect.raceFirst(
-    base.operation("process.rest", (tx) => awaitItem(tx, sid)),
+    base.operation("process.rest", (tx) => awaitItem(tx, sid, reader)),
     onCall(base.store)
   )
 

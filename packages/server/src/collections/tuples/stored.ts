@@ -12,6 +12,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { withGraceOf, withoutPromise } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -22,7 +23,7 @@ import { UnderSession } from "../../client/ClientSession.ts"
 import { beginWait, patiently } from "../../client/patiently.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
-import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
+import { omittable, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
@@ -35,10 +36,13 @@ import {
   type HandlerCalls,
   type Lease,
   leasing,
+  readerField,
   remoteHandlers,
   type WithLease
 } from "../leases.ts"
 import { RequestId } from "../locks/fields.ts"
+import { Reader } from "../Reader.ts"
+import { readFirst, upTo } from "../readFirst.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
 
 type Tuple = ReadonlyArray<unknown>
@@ -67,21 +71,24 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
      * Takes without waiting. `oldest` takes nothing if another taker already waits for the oldest match. `first` and
      * `all` skip the tuples that other takers wait for.
      */
-    take: templates.rpc("take", { which }, Schema.Array(tuple), (template, p, server) =>
-      undoable(server, h.take(template, p.which))
+    take: readFirst(
+      templates.rpc("take", { which, max: omittable(Schema.Int) }, Schema.Array(tuple), (template, p, server) =>
+        undoable(server, h.take(template, p.which, p.max))
+      ),
+      upTo
     ),
     lease: templates.rpc(
       "wait",
-      { ...id, holder },
+      { ...id, holder, ...readerField },
       leased,
-      (template, p) => h.lease(template, p.id, p.holder),
+      (template, p) => h.lease(template, p.id, p.holder, p.reader),
       leasing
     ),
     /** Removes the leased tuple of a plain `take` that had to wait. `requeue` can undo that. */
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
       Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
-    end: endCall((id, exit) => h.leases.end(id, exit), wire<unknown>(Dropped)),
+    end: endCall((...args) => h.leases.end(...args), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.leases.acknowledge(id, given), wire<unknown>(Dropped)),
     requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsPermission: false })
   }
@@ -146,13 +153,13 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
 }
 
 /** Checks the permission to write the space that `collect` or `copyCollect` fills, and returns that space. */
-const target = (name: string, server: ServerCall) =>
+const target = (name: string, { store }: SpaceForClients<any>, server: ServerCall) =>
   Effect.flatMap(server.requireWrite([name]), () => {
     const found = server
       .named(name)
       .map(forClients)
-      .find((each) => each !== undefined)
-    const message = `The server has no space "${name}" in a store. Nothing was moved or copied. Take or read the tuples, then use out`
+      .find((each) => each?.store.key === store.key)
+    const message = `The server has no space "${name}" in the same store. Nothing was moved or copied. Take or read the tuples, then use out`
     return found === undefined ? Effect.fail(invalidInput(message)) : Effect.succeed(found.space)
   })
 
@@ -164,7 +171,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
   const into = { into: Schema.String }
   const moving =
     (how: "collect" | "copyCollect") => (template: any, p: { readonly into: string }, server: ServerCall) =>
-      Effect.flatMap(target(p.into, server), (other) => h.space[how](template, other))
+      Effect.flatMap(target(p.into, h, server), (other) => h.space[how](template, other))
   return {
     out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p))),
     ...takeTable(h, tuple, templates),
@@ -187,12 +194,17 @@ type StoredTuplesTable<T extends Tuple> = ReturnType<typeof storedTuplesTable<T>
  * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple at once. `process` and
  * `takeLeased` hold it while it is handled.
  */
-const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<any>>, { method }: Templates) => {
+const waitingTakes = (
+  { connection, name, send, store }: Stub<StoredTuplesTable<any>>,
+  { method }: Templates,
+  reader: Reader
+) => {
   type Calls = HandlerCalls<LeasedTuple<any>, unknown>
   const leases = (p: WithTemplate, holder: "handler" | "waiter" = "handler"): Calls => ({
     connection,
     store,
-    take: (id) => send("lease", { ...p, id, holder }),
+    reader: holder === "handler" ? reader : undefined,
+    take: (id, reader) => send("lease", { ...p, id, holder, reader }),
     end: (id, end) => send("end", { id, end }),
     acknowledge: (id, result) => send("acknowledge", { id, result }),
     labelOf: ({ label }) => `Space ${JSON.stringify(name)}: ${label}`
@@ -235,10 +247,29 @@ const waitingTakes = ({ connection, name, send, store }: Stub<StoredTuplesTable<
   return { process, takeLeased, waitAndTake }
 }
 
-const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templates): RemoteSpace => {
+/** The stub of each remote space. */
+const stubs = /* @__PURE__ */ sharedByCopies("remoteSpaces", () => new WeakMap<object, Stub<any>>())
+
+/** Sends only the name of `into`, so it refuses a space that the server would confuse with its own of that name. */
+const move = (
+  { connection, name, send, store }: Stub<StoredTuplesTable<any>>,
+  how: "collect" | "copyCollect",
+  p: WithTemplate,
+  into: { readonly name: string }
+) =>
+  Effect.gen(function* () {
+    const other = stubs.get(into)
+    if (other !== undefined && other.store === store && (yield* other.connection) === (yield* connection))
+      return yield* send(how, { ...p, into: into.name })
+    return yield* invalidInput(
+      `Tuples of space "${name}" can't go to "${into.name}", which is not a remote handle of the same client and store. Nothing was moved or copied. Take or read them, then use out`
+    )
+  })
+
+const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templates, reader: Reader): RemoteSpace => {
   const { connection, listen, name, send } = stub
   const { method } = templates
-  const { process, takeLeased, waitAndTake } = waitingTakes(stub, templates)
+  const { process, takeLeased, waitAndTake } = waitingTakes(stub, templates, reader)
   const notices = (p: WithTemplate) => Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice))
   return {
     name,
@@ -261,8 +292,8 @@ const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templ
     count: method((p) => send("count", p)),
     process,
     takeLeased,
-    collect: (template, into) => method((p) => send("collect", { ...p, into: into.name }))(template),
-    copyCollect: (template, into) => method((p) => send("copyCollect", { ...p, into: into.name }))(template),
+    collect: (template, into) => method((p) => move(stub, "collect", p, into))(template),
+    copyCollect: (template, into) => method((p) => move(stub, "copyCollect", p, into))(template),
     notify: (template) => Stream.unwrap(method((p) => Effect.succeed(Stream.flattenIterable(notices(p))))(template)),
     interests: send("interests", {}),
     takeDeadLetters: send("takeDeadLetters", {})
@@ -289,7 +320,12 @@ export const storedTuplesMember = (
   // few indexes, and each one slows its writers.
   const templates = templatesOf(name, tuple, (template, _, server) => server.ifWriter(local!.prepare(template)))
   const table = storedTuplesTable(local!, wire(byLength(tuple)), templates)
-  return { name, store, table, client: (stub) => storedTuplesHandle(stub, templates) }
+  const client = (stub: Stub<any>) => {
+    const handle = storedTuplesHandle(stub, templates, new Reader(tuple))
+    stubs.set(handle, stub)
+    return handle
+  }
+  return { name, store, table, client }
 }
 
 export const storedTuplesKind = /* @__PURE__ */ kind<StoredTuplesKind>((handle) => {

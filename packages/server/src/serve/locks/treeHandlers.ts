@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { type Key, KeyError, type Part } from "@weft/domain/core/keys/Key"
+import { type Key, KeyError, maxKeyBytes, type Part } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { ClientLocks } from "@weft/domain/internal"
@@ -34,6 +34,10 @@ const tooDeep = (actual: number): StoreError =>
   )
 
 const partsOf = (key: Key): ReadonlyArray<Part> => {
+  if (key.length > maxKeyBytes) {
+    const message = `A path has ${key.length} bytes (keyBytes is at most ${maxKeyBytes}). Nothing was locked. Use a shorter path`
+    throw limitExceeded(message, { limit: "keyBytes", max: maxKeyBytes, actual: key.length })
+  }
   const path = decode(key)
   if (encode(path) !== key) throw new KeyError("BadPart", "it is not a key")
   return path

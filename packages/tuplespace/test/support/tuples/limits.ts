@@ -61,6 +61,7 @@ export const limitTests = ({ test }: Helpers): void => {
         assert.deepStrictEqual(yield* Fiber.join(taker), ["sum", 3])
         yield* space.out(["done", 4])
         assert.strictEqual(yield* limitOf(space.out(["done", 5])), "maxTuples")
+        assert.strictEqual(yield* space.collect(["done", 4], space), 1)
         // If the target is full, nothing is moved.
         yield* other.out(["done", 6])
         assert.strictEqual(yield* limitOf(other.collect(["done", any], space)), "maxTuples")

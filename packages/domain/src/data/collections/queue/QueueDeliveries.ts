@@ -9,12 +9,13 @@ import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key, Stamp } from "../../../core/keys/Key.ts"
 import type { RequeueItem } from "../../../core/sessions/SessionCells.ts"
-import { deliveriesOf, withDeliveries } from "../../../core/values/ValueMetadata.ts"
+import { deliveriesOf, hasReader, withDeliveries } from "../../../core/values/ValueMetadata.ts"
 import { reporterOf } from "../../../stm/operations/counted.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "../../leases/LeasedHandlers.ts"
+import { forReader } from "../../leases/readers.ts"
 import { deliveryEndOf } from "../../leases/redelivery.ts"
 import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
 import type { QueueAllotments } from "./QueueAllotments.ts"
@@ -41,27 +42,29 @@ interface Queue<A> {
 export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments): ItemProvider<InFlight<A>> => {
   const { base, cells } = queue
   const unreadable = new UnreadableItems(base, cells)
-  const deliver = (tx: TxView, items: ReadonlyArray<Item>, session: Sessions.Session) =>
+  const deliver = (tx: TxView, items: ReadonlyArray<Item>, session: Sessions.Session, reader?: number) =>
     items.map((item): InFlight<A> | Unreadable => {
       const read = base.values.decodeOrError(tx, item.value, item.key)
       if (read._tag === "Success") return startDelivery(queue, tx, item, read.success, session)
-      unreadable.leave(tx, item)
+      unreadable.leave(tx, item, reader)
       return { unreadable: labelOf(cells.stampOf(item.key)), why: read.failure.message }
     })
   /** Returns no items if there may be more behind unreadable ones. Otherwise waits for the first. */
-  const find = (tx: TxView, count: number) => {
-    const { isMore, items } = unreadable.nextAvailable(tx, count)
-    return items.length > 0 || isMore ? items : cells.wait(tx, base)
+  const find = (tx: TxView, count: number, reader: number | undefined) => {
+    const { isMore, items } = unreadable.nextAvailable(tx, count, reader)
+    return items.length > 0 || isMore ? items : cells.wait(tx, forReader(base, reader))
   }
   return {
     base,
     label: `Queue ${JSON.stringify(base.name)}`,
-    take: (tx, count, session) => {
-      const items = find(tx, count)
+    take: (tx, count, session, reader) => {
+      const items = find(tx, count, reader)
+      const left = reader === undefined ? undefined : items.find(({ value }) => hasReader(value, reader))
+      if (left !== undefined) unreadable.leave(tx, left, reader)
       // `isPrepared` makes the caller commit and take again.
-      return items.length > 0 ? deliver(tx, items, session) : [{ isPrepared: true }]
+      return items.length > 0 && left === undefined ? deliver(tx, items, session, reader) : [{ isPrepared: true }]
     },
-    awaitItem: (tx) => void find(tx, 1),
+    awaitItem: (tx, _, reader) => void find(tx, 1, reader),
     allotting: { allotments, collect: deliver },
     cancel
   }

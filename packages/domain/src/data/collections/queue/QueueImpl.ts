@@ -36,6 +36,7 @@ import { forPages } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { offerOptionNames } from "../base/optionNames.ts"
 import { GroupTakes } from "./GroupTake.ts"
+import { noteReader } from "../../leases/readers.ts"
 import { ClientItemLeases } from "../../leases/ClientLeases.ts"
 import { LeasedHandlers, type Leasing, takeFrom } from "../../leases/LeasedHandlers.ts"
 import type { GraceOptions } from "../../leases/leasedRuns.ts"
@@ -418,6 +419,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
       heldAt: (tx, actionName, session) => Deliveries.inFlightAt(this, tx, actionName, session),
+      leave: (tx, { cleanup }, reader) => noteReader(tx, cleanup.inFlight, reader),
       end: this.#endDelivery
     }))
   }

@@ -5,12 +5,14 @@
  * Requeuing such an item with a delay would not leave it to the others, because this process could take it again each
  * time. So the item moves to the delayed list as an item that is due already. Every take reads the due items first, so
  * a process that can decode the item takes it at once. This process remembers up to which key it can decode no due
- * item, and begins its next read there.
+ * item, and begins its next read there. A server does the same for each reader among its clients (`leases/readers.ts`).
  */
 import * as Result from "effect/Result"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
+import { hasReader } from "../../../core/values/ValueMetadata.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import { forReader } from "../../leases/readers.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { QueueCells } from "./QueueCells.ts"
 
@@ -40,15 +42,20 @@ export class UnreadableItems {
   }
 
   /** Leaves an item to other processes. That is no delivery. */
-  leave(tx: TxView, item: Item): void {
+  leave(tx: TxView, item: Item, reader: number | undefined): void {
     this.cells.setAside(tx, item)
-    if (!this.passed.has(tx.store)) this.passed.set(tx.store, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
+    const owner = forReader(tx.store, reader)
+    if (!this.passed.has(owner)) this.passed.set(owner, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
   }
 
   /** Like `QueueCells.nextAvailable`, without the items that were left. `isMore` says that it has not seen all due items. */
-  nextAvailable(tx: TxView, max: number): { readonly items: ReadonlyArray<Item>; readonly isMore: boolean } {
+  nextAvailable(
+    tx: TxView,
+    max: number,
+    reader: number | undefined
+  ): { readonly items: ReadonlyArray<Item>; readonly isMore: boolean } {
     const cells = this.cells
-    const passed = this.passedIn(tx)
+    const passed = this.passedIn(tx, forReader(tx.store, reader))
     if (passed === undefined) return { items: cells.nextAvailable(tx, max), isMore: false }
     tx.wakeAt(passed.sinceMillis + rememberMillis)
     // The operation runs again after each fetch. If `passed.end` advanced in each of these runs, one transaction would
@@ -60,8 +67,9 @@ export class UnreadableItems {
       const found = passed.end < range.end ? tx.range({ start: passed.end, end: range.end, limit }) : []
       const due = found.filter(({ key }) => key < dueEnd)
       const { values } = this.base
-      const isReadable = values.convertAll(due, ({ key, value }) =>
-        Result.isSuccess(values.decodeOrError(tx, value, key))
+      const isReadable = values.convertAll(
+        due,
+        ({ key, value }) => !hasReader(value, reader) && Result.isSuccess(values.decodeOrError(tx, value, key))
       )
       const last = due[(isReadable.includes(true) ? isReadable.indexOf(true) : due.length) - 1]
       if (last !== undefined) end = successor(last.key)
@@ -73,9 +81,9 @@ export class UnreadableItems {
     return { items, isMore }
   }
 
-  private passedIn(tx: TxView): Passed | undefined {
-    const passed = this.passed.get(tx.store)
+  private passedIn(tx: TxView, owner: object): Passed | undefined {
+    const passed = this.passed.get(owner)
     if (passed === undefined || Math.abs(tx.nowMillis() - passed.sinceMillis) < rememberMillis) return passed
-    return void this.passed.delete(tx.store)
+    return void this.passed.delete(owner)
   }
 }

@@ -97,7 +97,7 @@ export const requireDefined = (
 /** Makes the methods from the function that runs one step. The first step has no cursor. */
 export const bulkActions = <A, R>(
   step: (action: BulkAction, search: Search<A>, cursor: string | undefined) => Effect.Effect<BulkStep, StoreError, R>
-): BulkActions<A, R> => {
+): BulkActions<Filter<A>, R> => {
   const method =
     (action: BulkAction) =>
     <E = never, R2 = never>(filter: string | Filter<A> | Criteria, options: BulkOptions<E, R2> = {}) =>

@@ -50,7 +50,7 @@ export interface JobMetadata {
    * the job gets its old position back.
    */
   readonly setAside?: number | undefined
-  /** Hashes of the sessions whose handlers could not read the job's work (`SetAsideJobs.ts`). */
+  /** Hashes of the sessions whose handlers could not read the job's work, and digests of such clients (`SetAsideJobs.ts`). */
   readonly triedBy?: ReadonlyArray<number> | undefined
   /** How often a handler has failed. `undefined` means 0. `firstFailed` is the time of the first failure. */
   readonly failures?: number | undefined

@@ -30,7 +30,7 @@ export interface Filter<in A> {
   readonly ready?: Period | undefined
   /** When the job became completed, dead or cancelled. */
   readonly finished?: Period | undefined
-  /** Tests the job's value. It may run several times for a job. A remote client can't send it (`InvalidInput`). */
+  /** Tests the job's value. It may run several times for a job. A remote handle lacks it: use a server function. */
   readonly where?: ((value: A) => boolean) | undefined
 }
 
@@ -62,7 +62,7 @@ interface Flow {
 }
 
 /**
- * The methods of a queue that change many jobs. Each returns how many it has changed.
+ * The methods of a queue that change the jobs that match a filter `F`. Each returns how many it has changed.
  *
  * Outside of a transaction they commit up to 256 jobs at a time. Each commit tests its jobs again, so a job that no
  * longer matches stays as it is. They skip schedules, and jobs that were added or retried after the call began. So
@@ -73,7 +73,7 @@ interface Flow {
  *   handled.
  * - Conflicts: changes of the jobs of one step.
  */
-export interface BulkActions<out A, out R> {
+export interface BulkActions<in F, out R> {
   /**
    * Retries the jobs that match, as `retry` does, in the order in which they ended or are due. They keep their
    * priorities. The filter must name states: `delayed`, `completed`, `dead` or `cancelled`.
@@ -86,7 +86,7 @@ export interface BulkActions<out A, out R> {
    * - Cost: reads the jobs in these states, with 1 commit per 256 that match.
    */
   readonly retryAll: <E = never, R2 = never>(
-    filter: State | (Filter<A> & { readonly state: State | ReadonlyArray<State> }) | Flow,
+    filter: State | (F & { readonly state: State | ReadonlyArray<State> }) | Flow,
     options?: BulkOptions<E, R2>
   ) => Effect.Effect<number, E | StoreError, R | R2>
   /**
@@ -103,7 +103,7 @@ export interface BulkActions<out A, out R> {
    *   until no job matches.
    */
   readonly cancelAll: <E = never, R2 = never>(
-    filter: State | Filter<A> | Flow,
+    filter: State | F | Flow,
     options?: BulkOptions<E, R2>
   ) => Effect.Effect<number, E | StoreError, R | R2>
   /**
@@ -114,7 +114,7 @@ export interface BulkActions<out A, out R> {
    * - Cost: as `cancelAll`.
    */
   readonly removeAll: <E = never, R2 = never>(
-    filter: State | Filter<A>,
+    filter: State | F,
     options?: BulkOptions<E, R2>
   ) => Effect.Effect<number, E | StoreError, R | R2>
 }

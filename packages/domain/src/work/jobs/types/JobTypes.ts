@@ -290,7 +290,7 @@ export interface WorkerOptions {
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
 export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown, out C = unknown>
-  extends QueueControls<R>, BulkActions<A, R> {
+  extends QueueControls<R>, BulkActions<Filter<A>, R> {
   /** The name passed to `make`, which identifies the queue in its store. */
   readonly name: string
   /** Adds a job and returns its id. */

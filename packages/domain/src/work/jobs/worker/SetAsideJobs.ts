@@ -12,6 +12,7 @@ import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { decode } from "../../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { typeId } from "../../../core/typeId.ts"
+import { forReader } from "../../../data/leases/readers.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
@@ -29,6 +30,14 @@ const maxTries = 64
 export const withTry = ({ session, triedBy = [] }: JobMetadata): JobMetadata["triedBy"] =>
   triedBy.length < maxTries ? [...new Set([...triedBy, murmur3(session!)])] : undefined
 
+/** Returns the `triedBy` of a job that a reader can't decode (`leases/readers.ts`). */
+export const withReader = ({ triedBy }: JobMetadata, reader: number): JobMetadata["triedBy"] =>
+  [...new Set(triedBy).add(reader)].slice(-maxTries)
+
+/** Whether a reader, or the session with this hash, could not read a job. */
+export const wasTriedBy = ({ metadata }: StoredJob, taker: number | undefined): boolean =>
+  taker !== undefined && metadata.triedBy?.includes(taker) === true
+
 /** Most jobs that one search reads. */
 export const maxSearchedJobs = 32
 
@@ -43,7 +52,7 @@ export class SetAsideJobs {
   private readonly queue: JobQueue<any>
   private readonly canRead: (tx: TxView, job: StoredJob) => boolean
   /**
-   * For each engine, the key of the index before which it can read no job. So a process decodes each job once. If a slow
+   * For each engine and reader, the key of the index before which it can read no job. So a process decodes each job once. If a slow
    * commit puts a job before that key, the end of its delay brings it back.
    */
   private readonly passed = new WeakMap<object, Key>()
@@ -54,11 +63,12 @@ export class SetAsideJobs {
   }
 
   /** Returns those of the next `limit` jobs that this process can read. */
-  find(tx: TxView, limit: number, session: string): Found {
+  find(tx: TxView, limit: number, session: string, reader?: number): Found {
     const { base, cells } = this.queue
     if (tx.counter(cells.setAsideCounter) === 0) return { keys: [], isMore: false }
+    const owner = forReader(tx.store, reader)
     const index = tx.range({
-      start: this.passed.get(tx.store) ?? cells.setAside,
+      start: this.passed.get(owner) ?? cells.setAside,
       end: prefixEnd(cells.setAside),
       limit
     })
@@ -72,11 +82,12 @@ export class SetAsideJobs {
     tx.prefetch(cells.valueKeys(jobs.filter((job) => job !== undefined)), [])
     const isReadable = base.values.convertAll(
       jobs,
-      (job) => job !== undefined && job.metadata.triedBy?.includes(murmur3(session)) !== true && this.canRead(tx, job)
+      (job) =>
+        job !== undefined && !wasTriedBy(job, murmur3(session)) && !wasTriedBy(job, reader) && this.canRead(tx, job)
     )
     const keys = all.filter((_, i) => isReadable[i])
     const last = index[(keys.length > 0 ? isReadable.indexOf(true) : index.length) - 1]
-    if (last !== undefined) this.passed.set(tx.store, successor(last.key))
+    if (last !== undefined) this.passed.set(owner, successor(last.key))
     return { keys, isMore: keys.length === 0 && index.length === limit }
   }
 }
