@@ -130,7 +130,19 @@ export class Stage {
     return this.connect({}, Store.layer(RemoteBackend.layer(), this.options), ["server"])
   }
 
+  /** Starts one server, and returns the function that opens a client of any release. */
+  server(api: object) {
+    return Effect.map(
+      this.serve(api, ["server"]),
+      (connect) => (own: object) => connect(Collections.layerRemote<{}>(own))
+    )
+  }
+
   private connect<S, X>(api: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
+    return Effect.flatMap(this.serve(api, hosts), (connect) => connect(client))
+  }
+
+  private serve(api: object, hosts: ReadonlyArray<string>) {
     return Effect.gen({ self: this }, function* () {
       const world = new World(this.sim, new Prng(1), yield* Effect.context())
       const network = new Network(world, { delay: 0, loss: 0 })
@@ -142,7 +154,8 @@ export class Stage {
         Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost(host)))
       )
       const connection = layerConnection(network, world.addHost("client"), hosts, ({ tag }) => this.sent.add(tag))
-      return { ...(yield* open(Layer.provide(client, connection))), servers }
+      return <S, X>(client: Layer.Layer<S, X, Protocol>) =>
+        Effect.map(open(Layer.provide(client, connection)), (opened) => ({ ...opened, servers }))
     })
   }
 

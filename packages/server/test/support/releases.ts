@@ -7,6 +7,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import { until } from "@weft/domain/test/until"
 import * as Api from "../../src/Api.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
+import * as Client from "../../src/Client.ts"
 import * as Live from "../../src/Live.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "./connection.ts"
@@ -22,6 +23,10 @@ export const oneStore = Effect.fnUntraced(function* (layer: Layer.Layer<Backend>
   }
   return { serve, local: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
 })
+
+/** Connects a client of the release that has `api`, and returns the function that runs its calls. */
+export const clientOf = (api: {}, port: number) =>
+  Effect.map(Layer.build(Client.layer(api, `weft://127.0.0.1:${port}`)), (context) => Effect.provideContext(context))
 
 /** Opens a page of the release that has `api`. */
 export const openPage = Effect.fnUntraced(function* (api: {}, port: number, options?: BrowserClient.Options) {
