@@ -1,7 +1,7 @@
 /** The public names that have no row, by the reason. */
 export const others: Record<string, string> = {
   "It is refused, as remote.test.ts shows.": `
-    Query.live RemoteJobs.batchWorker RemoteJobs.process RemoteJobs.worker RemoteTopic.subscribe`,
+    Query.live RemoteJobs.batchWorker RemoteJobs.list RemoteJobs.process RemoteJobs.worker RemoteTopic.subscribe`,
   "It goes through an operation that has a row.": `
     Job.start Login.as Login.disconnect PartitionsClass.all PartitionsClass.merge PartitionsClass.send
     ServerFunction.complete ServerFunction.withRun Worker.start Tenants.names Tenants.wake`,
