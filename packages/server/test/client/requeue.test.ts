@@ -49,7 +49,7 @@ it.each([
 
 const { notes, total } = desk
 const tags = DSet.make("tags", { value: Schema.Int })
-const tasks = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.Int]), maxReturns: 0 })
+const tasks = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.Int]), maxDeliveries: 1 })
 const redeem = ServerFunction.make("redeem", {
   payload: {},
   success: Schema.Void,
