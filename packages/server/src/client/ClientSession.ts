@@ -15,7 +15,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { type Grace, inMillis, Lease, Renewals, SessionEnd, SessionLost } from "@weft/domain/internal/client"
+import { type Grace, inMillis, Lease, Owner, Renewals, SessionEnd, SessionLost } from "@weft/domain/internal/client"
 import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/calls/sessionHeaders.ts"
@@ -133,8 +133,8 @@ export class ClientSession extends SessionEnd {
   }
 
   /** Opens the session, renews it until it ends, and closes it when the work under it has ended. */
-  live(lease: Effect.Effect<number | undefined, StoreError>): Effect.Effect<void> {
-    const renewals = Effect.flatMap(lease, this.#openAndRenew)
+  live(lease: Effect.Effect<number | undefined, StoreError>, owner: string | undefined): Effect.Effect<void> {
+    const renewals = Effect.flatMap(lease, (millis) => this.#openAndRenew(millis, owner))
     const ended = Effect.catch(Effect.raceFirst(renewals, this.lost), (error) =>
       Effect.sync(() => this.abandon(StoreError.is(error) ? error : unavailable(error.message)))
     )
@@ -183,10 +183,10 @@ export class ClientSession extends SessionEnd {
   }
 
   /** Opens the session and keeps renewing it. Ends it when no renewal has been answered for the time of a lease. */
-  readonly #openAndRenew = (givenMillis: number | undefined) =>
+  readonly #openAndRenew = (givenMillis: number | undefined, owner: string | undefined) =>
     Effect.gen({ self: this }, function* () {
       const sentMillis = this.#now()
-      const { leaseMillis, version } = yield* this.#call("open", { leaseMillis: givenMillis })
+      const { leaseMillis, version } = yield* this.#call("open", { leaseMillis: givenMillis, owner })
       this.#version = version
       this.leaseMillis = leaseMillis
       // If opening took long, for example because the call waited for a connection, too little of the lease may be left
@@ -268,8 +268,9 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
       const next = new ClientSession(connection, store)
       sessions.set(store, next)
       const lease = fiber.getRef(Lease) ?? Context.get(context, Lease)
+      const owner = Context.getOrUndefined(fiber.context, Owner) ?? Context.get(context, Owner)
       if (isClosed) next.abandon(closedError)
-      else connection.fork(next.live(lease === undefined ? Effect.undefined : inMillis("A lease", lease)))
+      else connection.fork(next.live(lease === undefined ? Effect.undefined : inMillis("A lease", lease), owner))
       return Effect.succeed(next)
     })
   return { connection, session, hasSession: () => sessions.size > 0 }

@@ -71,20 +71,21 @@ const knownOf = (engine: Engine): Known => {
 
 /**
  * Opens a session unless it is open. `permit` runs first, and may refuse. Fails with `InvalidInput` for a lease that
- * does not fit the store.
+ * does not fit the store. `name` is what operators see. The client chooses it, so it proves nothing.
  */
 export const open = <Id, R>(
   store: StoreKey<Id>,
   id: string,
   givenMillis: number | undefined,
-  permit: Effect.Effect<void, StoreError, R>
+  permit: Effect.Effect<void, StoreError, R>,
+  name?: string
 ): Effect.Effect<Opened, StoreError, Id | R> =>
   Effect.flatMap(store, (shape: StoreShape) => {
     const { opening } = knownOf(shape.engine)
     const done = Deferred.makeUnsafe<void>()
     return Effect.acquireUseRelease(
       Effect.sync(() => opening.set(id, done)),
-      () => Effect.andThen(permit, write(store, shape, id, givenMillis)),
+      () => Effect.andThen(permit, write(store, shape, id, givenMillis, name)),
       () =>
         Effect.suspend(() => {
           opening.delete(id)
@@ -97,7 +98,8 @@ const write = Effect.fnUntraced(function* <Id>(
   store: StoreKey<Id>,
   shape: StoreShape,
   id: string,
-  givenMillis: number | undefined
+  givenMillis: number | undefined,
+  name: string | undefined
 ) {
   const leaseMillis = yield* leaseOf(givenMillis, shape.capabilities.failoverMillis)
   if (leaseMillis > maxLeaseMillis) {
@@ -110,7 +112,7 @@ const write = Effect.fnUntraced(function* <Id>(
     // The result is not needed here. The call stores the origin of the fencing tokens, which `read` needs later.
     sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
     refuseDuringRestore(tx)
-    sessionOps.open(tx, id, leaseMillis, undefined, shape.engine.nowMillis(clock))
+    sessionOps.open(tx, id, leaseMillis, name, shape.engine.nowMillis(clock))
     return undefined
   })
   observeAll(store, shape)

@@ -78,7 +78,11 @@ export interface Locks {
 
 export interface Sessions {
   readonly identity: Handled<Identified>
-  readonly open: (name: string, leaseMillis: number | undefined) => Handled<ClientSessions.Opened>
+  readonly open: (
+    name: string,
+    leaseMillis: number | undefined,
+    owner: string | undefined
+  ) => Handled<ClientSessions.Opened>
   readonly renew: (name: string, version: number) => Handled<ClientSessions.State>
   readonly close: (name: string, isStopped: boolean | undefined) => Handled<void>
 }

@@ -15,11 +15,12 @@ const State = Schema.Literals(["open", "gone", "outdated"])
 const sessionTable = () => ({
   /** See `protocol/store/storeIdentity.ts`. */
   identity: rpc("read", {}, Identified, (_, { sessions }) => sessions.identity, upkeep),
+  /** `owner` is the client's `Sessions.Owner`. The session keeps only its first `maxNameLength` characters. */
   open: rpc(
     "read",
-    { session: Name, leaseMillis: omittable(Schema.Number) },
+    { session: Name, leaseMillis: omittable(Schema.Number), owner: omittable(Schema.String) },
     Opened,
-    (p, { sessions }) => sessions.open(p.session, p.leaseMillis),
+    (p, { sessions }) => sessions.open(p.session, p.leaseMillis, p.owner),
     upkeep
   ),
   renew: rpc(

@@ -83,9 +83,15 @@ export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => 
   identity: Effect.flatMap(Effect.all([store, currentCaller]), ([{ engine }, caller]) =>
     StoreCheck.of(engine.backend).identify(headers, caller._tag === "EndUser" ? "endUser" : "typed")
   ),
-  open: (name, leaseMillis) =>
+  open: (name, leaseMillis, owner) =>
     withId(name, (id) =>
-      ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyPermission, belowMaxSessions(store, id)))
+      ClientSessions.open(
+        store,
+        id,
+        leaseMillis,
+        Effect.andThen(requireAnyPermission, belowMaxSessions(store, id)),
+        owner
+      )
     ),
   renew: (name, version) =>
     withId(name, (id) =>
