@@ -21,6 +21,7 @@ import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
+import { deadLetterMethods, deadLetterTable, undeliveredOf } from "./deadLetters.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import {
@@ -37,7 +38,7 @@ import {
 } from "./leases.ts"
 import { Reader } from "./Reader.ts"
 import { readFirst, upTo } from "./readFirst.ts"
-import { requireKnownOptions, withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
+import { requireKnownOptions, withGraceOf, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
@@ -56,21 +57,6 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     priority: omittable(Schema.Number),
     ...timeToLive
   }
-  /** `schema` is the number of the schema that the item was written under. `bytes` is the item as it is stored. */
-  const undelivered = Schema.Array(
-    Schema.Struct({
-      stamp: StampWire,
-      value: Schema.Option(value),
-      unreadable: Schema.optional(Schema.String),
-      deliveries: Schema.Int,
-      failure: Schema.UndefinedOr(Schema.String),
-      dueMillis: Schema.UndefinedOr(Schema.Number),
-      schema: Schema.Int,
-      bytes: Schema.Uint8ArrayFromBase64
-    })
-  )
-  /** Which dead letters: the oldest, up to this number, or those with these stamps. */
-  const which = { which: omittable(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
   const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })
   const lease = ({ id, reader }: Schema.Struct.Type<typeof leaseFields>) =>
     Effect.map(h.forClients.take(id, reader), Option.map(Struct.get("delivery")))
@@ -102,14 +88,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
     isFull: rpc("read", {}, Schema.Boolean, () => h.isFull),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
-    delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
-    deadLetters: rpc("read", { ...limitField, after: omittable(StampWire) }, undelivered, (p) => h.deadLetters(p)),
-    retryDeadLetters: rpc("write", which, Schema.Int, (p) =>
-      "which" in p ? h.retryDeadLetters(p.which) : h.retryDeadLetters()
-    ),
-    removeDeadLetters: rpc("write", which, Schema.Int, (p) =>
-      "which" in p ? h.removeDeadLetters(p.which) : h.removeDeadLetters()
-    ),
+    delayed: rpc("read", limitField, undeliveredOf(value), (p) => h.delayed(p)),
+    ...deadLetterTable(() => h, value),
     lease: rpc("wait", leaseFields, Schema.Option(delivery), lease, leasing),
     end: endCall((...args) => h.forClients.end(...args), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.forClients.acknowledge(id, given), wire<unknown>(Dropped)),
@@ -137,20 +117,11 @@ const untilDone = <A>(
   })
 
 /** The reads that list items. */
-const listsOf = <A>(
-  send: Stub<QueueTable<A>>["send"]
-): Pick<DPriorityQueue<A, Remote>, "values" | "delayed" | "deadLetters"> => ({
+const listsOf = <A>(send: Stub<QueueTable<A>>["send"]): Pick<DPriorityQueue<A, Remote>, "values" | "delayed"> => ({
   values: (page) =>
     Effect.andThen(requireKnownOptions("`values`", page, { limit: true }), send("values", { limit: page?.limit })),
   delayed: (page) =>
-    Effect.andThen(requireKnownOptions("`delayed`", page, { limit: true }), send("delayed", { limit: page?.limit })),
-  deadLetters: (page = {}) => {
-    const { after, limit } = page
-    return Effect.andThen(
-      requireKnownOptions("`deadLetters`", page, { after: true, limit: true }),
-      send("deadLetters", { after, limit })
-    )
-  }
+    Effect.andThen(requireKnownOptions("`delayed`", page, { limit: true }), send("delayed", { limit: page?.limit }))
 })
 
 /** The takes that must be acknowledged. */
@@ -233,8 +204,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, reader: Reader): DPriorityQue
     clear: send("clear", {}),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
     ...leasedTakesOf(stub, reader),
-    retryDeadLetters: withOptionalSelection("retryDeadLetters", (which) => send("retryDeadLetters", { which })),
-    removeDeadLetters: withOptionalSelection("removeDeadLetters", (which) => send("removeDeadLetters", { which })),
+    ...deadLetterMethods<A>(send),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }

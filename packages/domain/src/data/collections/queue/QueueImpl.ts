@@ -11,17 +11,14 @@ import { invalidInput, limitExceeded, undecodable } from "../../../backend/error
 import { millisOf } from "../../../backend/input/durations.ts"
 import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
-import { withOptionalSelection } from "../../../backend/selections.ts"
 import type { StoreError, Undecodable } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd, type Stamp } from "../../../core/keys/Key.ts"
 import type { Value } from "../../../core/values/Value.ts"
-import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import * as ValueMetadata from "../../../core/values/ValueMetadata.ts"
 import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { reporterOf } from "../../../stm/operations/counted.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { encodeStamp } from "../../schema/Key.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import { recoverAbandoned } from "../../sessions/SessionWatch.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
@@ -40,22 +37,15 @@ import { noteReader } from "../../leases/readers.ts"
 import { ClientItemLeases } from "../../leases/ClientLeases.ts"
 import { LeasedHandlers, type Leasing, takeFrom } from "../../leases/LeasedHandlers.ts"
 import type { GraceOptions } from "../../leases/leasedRuns.ts"
+import { checkLimit, DeadLetters, maxBulkItems, toUndelivered } from "../../leases/DeadLetters.ts"
 import type { QueueCells } from "./QueueCells.ts"
 import { QueueAllotments, type TakeRequest } from "./QueueAllotments.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
-import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
-
-/** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
-const maxBulkItems = 10_000
-
-/** How many items a list of delayed items or dead letters has by default. */
-const defaultPageItems = 256
+import type { Delivery, DPriorityQueue, PriorityOptions } from "./QueueTypes.ts"
 
 const checkCount = (what: string, count: number, least: number): number => wholeNumber(what, count, least, maxBulkItems)
 
 const isBulkCount = (count: number): boolean => Number.isInteger(count) && count >= 1 && count <= maxBulkItems
-
-const checkLimit = (limit: number): number => checkCount("The limit", limit, 1)
 
 /** An item that was taken, and its cell. */
 interface TakenItem<A> {
@@ -74,6 +64,9 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly cells: QueueCells
   readonly #strategy: "suspend" | "dropping" | "sliding"
   readonly take: Effect.Effect<A, StoreError, any>
+  readonly deadLetters: DeadLetters<A>["list"]
+  readonly retryDeadLetters: DeadLetters<A>["retry"]
+  readonly removeDeadLetters: DeadLetters<A>["remove"]
   readonly #allotments: QueueAllotments
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
   readonly #leasing: Leasing<Deliveries.InFlight<A>>
@@ -99,6 +92,19 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       end: this.#endDelivery,
       remove: (tx, held) => Deliveries.remove(this, tx, held)
     }
+    const dead = new DeadLetters(base, {
+      label: `queue ${JSON.stringify(base.name)}`,
+      prefix: cells.dead,
+      stampOf: (key) => cells.stampOf(key),
+      requeue: (tx, items) => {
+        for (const { key, value } of items) tx.set(cells.availableKey(cells.keySuffix(key)), value)
+        tx.add(cells.taken, -items.length)
+      },
+      remove: (tx, key) => cells.removeTaken(tx, key)
+    })
+    this.deadLetters = dead.list
+    this.retryDeadLetters = dead.retry
+    this.removeDeadLetters = dead.remove
   }
 
   // Offers -----------------------------------------------------------------------------------------------------------
@@ -429,88 +435,14 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return Effect.map(leased, ({ done, held }) => ({ ...held.delivery, done }))
   }
 
-  #toUndelivered(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Undelivered<A>> {
-    const { cells } = this
-    const read = this.#decode(tx, items)
-    this.#track(
-      tx,
-      items.flatMap((item, i) => (Result.isSuccess(read[i]!) ? [{ item }] : []))
-    )
-    return items.map(({ key, value }, i) => {
-      const bytes = ValueMetadata.withoutMetadata(value.bytes)
-      const result = read[i]!
-      return {
-        stamp: cells.stampOf(key),
-        value: Result.getSuccess(result),
-        ...(Result.isFailure(result) && { unreadable: result.failure.message }),
-        deliveries: ValueMetadata.deliveriesOf(value),
-        failure: ValueMetadata.failureOf(value),
-        dueMillis: key.startsWith(cells.delayed) ? cells.dueMillis(key) : undefined,
-        schema: schemaNumberOf(bytes),
-        bytes
-      }
-    })
-  }
-
   readonly delayed = (options: { readonly limit?: number | undefined } = {}) =>
     this.base.operation("delayed", (tx) => {
       checkCallOptions("`delayed`", options, { limit: true })
-      const { limit = defaultPageItems } = options
-      const { delayed } = this.cells
-      const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }
-      if (mayWait(tx)) this.cells.wakeWhenDue(tx)
-      return this.#toUndelivered(tx, tx.range(range))
+      const { base, cells } = this
+      const range = { start: cells.dueEnd(tx), end: prefixEnd(cells.delayed), limit: checkLimit(options.limit) }
+      if (mayWait(tx)) cells.wakeWhenDue(tx)
+      const items = tx.range(range)
+      const listed = toUndelivered(base, tx, items, (key) => cells.stampOf(key))
+      return listed.map((each, i) => ({ ...each, dueMillis: cells.dueMillis(items[i]!.key) }))
     })
-
-  readonly deadLetters = (options: { readonly after?: Stamp | undefined; readonly limit?: number | undefined } = {}) =>
-    this.base.operation("deadLetters", (tx) => {
-      checkCallOptions("`deadLetters`", options, { after: true, limit: true })
-      const { after, limit = defaultPageItems } = options
-      const { dead } = this.cells
-      const start = after === undefined ? dead : prefixEnd(this.#deadKey(after))
-      return this.#toUndelivered(tx, tx.range({ start, end: prefixEnd(dead), limit: checkLimit(limit) }))
-    })
-
-  #deadKey(stamp: Stamp): Key {
-    return this.cells.dead + encodeStamp(stamp, `queue ${JSON.stringify(this.name)}`)
-  }
-
-  #selectDeadLetters(tx: TxView, which: number | ReadonlyArray<Stamp>): ReadonlyArray<Item> {
-    const { dead } = this.cells
-    if (typeof which !== "object") return tx.range({ start: dead, end: prefixEnd(dead), limit: checkLimit(which) })
-    checkLimit(Math.max(1, which.length))
-    const found = which.flatMap((stamp) => {
-      const start = this.#deadKey(stamp)
-      return tx.range({ start, end: prefixEnd(start) })
-    })
-    // The caller may have passed a stamp twice. Its dead letter must count only once.
-    return [...new Map(found.map((item) => [item.key, item])).values()]
-  }
-
-  readonly retryDeadLetters = withOptionalSelection(
-    "retryDeadLetters",
-    (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
-      this.base.operation("retryDeadLetters", (tx) => {
-        const items = this.#selectDeadLetters(tx, which)
-        for (const { key, value } of items) {
-          tx.delete(key)
-          tx.set(this.cells.availableKey(this.cells.keySuffix(key)), ValueMetadata.withDeliveries(value, 0))
-        }
-        if (items.length > 0) tx.add(this.cells.taken, -items.length)
-        return items.length
-      })
-  )
-
-  readonly removeDeadLetters = withOptionalSelection(
-    "removeDeadLetters",
-    (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
-      this.base.operation("removeDeadLetters", (tx) => {
-        const items = this.#selectDeadLetters(tx, which)
-        for (const { key } of items) {
-          newerReads.noteRemoval(tx, key)
-          this.cells.removeTaken(tx, key)
-        }
-        return items.length
-      })
-  )
 }
