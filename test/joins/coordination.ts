@@ -182,7 +182,9 @@ export const coordinationRows: ReadonlyArray<Row> = [
       collect: (h) => h.collect(all, target),
       copyCollect: (h) => h.copyCollect(all, target),
       interests: (h) => h.interests,
-      takeDeadLetters: (h) => h.takeDeadLetters
+      deadLetters: (h) => h.deadLetters(),
+      retryDeadLetters: (h) => h.retryDeadLetters(),
+      removeDeadLetters: (h) => h.removeDeadLetters()
     },
     waits: { take: (h) => h.take(all), read: (h) => h.read(all) },
     isRefused: {

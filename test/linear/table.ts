@@ -474,7 +474,11 @@ const tupleRows = [
       each(all, () => returnOne)
     )
   )("TupleSpace", {
-    linear: { takeDeadLetters: (h) => h.takeDeadLetters }
+    linear: {
+      deadLetters: (h, { n }) => h.deadLetters({ limit: n }),
+      retryDeadLetters: (h, { own }) => h.retryDeadLetters(own.length),
+      removeDeadLetters: (h, { own }) => h.removeDeadLetters(own.length)
+    }
   }),
   ...rowsOf(space, fillSpace)("Leased", {
     constant: { done: (h) => Effect.scoped(Effect.flatMap(h.takeLeased(anyNumber), ({ done }) => done)) }

@@ -181,7 +181,13 @@ const tuples = subject<{ readonly space: Space; readonly other: Space; leased?: 
   fills: ["out"],
   outside: { giveBack: (h) => Effect.replicateEffect(Effect.scoped(Effect.asVoid(h.space.takeLeased(all))), 2) },
   prepare: (h) => Effect.map(h.space.takeLeased(all), (leased) => void (h.leased = leased)),
-  read: (h) => Effect.all([h.space.readAll(all), h.space.readAll([0, TupleSpace.any]), h.other.readAll(all)]),
+  read: (h) =>
+    Effect.all([
+      h.space.readAll(all),
+      h.space.readAll([0, TupleSpace.any]),
+      h.other.readAll(all),
+      h.space.deadLetters()
+    ]),
   rows: {
     TupleSpace: {
       out: (h, r) => h.space.out([r.below(2), small(r)], expiry(r)),
@@ -196,7 +202,9 @@ const tuples = subject<{ readonly space: Space; readonly other: Space; leased?: 
         r.chance(0.5) ? h.space.collect(template(r), h.other) : h.other.collect(template(r), h.space),
       copyCollect: (h, r) => h.space.copyCollect(template(r), h.other),
       interests: (h) => h.space.interests,
-      takeDeadLetters: (h) => h.space.takeDeadLetters
+      deadLetters: (h) => h.space.deadLetters(),
+      retryDeadLetters: (h, r) => h.space.retryDeadLetters(r.between(1, 2)),
+      removeDeadLetters: (h, r) => h.space.removeDeadLetters(r.between(1, 2))
     },
     Leased: { done: (h) => h.leased?.done ?? Effect.void }
   }

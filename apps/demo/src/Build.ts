@@ -5,6 +5,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import * as Schema from "effect/Schema"
 import type * as FileSystem from "effect/FileSystem"
@@ -205,9 +206,10 @@ export class Build {
   private reportFailedBatches(run: string) {
     const once = Tx.transact(
       Effect.gen(function* () {
-        const letters = yield* space.takeDeadLetters
+        const letters = yield* space.deadLetters()
         yield* Tx.check(letters.length > 0)
-        for (const letter of letters) {
+        yield* space.removeDeadLetters(letters.length)
+        for (const letter of letters.flatMap(({ value }) => Option.toArray(value))) {
           if (letter[0] !== "hand" || letter[1] !== run) continue
           const places = letter[2].map((path) => ({ path, reason: "its workers died" as const }))
           yield* Concordance.skipAll(places)

@@ -8,7 +8,7 @@ import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
 import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Table, Tabs } from "./parts.tsx"
-import { link, type Params } from "./route.ts"
+import { link, type Params, type View } from "./route.ts"
 import { columnsOf, RowPages } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
@@ -99,7 +99,7 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
         ) : kind === "DMap" ? (
           <MapEntries collection={name} section={section} here={here} />
         ) : (
-          <Contents collection={name} section={section} here={here} />
+          <Contents collection={name} section={section} view="data" here={here} />
         )}
       </Card>
       {params.entry !== undefined && section !== undefined && (
@@ -130,7 +130,15 @@ const actionsOf = (collection: string, { actions, name: section }: Section): Rea
   return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
 }
 
-const Contents = ({ collection, here, section }: { collection: string; section: Section; here: Params }) => {
+interface ContentsProps {
+  readonly collection: string
+  readonly section: Section
+  readonly view: View
+  readonly here: Params
+}
+
+/** The rows of one section of a collection or a tuple space. */
+export const Contents = ({ collection, here, section, view }: ContentsProps) => {
   const { cursor } = here
   const answer = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
   return (
@@ -144,7 +152,7 @@ const Contents = ({ collection, here, section }: { collection: string; section: 
             keyOf={({ id }) => id}
             empty="Nothing here."
           />
-          <RowPages here={here} next={next} />
+          <RowPages view={view} here={here} next={next} />
         </>
       )}
     </Values>

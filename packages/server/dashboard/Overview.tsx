@@ -17,7 +17,7 @@ const linkOf = ({ collection, list, name, subject }: Problem, { collections, que
   if (subject === "transaction") return link("transactions", { name, span: "week" })
   if (subject === "key") return link("conflicts", { key: name })
   if (subject === "lock") return link("locks")
-  if (subject === "space") return link("tuples")
+  if (subject === "space") return link("tuples", { name: collection, section: list })
   if (subject === "process") return link("clients")
   if (subject === "store") return link(user === undefined ? "load" : "overview")
   if (queues.some((queue) => queue.name === collection))

@@ -1,9 +1,10 @@
 /** The views "Locks", "Clients" and "Tuples" of the dashboard. They show who holds what, and who waits. */
-import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Client, LockRequest, Section, Space, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
+import { Contents } from "./Data.tsx"
 import { count, duration } from "./format.ts"
-import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Short, Table, When } from "./parts.tsx"
-import { link } from "./route.ts"
+import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Short, Table, Tabs, When } from "./parts.tsx"
+import { link, type Params } from "./route.ts"
 
 const toolNames = new Map([
   ["coordination", "mutex"],
@@ -142,7 +143,38 @@ export const Clients = ({ status }: { readonly status: Status }) => (
   </>
 )
 
-export const Spaces = () => (
+/** `params` choose the tab of one space. The others show their takers. */
+const SpaceCard = ({ params, space }: { readonly space: Space; readonly params: Params }) => {
+  const { mayWrite, name, tuples, waiting } = space
+  const sections: ReadonlyArray<Section> = [
+    { name: "delayed", actions: [] },
+    { name: "leased", actions: [] },
+    { name: "dead", actions: mayWrite ? ["retry", "remove"] : [] }
+  ]
+  const section = params.name === name ? sections.find((each) => each.name === params.section) : undefined
+  const tabs = [undefined, ...sections].map((each) => ({
+    title: each?.name ?? "takers",
+    to: link("tuples", { name, section: each?.name }),
+    isCurrent: each === section
+  }))
+  return (
+    <Card title={`${name}: ${count(tuples)}${tuples >= 1000 ? " or more" : ""} available`}>
+      <Tabs tabs={tabs} />
+      {section === undefined ? (
+        <Table
+          rows={waiting}
+          columns={[{ title: "takers wait for", cell: ({ template }) => <code>{JSON.stringify(template)}</code> }]}
+          keyOf={(_, i) => i}
+          empty="No takers are waiting."
+        />
+      ) : (
+        <Contents collection={name} section={section} view="tuples" here={params} />
+      )}
+    </Card>
+  )
+}
+
+export const Spaces = ({ params }: { readonly params: Params }) => (
   <>
     <Heading title="Tuples" />
     <Loaded answer={usePoll("spaces", (admin) => admin["Admin.spaces"]())}>
@@ -150,18 +182,7 @@ export const Spaces = () => (
         spaces.length === 0 ? (
           <Empty>There is no tuple space that you can read.</Empty>
         ) : (
-          spaces.map(({ name, tuples, waiting }) => (
-            <Card key={name} title={`${name}: ${count(tuples)}${tuples >= 1000 ? " or more" : ""} stored`}>
-              <Table
-                rows={waiting}
-                columns={[
-                  { title: "takers wait for", cell: ({ template }) => <code>{JSON.stringify(template)}</code> }
-                ]}
-                keyOf={(_, i) => i}
-                empty="No takers are waiting."
-              />
-            </Card>
-          ))
+          spaces.map((space) => <SpaceCard key={space.name} space={space} params={params} />)
         )
       }
     </Loaded>

@@ -26,7 +26,7 @@ const maxListed = 8
 
 const Navigation = ({ params, status, view }: Props) => {
   const { collections, hasSpaces, problems, queues, user, workflows } = status
-  const below = view === "transactions" ? undefined : (params.queue ?? params.name)
+  const below = view === "transactions" || view === "tuples" ? undefined : (params.queue ?? params.name)
   const item = (to: View, title: string, badge?: ComponentChildren) => (
     <a
       href={link(to)}
@@ -80,7 +80,7 @@ const Content = ({ params, status, view }: Props) => {
     case "locks":
       return <Locks status={status} />
     case "tuples":
-      return <Spaces />
+      return <Spaces params={params} />
     case "clients":
       return <Clients status={status} />
     case "transactions":

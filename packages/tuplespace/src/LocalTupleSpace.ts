@@ -34,6 +34,7 @@ import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
+import { LocalDeadLetters } from "./internal/LocalDeadLetters.ts"
 import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.ts"
 import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
@@ -82,7 +83,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   readonly name: string
   /** The takes and reads that wait now, with their templates. Stamps show the order in which they came. */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>>
-  readonly takeDeadLetters: Effect.Effect<ReadonlyArray<T>>
+  readonly deadLetters: LocalDeadLetters<T>["list"]
+  readonly retryDeadLetters: LocalDeadLetters<T>["retry"]
+  readonly removeDeadLetters: LocalDeadLetters<T>["remove"]
   private readonly table = new SpaceTable<T>()
   private readonly isTuple: (value: unknown) => boolean
   private readonly describe: (value: unknown) => string
@@ -92,7 +95,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private readonly listeners = new Set<Listener<T>>()
   private readonly redelivery: Redelivery
   private readonly backoffs = new LocalBackoffs<T>(Effect.suspend(() => this.now()))
-  private readonly deadLetters: Array<Entry<T>> = []
+  private readonly dead: LocalDeadLetters<T>
   private leased = 0
   /** How many tuples with a time to live were ever added. */
   private expiringTuples = 0
@@ -112,7 +115,13 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.interests = Effect.sync(() =>
       this.table.interests().map(({ stamp, takes, templateText }) => ({ takes, stamp, template: templateText }))
     )
-    this.takeDeadLetters = Effect.sync(() => this.deadLetters.splice(0).map(({ tuple }) => tuple))
+    this.dead = new LocalDeadLetters(name, (entries) => {
+      for (const entry of entries) this.table.requeue(entry)
+      this.resumeWaiters()
+    })
+    this.deadLetters = this.dead.list
+    this.retryDeadLetters = this.dead.retry
+    this.removeDeadLetters = this.dead.remove
   }
 
   readonly out = (
@@ -238,7 +247,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   private hasRoom(count: number): boolean {
-    return this.table.size + this.leased + this.backoffs.size + this.deadLetters.length + count <= this.limits.maxTuples
+    return this.table.size + this.leased + this.backoffs.size + this.dead.size + count <= this.limits.maxTuples
   }
 
   /** If the space is full, removes expired tuples first. */
@@ -271,7 +280,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const deliveries = entry.history.deliveries + 1
       const terms = { maxDeliveries, backoffMillis: backoffMillis(deliveries) }
       const { history, next } = afterDelivery({ ...entry.history, deliveries }, end, terms)
-      if (next === "dead") this.deadLetters.push({ ...entry, history, expiresAtMillis: Infinity })
+      if (next === "dead") this.dead.add({ ...entry, history, expiresAtMillis: Infinity })
       else this.backoffs.add({ ...entry, history }, Math.min(now + next, entry.expiresAtMillis), fiber.context)
       this.requeueDue(now)
       return Effect.void

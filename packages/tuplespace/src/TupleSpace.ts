@@ -10,6 +10,8 @@ import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { SetOptions } from "@weft/domain/DSet"
+import type { Undelivered } from "@weft/domain/DQueue"
+import type { Stamp } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { CallbackArgument, NoPromise, TupleHint } from "@weft/domain/internal/client"
 import type { Match, Predicates, Template } from "./core/Template.ts"
@@ -36,6 +38,9 @@ export interface Leased<A> {
    */
   readonly done: Effect.Effect<void, StoreError>
 }
+
+/** A tuple that has failed too often, with its stamp and its last error. `value` is the tuple. */
+export type DeadLetter<A> = Pick<Undelivered<A>, "stamp" | "value" | "unreadable" | "deliveries" | "failure">
 
 /** A take or read that waits for a tuple. */
 export interface Interest {
@@ -306,14 +311,35 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>, StoreError, R>
   /**
-   * Removes and returns the tuples that were leased and returned too often. If they are numerous or large, it returns
-   * only the first ones, so call this until it returns none.
+   * Returns up to `limit` (default: 256) dead letters, oldest first, each with its last error. These tuples failed
+   * `maxDeliveries` times. For the next page, pass the last stamp as `after`.
    *
-   * - Errors: `Undecodable` if this process can't read the first dead letter.
-   * - Conflicts: other writers of dead letters.
-   * - Cost: reads and deletes each dead letter that it returns.
+   * - Errors: `InvalidInput` if `limit` is not from 1 to 10,000. A tuple that this process can't read is listed as
+   *   `unreadable`.
+   * - Conflicts: writers of dead letters, up to the last one returned.
+   * - Cost: 1 range.
    */
-  readonly takeDeadLetters: Effect.Effect<ReadonlyArray<T>, StoreError, R>
+  readonly deadLetters: (page?: {
+    readonly after?: Stamp | undefined
+    readonly limit?: number | undefined
+  }) => Effect.Effect<ReadonlyArray<DeadLetter<T>>, StoreError, R>
+  /**
+   * Requeues dead letters at their old positions and resets their deliveries. Takes a number (256 by default) or a list
+   * of stamps. Returns how many it retried.
+   *
+   * - Errors: `InvalidInput` for a number that is not from 1 to 10,000, an invalid stamp, or more than 10,000 stamps.
+   * - Conflicts: writers of these dead letters.
+   * - Cost: 1 range, or 1 per stamp. For each tuple 1 read, 3 writes, and 1 per index.
+   */
+  readonly retryDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  /**
+   * Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted.
+   *
+   * - Errors: `InvalidInput` for a number that is not from 1 to 10,000, an invalid stamp, or more than 10,000 stamps.
+   * - Conflicts: writers of these dead letters.
+   * - Cost: 1 range, or 1 per stamp. 2 writes per tuple.
+   */
+  readonly removeDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
 }
 
 /** Definition of a space. */

@@ -115,24 +115,6 @@ it.live("tuples whose Schema needs effects are read together, and counted and mo
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("dead letters that are large together are taken in parts", () =>
-  Effect.gen(function* () {
-    const space = StoreTupleSpace.make("dead", { tuple, maxDeliveries: 1 })
-    for (let i = 0; i < 60; i++) {
-      yield* space.out([i, large])
-      yield* Effect.scoped(space.takeLeased([any, any]))
-    }
-    const taken: Array<number> = []
-    for (let part = yield* space.takeDeadLetters; part.length > 0; part = yield* space.takeDeadLetters) {
-      taken.push(...part.map(([i]) => i))
-    }
-    assert.deepStrictEqual(
-      taken,
-      Array.from({ length: 60 }, (_, i) => i)
-    )
-  }).pipe(Effect.provide(smallStore()))
-)
-
 it.live("takers that wait get many large tuples at once", () =>
   Effect.gen(function* () {
     const space = StoreTupleSpace.make("awaited", { tuple })

@@ -9,6 +9,7 @@ import { rangeOf } from "../src/internal/SpaceKeys.ts"
 import { until } from "@weft/domain/test/until"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
+import { deadTuples } from "./support/tuples/testHelpers.ts"
 
 const Old = Schema.Tuple([Schema.String, Schema.Int])
 const tuple = Schema.Tuple([Schema.String, Schema.String])
@@ -32,7 +33,7 @@ it.live("tuples are found by their new fields, in their old order, once they are
     assert.include((yield* Effect.flip(second.count([any, any]))).message, "Run Migrations.migrate")
     assert.equal((yield* Migrations.check([second]))[0]?.severity, "error")
     assert.equal((yield* Migrations.migrate(second)).rewritten, 3)
-    assert.deepEqual(yield* third.takeDeadLetters, [["MAIL", "#1"]])
+    assert.deepEqual(yield* deadTuples(third), [["MAIL", "#1"]])
     assert.include((yield* Effect.flip(first.out(["mail", 4]))).message, "must not write")
     assert.equal((yield* Effect.flip(first.readIfPresent(["mail", 2]))).reason._tag, "SchemaMismatch")
     assert.deepEqual(yield* second.takeAll(["MAIL", any]), [
@@ -40,6 +41,8 @@ it.live("tuples are found by their new fields, in their old order, once they are
       ["MAIL", "#3"]
     ])
     assert.deepEqual(yield* third.takeIfPresent(["MAIL", any]), Option.none())
+    yield* third.retryDeadLetters()
+    assert.deepEqual(yield* second.takeAll(["MAIL", any]), [["MAIL", "#1"]])
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
@@ -94,14 +97,14 @@ it.live("a tuple that a process can't read fails the operations that it may matc
       older.takeIfPresent(template),
       older.readIfPresent(template),
       older.takeAll(template),
-      older.count(template),
-      older.takeDeadLetters
+      older.count(template)
     ]) {
       assert.equal((yield* Effect.flip<unknown, StoreError, Store>(operation)).reason._tag, "Undecodable")
     }
+    assert.deepEqual(yield* deadTuples(older), [undefined])
     assert.equal(yield* older.count([2, any]), 1)
     assert.equal(yield* Migrations.removeUnreadable(older), 2)
-    assert.deepEqual(yield* Effect.all([newer.takeAll(template), newer.takeDeadLetters]), [[[1, "card"]], []])
+    assert.deepEqual(yield* Effect.all([newer.takeAll(template), deadTuples(newer)]), [[[1, "card"]], []])
     assert.deepEqual(yield* newer.takeAll([any, any]), [[2, "card"]])
     const entries = rangeOf(encode([older.name, false]))
     assert.deepEqual(yield* Operation.make(Store, "entries", (tx) => tx.range(entries)), [])

@@ -10,6 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any, is } from "../src/TupleSpace.ts"
+import { deadTuples } from "./support/tuples/testHelpers.ts"
 
 const jobs = StoreTupleSpace.make("jobs", {
   tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]),
@@ -239,7 +240,7 @@ for (const [name, backend] of [
           )
         }
         assert.strictEqual(yield* jobs.count(["job", any]), 0)
-        assert.deepStrictEqual(yield* jobs.takeDeadLetters, [["job", 1]])
+        assert.deepStrictEqual(yield* deadTuples(jobs), [["job", 1]])
       })
     )
   })

@@ -1,8 +1,8 @@
 /** Two tuple spaces whose takes are parts of transactions. `consumers.ts` has the takes that run alone. */
-import { Effect, Schema } from "effect"
+import { Effect, Option, Schema } from "effect"
 import type { Store } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { type Argument, dayMillis, field, lifetime, oneOf, several } from "./arguments.ts"
+import { type Argument, between, dayMillis, field, lifetime, oneOf, several } from "./arguments.ts"
 import { type Declaration, type Expiry, kind, type Model, rowsFor, waits } from "./Kind.ts"
 import type { Value } from "./schemas.ts"
 
@@ -99,7 +99,12 @@ export const spaces = kind<Record<Side, Space>, Spaces>({
       [tuple],
       (h, tuple) =>
         Effect.tap(h.left.out(tuple), Effect.replicateEffect(Effect.scoped(h.left.takeLeased(everything)), 2)),
-      ({ data }, tuple) => void data.dead.push({ tuple, expiry: undefined }),
+      ({ data }, tuple) => {
+        // The dead letter keeps a place with the same index in `left`.
+        while (data.dead.length < data.left.length) data.dead.push(null)
+        data.dead.push({ tuple, expiry: undefined })
+        data.left.push(null)
+      },
       { runsOnly: "inSetup" }
     ),
     // The processes start with tuples that are due, but not promoted, and with one that stays in backoff.
@@ -162,11 +167,24 @@ export const spaces = kind<Record<Side, Space>, Spaces>({
       (m, ...args) => tuplesOf(take(m, ...args)),
       { runsOnly: "inTransaction" }
     ),
-    "TupleSpace.takeDeadLetters": write(
+    "TupleSpace.deadLetters": read(
       [],
-      (h) => h.left.takeDeadLetters,
-      (m) => tuplesOf(take(m, "dead", [null, null])),
-      { runsOnly: "inTransaction" }
+      (h) => Effect.map(h.left.deadLetters(), (letters) => letters.map(({ value }) => Option.getOrThrow(value))),
+      (m) => tuplesOf(find(m, "dead", [null, null]))
+    ),
+    "TupleSpace.retryDeadLetters": write(
+      [between(1, 2)],
+      (h, count) => h.left.retryDeadLetters(count),
+      (m, count) => {
+        const letters = find(m, "dead", [null, null], count)
+        for (const letter of letters) m.data.left[m.data.dead.indexOf(letter)] = letter
+        return take(m, "dead", [null, null], count).length
+      }
+    ),
+    "TupleSpace.removeDeadLetters": write(
+      [between(1, 2)],
+      (h, count) => h.left.removeDeadLetters(count),
+      (m, count) => take(m, "dead", [null, null], count).length
     ),
     "TupleSpace.collect": write(
       [template],

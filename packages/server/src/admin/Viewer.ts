@@ -38,11 +38,16 @@ export const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "boun
 
 export type EntryOf<K extends Catalog.Entry["kind"]> = Extract<Catalog.Entry, { readonly kind: K }>
 
-/** Opens a collection. The permissions come first, so the error does not tell a user whether it exists. */
-export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
+/** Fails with `Denied` unless the viewer may use a collection in this way. */
+export const requireAccess = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
   const need: Need = { kind: "collection", name, isWrite: access === "write" }
   if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingPermission(viewer.user.name, need))
   if (need.isWrite && viewer.isReadOnly) return yield* denied("This dashboard is read-only. Nothing was changed")
+})
+
+/** Opens a collection. The permissions come first, so the error does not tell a user whether it exists. */
+export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
+  yield* requireAccess(viewer, name, access)
   const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))
   if (entry === undefined) return yield* invalidInput(`The store has no collection ${JSON.stringify(name)}`)
   if (entry.kind !== "unreadable") return yield* asShown(entry)

@@ -7,13 +7,13 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
-import type * as DQueue from "@weft/domain/DQueue"
 import { InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { Stamp, type Part } from "@weft/domain/Key"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminAnswers.ts"
 import { cut, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
+import { holdersOf, leasedOf, type Listed, type Work, workOfQueue } from "./work.ts"
 
 export interface Query {
   /** `next` of the page before. */
@@ -52,8 +52,11 @@ const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec
 
 const isAny = (count: number) => count > 0
 
-/** Returns the sections of a collection, the most important one first. `jobs.ts` shows job queues. */
-export const sectionsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
+/**
+ * Returns the sections of a collection, the most important one first. `jobs.ts` shows job queues. `holders` names the
+ * processes that hold leased items.
+ */
+export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyArray<Section> => {
   const fields = (value: unknown) => fieldsBy(entry)(Result.succeed(value))
   const single = (value: Read<Row["fields"]>): ReadonlyArray<Section> => [
     { name: "value", rows: () => Effect.map(value, (fields) => ({ rows: [{ id: "", cells: {}, fields }] })) }
@@ -69,7 +72,7 @@ export const sectionsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
       return [setSection(entry)]
     case "DQueue":
     case "DPriorityQueue":
-      return queueSections(entry.handle, fields)
+      return queueSections(entry, fields, holders)
     case "DJobs":
       return []
     case "DList": {
@@ -135,39 +138,62 @@ const newestMessages = (entry: EntryOf<"DTopic">, cursor: string | undefined): R
 const stampOf = (id: string) =>
   Effect.map(fromId(Schema.Tuple([Schema.Int, Schema.Int]), id), ([version, index]) => new Stamp(version, index))
 
-const queueSections = (
-  queue: DQueue.DQueue<unknown>,
-  fields: (value: unknown) => Row["fields"]
-): ReadonlyArray<Section> => {
-  const rowOf = ({ deliveries, dueMillis, failure, stamp, value }: DQueue.Undelivered<unknown>): Row => ({
-    id: JSON.stringify([stamp.version, stamp.index]),
-    cells: {
-      deliveries,
-      ...(failure === undefined ? {} : { error: failure }),
-      ...(dueMillis === undefined ? {} : { due: dateOf(dueMillis) })
-    },
-    fields: Option.match(value, {
-      onNone: () => ({ unreadable: "A newer version of the application wrote it" }),
-      onSome: fields
-    })
-  })
-  const waiting = Effect.map(queue.values({ limit: limit + 1 }), (found) =>
-    firstOf(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
-  )
+type Fields = (value: unknown) => Row["fields"]
+
+const rowBy =
+  (fields: Fields) =>
+  (item: Listed): Row => {
+    const { deliveries, dueMillis, failure, holder, stamp, value } = item
+    return {
+      id: JSON.stringify([stamp.version, stamp.index]),
+      cells: {
+        ...(holder === undefined ? {} : { holder }),
+        deliveries,
+        ...(failure === undefined ? {} : { error: failure }),
+        ...(dueMillis === undefined ? {} : { due: dateOf(dueMillis) })
+      },
+      fields: Option.match(value, {
+        onNone: () => ({ unreadable: "A newer version of the application wrote it" }),
+        onSome: fields
+      })
+    }
+  }
+
+/** The sections that queues and tuple spaces share. */
+const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): ReadonlyArray<Section> => {
+  const { handle } = work
   return [
-    { name: "waiting", count: queue.size, rows: () => waiting },
+    { name: "delayed", rows: () => Effect.map(work.delayed(limit + 1), (found) => firstOf(found.map(rowBy(fields)))) },
     {
-      name: "delayed",
-      rows: () => Effect.map(queue.delayed({ limit: limit + 1 }), (found) => firstOf(found.map(rowOf)))
+      name: "leased",
+      rows: () => Effect.map(leasedOf(work, limit + 1, holders), (found) => firstOf(found.map(rowBy(fields))))
     },
     {
       name: "dead",
       rows: Effect.fnUntraced(function* ({ cursor }) {
         const after = cursor === undefined ? {} : { after: yield* stampOf(cursor) }
-        return pageOf((yield* queue.deadLetters({ limit: limit + 1, ...after })).map(rowOf))
+        return pageOf((yield* handle.deadLetters({ limit: limit + 1, ...after })).map(rowBy(fields)))
       }),
-      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.retryDeadLetters([stamp]), isAny)),
-      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.removeDeadLetters([stamp]), isAny))
+      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.retryDeadLetters([stamp]), isAny)),
+      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.removeDeadLetters([stamp]), isAny))
     }
+  ]
+}
+
+export const spaceSections = (space: Work, holders: typeof holdersOf): ReadonlyArray<Section> =>
+  workSections(space, (tuple) => ({ tuple: cut(space.toJson(tuple)) }), holders)
+
+const queueSections = (
+  entry: EntryOf<"DQueue" | "DPriorityQueue">,
+  fields: Fields,
+  holders: typeof holdersOf
+): ReadonlyArray<Section> => {
+  const queue = entry.handle
+  const waiting = Effect.map(queue.values({ limit: limit + 1 }), (found) =>
+    firstOf(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
+  )
+  return [
+    { name: "waiting", count: queue.size, rows: () => waiting },
+    ...workSections(workOfQueue(entry), fields, holders)
   ]
 }

@@ -19,7 +19,7 @@ import { noPermissions } from "../auth/needs.ts"
 import { permissions } from "../auth/Permissions.ts"
 import { healthOf } from "../monitoring/health.ts"
 import { AdminRpcs, maxRows, pageRows } from "../protocol/operators/AdminRpcs.ts"
-import { sectionsOf } from "./contents.ts"
+import { sectionsOf, spaceSections } from "./contents.ts"
 import { diskProblems } from "./disk.ts"
 import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
@@ -33,7 +33,8 @@ import { clients, endSession, lockRequests, processNames, spaces } from "./proce
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
 import { collectionOf, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
-import { mayRead, mayWrite, ofKind, open, type Read, type Viewer } from "./Viewer.ts"
+import { mayRead, mayWrite, ofKind, open, type Read, requireAccess, type Viewer, withoutPatterns } from "./Viewer.ts"
+import { holdersOf, workOfSpace } from "./work.ts"
 import { changeExecution, executionDetail, pageOf, shortened } from "./workflows.ts"
 import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
@@ -77,10 +78,20 @@ const collectionsOf = Effect.fnUntraced(function* (viewer: Viewer, names: Readon
 
 const hiddenProblem = "The store has a problem. An administrator can see what it is"
 
-const sectionOf = Effect.fnUntraced(function* (entry: Catalog.Entry, section: string) {
-  const found = sectionsOf(entry).find(({ name }) => name === section)
+/** Opens a section of a collection or a tuple space. Whoever may read it sees the holders of its leases. */
+const sectionOf = Effect.fnUntraced(function* (
+  { asServer }: Shared,
+  viewer: Viewer,
+  { collection, section }: { readonly collection: string; readonly section: string },
+  access: "read" | "write"
+) {
+  yield* requireAccess(viewer, collection, access)
+  const holders: typeof holdersOf = (keys) => asServer(holdersOf(keys))
+  const space = yield* withoutPatterns(workOfSpace(collection))
+  const sections = space ? spaceSections(space, holders) : sectionsOf(yield* open(viewer, collection, access), holders)
   return (
-    found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no section called ${JSON.stringify(section)}`))
+    sections.find(({ name }) => name === section) ??
+    (yield* invalidInput(`${JSON.stringify(collection)} has no section called ${JSON.stringify(section)}`))
   )
 })
 
@@ -183,15 +194,15 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
     ...workflowHandlers(shared, workflow),
     "Admin.collections": ({ names }) => Effect.flatMap(viewer, (v) => collectionsOf(v, names)),
     "Admin.rows": ({ collection, section, reveal, ...query }) =>
-      any(collection).pipe(
-        Effect.flatMap((entry) => sectionOf(entry, section)),
+      viewer.pipe(
+        Effect.flatMap((v) => sectionOf(shared, v, { collection, section }, "read")),
         Effect.flatMap(({ rows }) => rows(query)),
         revealIf(reveal)
       ),
     "Admin.searchEntries": ({ collection, cursor, reveal, text }) =>
       Effect.flatMap(map(collection), (found) => searchStepOf(found, text, cursor)).pipe(revealIf(reveal)),
     "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section }) {
-      const change = (yield* sectionOf(yield* any(collection, "write"), section))[action]
+      const change = (yield* sectionOf(shared, yield* viewer, { collection, section }, "write"))[action]
       return yield* (
         change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
       )

@@ -8,8 +8,8 @@ import { withoutPatterns } from "./Viewer.ts"
 export const manyAtOnce = { concurrency: 128 }
 
 const workOfSpace = (name: string) => {
-  const { dead, inFlight, tuples } = SpaceStatus.keysOf(name)
-  return [tuples, inFlight, dead].map(keysWithin)
+  const { dead, delayed, inFlight, tuples } = SpaceStatus.keysOf(name)
+  return [tuples, delayed, inFlight, dead].map(keysWithin)
 }
 
 /** Finds out which of these collections need a check of their own. */

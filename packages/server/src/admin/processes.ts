@@ -13,7 +13,7 @@ import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminAnswers.ts"
-import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
+import { may, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 /** Whether the viewer has the permission for the lock or the coordination tool of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
@@ -101,6 +101,7 @@ export const spaces = (viewer: Viewer): Read<ReadonlyArray<Space>> =>
         Effect.map(SpaceStatus.get(name), ({ takers, tuples }) => ({
           name,
           tuples,
+          mayWrite: mayWrite(viewer, name),
           waiting: takers.slice(0, maxRows).map(({ stamp, template }) => ({ stamp, template: template.map(toJson) }))
         }))
     )

@@ -11,7 +11,7 @@ export const Reveal = Context.Reference<boolean>("@weft/server/admin/Reveal", { 
 export const revealIf = (reveal = false) => Effect.provideService(Reveal, reveal)
 
 /** Returns the collection with a `toJson` that hides secrets, unless they are revealed. */
-export const asShown = <E extends Catalog.Entry>(entry: E): Effect.Effect<E> =>
+export const asShown = <E extends Pick<Catalog.Entry, "redact" | "toJson">>(entry: E): Effect.Effect<E> =>
   Reveal.useSync((reveal) => (reveal ? entry : { ...entry, toJson: (value) => entry.redact(entry.toJson(value)) }))
 
 /** Returns a function that shows JSON which is stored without its Schema: the results of jobs, and all of workflows. */

@@ -2,46 +2,45 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DQueue } from "@weft/domain/DQueue"
+import type { DeadLetterPage } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
 import { requireKnownOptions, withOptionalSelection } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { omittable, StampWire, type Wire } from "../protocol/Wire.ts"
 import { limitField } from "./fields.ts"
 import { rpc, type Stub } from "./Kind.ts"
 
-export type DeadLetterMethods<A, R> = Pick<DQueue<A, R>, "deadLetters" | "retryDeadLetters" | "removeDeadLetters">
+/** The methods of a queue or a space, which lists its dead letters as `L`. */
+interface DeadLetterMethods<L, R> extends Pick<DQueue<unknown, R>, "retryDeadLetters" | "removeDeadLetters"> {
+  readonly deadLetters: (page?: DeadLetterPage) => Effect.Effect<ReadonlyArray<L>, StoreError, R>
+}
 
-/** `schema` is the number of the schema that the item was written under. `bytes` is the item as it is stored. */
-export const undeliveredOf = <A>(value: Wire<A>) =>
-  Schema.Array(
-    Schema.Struct({
-      stamp: StampWire,
-      value: Schema.Option(value),
-      unreadable: Schema.optional(Schema.String),
-      deliveries: Schema.Int,
-      failure: Schema.UndefinedOr(Schema.String),
-      dueMillis: Schema.UndefinedOr(Schema.Number),
-      schema: Schema.Int,
-      bytes: Schema.Uint8ArrayFromBase64
-    })
-  )
+/** The fields that the dead letters of both kinds have. */
+export const deadLetterFields = <A>(value: Wire<A>) => ({
+  stamp: StampWire,
+  value: Schema.Option(value),
+  unreadable: Schema.optional(Schema.String),
+  deliveries: Schema.Int,
+  failure: Schema.UndefinedOr(Schema.String)
+})
 
 /** `h` is a function, because a client builds the table without a collection. */
-export const deadLetterTable = <A>(h: () => DeadLetterMethods<A, any>, value: Wire<A>) => {
+export const deadLetterTable = <L>(h: () => DeadLetterMethods<L, any>, letters: Wire<ReadonlyArray<L>>) => {
   const page = { ...limitField, after: omittable(StampWire) }
   /** Which dead letters: the oldest, up to this number, or those with these stamps. */
   const which = { which: omittable(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
   const change = (method: "retryDeadLetters" | "removeDeadLetters") =>
     rpc("write", which, Schema.Int, (p) => ("which" in p ? h()[method](p.which) : h()[method]()))
   return {
-    deadLetters: rpc("read", page, undeliveredOf(value), (p) => h().deadLetters(p)),
+    deadLetters: rpc("read", page, letters, (p) => h().deadLetters(p)),
     retryDeadLetters: change("retryDeadLetters"),
     removeDeadLetters: change("removeDeadLetters")
   }
 }
 
-export const deadLetterMethods = <A>(
-  send: Stub<ReturnType<typeof deadLetterTable<A>>>["send"]
-): DeadLetterMethods<A, Remote> => ({
+export const deadLetterMethods = <L>(
+  send: Stub<ReturnType<typeof deadLetterTable<L>>>["send"]
+): DeadLetterMethods<L, Remote> => ({
   deadLetters: (page = {}) =>
     Effect.andThen(
       requireKnownOptions("`deadLetters`", page, { after: true, limit: true }),

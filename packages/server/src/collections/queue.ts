@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as Struct from "effect/Struct"
 import type { DPriorityQueue, PriorityOptions } from "@weft/domain/DPriorityQueue"
-import type { Delivery, DQueue } from "@weft/domain/DQueue"
+import type { Delivery, DQueue, Undelivered } from "@weft/domain/DQueue"
 import type { QueueForClients } from "@weft/domain/internal"
 import { isTooLarge } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -21,7 +21,7 @@ import type { OwnConnection } from "../client/ownConnection.ts"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { deadLetterMethods, deadLetterTable, undeliveredOf } from "./deadLetters.ts"
+import { deadLetterFields, deadLetterMethods, deadLetterTable } from "./deadLetters.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import {
@@ -57,6 +57,15 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     priority: omittable(Schema.Number),
     ...timeToLive
   }
+  /** `schema` is the number of the schema that the item was written under. `bytes` is the item as it is stored. */
+  const undelivered = Schema.Array(
+    Schema.Struct({
+      ...deadLetterFields(value),
+      dueMillis: Schema.UndefinedOr(Schema.Number),
+      schema: Schema.Int,
+      bytes: Schema.Uint8ArrayFromBase64
+    })
+  )
   const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })
   const lease = ({ id, reader }: Schema.Struct.Type<typeof leaseFields>) =>
     Effect.map(h.forClients.take(id, reader), Option.map(Struct.get("delivery")))
@@ -88,8 +97,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
     isFull: rpc("read", {}, Schema.Boolean, () => h.isFull),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
-    delayed: rpc("read", limitField, undeliveredOf(value), (p) => h.delayed(p)),
-    ...deadLetterTable(() => h, value),
+    delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
+    ...deadLetterTable(() => h, wire<ReadonlyArray<Undelivered<A>>>(undelivered)),
     lease: rpc("wait", leaseFields, Schema.Option(delivery), lease, leasing),
     end: endCall((...args) => h.forClients.end(...args), wire<unknown>(Dropped)),
     acknowledge: acknowledgeCall((id, given) => h.forClients.acknowledge(id, given), wire<unknown>(Dropped)),
@@ -204,7 +213,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, reader: Reader): DPriorityQue
     clear: send("clear", {}),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
     ...leasedTakesOf(stub, reader),
-    ...deadLetterMethods<A>(send),
+    ...deadLetterMethods<Undelivered<A>>(send),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }

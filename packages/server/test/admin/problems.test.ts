@@ -199,6 +199,20 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     [left(Effect.all([tasks(60, "setting"), tasks(12), space.take(["task", any])]))],
     /^render, tuples "task": tuples are 9h late/
   ],
+  "a tuple stays leased while others are taken": [
+    [
+      // Its holder writes no reports, like a client of a server.
+      start(
+        Effect.all([tasks(1, "stuck"), space.takeLeased(["stuck", any]), Effect.never]).pipe(
+          Effect.scoped,
+          Effect.provide(Store.layer(Layer.effect(Backend, Backend), { reportInterval: 0 })),
+          Effect.provideService(Sessions.Owner, "web-3")
+        )
+      ),
+      running(every("1 minute", kinds["render:"]!(works)), "2 hours")
+    ],
+    /^render: a handler has held its tuple for 1h 5\dm · In web-3\./
+  ],
   "a subscriber is gone": [
     [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
     /subscriber "a": is 9h behind · It is not taking messages/
@@ -330,6 +344,14 @@ it.each(Object.entries(troubles))("it is one problem if %s", (_, [plant, line]) 
   simulate(
     Effect.map(Effect.andThen(Effect.all(plant), lines), (found) =>
       expect(found).toEqual([expect.stringMatching(line)])
+    )
+  )
+)
+
+it.each(["uploads:", "render:"])("%s is late if no worker is left when a backoff ends", (words) =>
+  simulate(
+    Effect.map(Effect.andThen(left(kinds[words]!(breaks)), lines), (found) =>
+      expect(found).toContainEqual(expect.stringMatching(/^RangeError: disk full · .* are 8h 59m late · Nothing is/))
     )
   )
 )

@@ -87,7 +87,7 @@ const clear = (space: TupleSpaceSuite.SuiteSpace) => {
     [any, any, any, any, any]
   ] as const
   const takes = templates.map((template) => Effect.asVoid(space.takeAll(template)))
-  return Effect.all([Effect.asVoid(space.takeDeadLetters), ...takes], { concurrency: "unbounded" })
+  return Effect.all([Effect.asVoid(space.removeDeadLetters()), ...takes], { concurrency: "unbounded" })
 }
 
 const make = Effect.fnUntraced(function* (definition: TupleSpaceSuite.SuiteDefinition) {

@@ -90,6 +90,16 @@ export class DelayedTuples {
     return due.length
   }
 
+  /** Puts dead letters back in the same way, without decoding them. The caller has deleted their cells. */
+  revive(tx: TxView, letters: ReadonlyArray<Item>): void {
+    const cellKeys = letters.map(({ key }) => this.keys.entriesOf(key))
+    tx.prefetch(cellKeys, [])
+    for (const [i, key] of cellKeys.entries()) {
+      putTupleBack(tx, this.keys.tuples + stampOf(key), letters[i]!.value, this.entriesIn({ key, value: tx.get(key)! }))
+      tx.delete(key)
+    }
+  }
+
   /** Returns the time at which the tuple with this key is due. */
   dueMillis(key: Key): number {
     return decodePart(key, this.keys.delayed.length).part as number

@@ -7,7 +7,7 @@ import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type * as Changes from "@weft/domain/Changes"
-import type { StoreKey } from "@weft/domain/unstable"
+import type { Collection, StoreKey } from "@weft/domain/unstable"
 import type { ClientLeases, ClientRequests } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { descriptionsOf } from "@weft/domain/internal/copies"
@@ -29,6 +29,7 @@ export interface PlacedNotice<T> {
 
 export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
   readonly space: TupleSpace<T, any, any>
+  readonly base: Collection<T>
   readonly store: StoreKey<any>
   readonly tuple: Schema.Constraint
   /** Checks a template, and indexes the tuples for it, even within a transaction. */

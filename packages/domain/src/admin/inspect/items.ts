@@ -5,7 +5,9 @@
  */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { isExpiredNow } from "../../data/collections/base/Collection.ts"
+import { type Collection, isExpiredNow } from "../../data/collections/base/Collection.ts"
+import { checkLimit, toUndelivered } from "../../data/leases/DeadLetters.ts"
+import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
@@ -23,9 +25,16 @@ export interface Found {
   readonly failure?: string | undefined
 }
 
+export interface Lease {
+  /** The key of the cell in flight. */
+  readonly key: Key
+  /** The version of the commit that has taken the item. */
+  readonly version: number
+}
+
 export interface Items {
   readonly waiting: ReadonlyArray<Found>
-  readonly inFlight: ReadonlyArray<Found>
+  readonly inFlight: ReadonlyArray<Lease>
   readonly dead: ReadonlyArray<Found>
 }
 
@@ -33,52 +42,67 @@ export const none: Items = { waiting: [], inFlight: [], dead: [] }
 
 type Read = Effect.Effect<Items, StoreError, Store>
 
-/** Most dead letters that are read. */
+/** Most dead letters, and most items in flight, that are read. */
 export const maxItems = 50
 
 const first = (start: Key, limit: number) => ({ start, end: prefixEnd(start), limit })
 
-const foundOf = ({ key, value }: Item): Found => ({
-  // The cast is right, because the stamp is the only object in the key of an item.
-  version: (decodeFrom(key, 0).findLast((part) => typeof part === "object") as Stamp).version,
-  failure: failureOf(value)
-})
+// The cast is right, because the stamp is the only object in the key of an item.
+const stampOf = (key: Key) => decodeFrom(key, 0).findLast((part) => typeof part === "object") as Stamp
+
+const foundOf = ({ key, value }: Item): Found => ({ version: stampOf(key).version, failure: failureOf(value) })
+
+const leasesOf = (tx: TxView, range: Range): ReadonlyArray<Lease> => {
+  const keys = tx.peek(range).map(({ key }) => key)
+  tx.prefetch(keys, [])
+  return keys.map((key) => ({ key, version: tx.versionOf(key) })).filter(({ version }) => version > 0)
+}
 
 const unexpired = (tx: TxView, items: ReadonlyArray<Item>) => items.filter(({ value }) => !isExpiredNow(tx, value))
 
+/** Returns the time at which the delayed item or tuple at `key` is due. */
+export const dueMillisOf = (key: Key, prefix: Key): number => Number(decodeFrom(key, prefix.length)[0])
+
+const delayedIn = (tx: TxView, range: Range): ReadonlyArray<Found> =>
+  unexpired(tx, tx.peek(range)).map((item) => ({ ...foundOf(item), dueMillis: dueMillisOf(item.key, range.start) }))
+
 /**
- * Returns the first ready, delayed and in-flight item of a queue, and its first dead letters. The layout of the keys is
- * that of `QueueCells`.
+ * Returns the first ready and delayed item of a queue, its first items in flight, and its first dead letters. The
+ * layout of the keys is that of `QueueCells`.
  */
 export const ofQueue = (name: string): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.items", (tx) => {
       const section = (part: string, most = 1) => first(encode([name, false, part]), most)
       const [ready, delayed] = [first(encode([name, true]), 1), section("delayed")]
-      const [inFlight, dead] = [section("inFlight"), section("dead", limit)]
+      const [inFlight, dead] = [section("inFlight", limit), section("dead", limit)]
       tx.prefetch([], [ready, delayed, inFlight, dead])
-      const withTime = (item: Item) => ({
-        ...foundOf(item),
-        dueMillis: Number(decodeFrom(item.key, delayed.start.length)[0])
-      })
       return {
-        waiting: [...unexpired(tx, tx.peek(ready)).map(foundOf), ...unexpired(tx, tx.peek(delayed)).map(withTime)],
-        inFlight: tx.peek(inFlight).map(foundOf),
+        waiting: [...unexpired(tx, tx.peek(ready)).map(foundOf), ...delayedIn(tx, delayed)],
+        inFlight: leasesOf(tx, inFlight),
         dead: tx.peek(dead).map(foundOf)
       }
     })
   )
 
-/** Like `ofQueue`, for the tuple space with these key prefixes. `waiting` has only the oldest tuple. */
-export const ofSpace = (keys: { readonly tuples: Key; readonly inFlight: Key; readonly dead: Key }): Read =>
+/** Like `ofQueue`, for the tuple space with these key prefixes. */
+export const ofSpace = (keys: Readonly<Record<"tuples" | "delayed" | "inFlight" | "dead", Key>>): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.tuples", (tx) => {
-      const [oldest, inFlight, dead] = [first(keys.tuples, 1), first(keys.inFlight, 1), first(keys.dead, limit)]
-      tx.prefetch([], [oldest, inFlight, dead])
+      const [oldest, inFlight, dead] = [first(keys.tuples, 1), first(keys.inFlight, limit), first(keys.dead, limit)]
+      const delayed = first(keys.delayed, 1)
+      tx.prefetch([], [oldest, delayed, inFlight, dead])
       return {
-        waiting: tx.peek(oldest).map(foundOf),
-        inFlight: tx.peek(inFlight).map(foundOf),
+        waiting: [...tx.peek(oldest).map(foundOf), ...delayedIn(tx, delayed)],
+        inFlight: leasesOf(tx, inFlight),
         dead: tx.peek(dead).map(foundOf)
       }
     })
   )
+
+/** Decodes the first items or tuples whose keys begin with `prefix`. */
+export const listed = <A>(base: Collection<A>, prefix: Key, limit: number) =>
+  base.operation("inspect", (tx) => {
+    const items = tx.peek(first(prefix, checkLimit(limit)))
+    return toUndelivered(base, tx, items, stampOf).map((each, i) => ({ ...each, key: items[i]!.key }))
+  })

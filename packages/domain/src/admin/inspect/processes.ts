@@ -3,9 +3,10 @@
  * command line show them.
  */
 import type * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as modeOps from "../../data/coordination/internal/modeOps.ts"
-import { type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
+import { type Key, type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { treePrefix } from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
@@ -54,6 +55,21 @@ export const holdingsOf = (
   Operation.make(Store, "inspect.holdings", (tx) => {
     const start = Cells.cleanupPrefix(session)
     return tx.peek({ start, end: prefixEnd(start), limit }).flatMap(({ value }) => checkAction(value)?.action ?? [])
+  })
+
+/** Returns the sessions that hold the items or tuples in flight with these keys. Reads all that any session holds. */
+export const holders = (
+  keys: ReadonlyArray<Key>
+): Effect.Effect<ReadonlyArray<{ readonly key: Key; readonly session: string }>, StoreError, Store> =>
+  Operation.make(Store, "inspect.holders", (tx) => {
+    const wanted = new Set(keys)
+    return tx.peek(Cells.rangeOf(Cells.prefixes.cleanup, undefined)).flatMap(({ key, value }) => {
+      // There may be 100,000 actions, so only those that name a wanted key are validated.
+      const held = Result.getOrUndefined(Result.try(() => (Cells.cleanupOf(value) as Cells.RequeueItem).inFlight))
+      if (held === undefined || !wanted.has(held) || checkAction(value) === undefined) return []
+      const session = Cells.trySidOf(key, Cells.prefixes.cleanup)
+      return session === undefined ? [] : [{ key: held, session }]
+    })
   })
 
 export interface LockRequest {

@@ -2,6 +2,7 @@
  * The data that all checks of `weft problems` share in one *look*, that is one pass over a store. Each part is read at
  * most once, however many checks need it.
  */
+import type { Key } from "@weft/domain/core/keys/Key"
 import type { InspectHistory } from "@weft/domain/internal"
 import type { LostWorkers } from "../lostWorkers.ts"
 import type { NameOf } from "../processes.ts"
@@ -16,4 +17,6 @@ export interface Look {
   readonly day: Read<InspectHistory.History | undefined>
   readonly lostWorkers: Read<LostWorkers | undefined>
   readonly processNames: Read<NameOf | undefined>
+  /** Names the processes that hold these cells in flight. Each call reads. */
+  readonly holders: (keys: ReadonlyArray<Key>) => Read<ReadonlyMap<Key, string> | undefined>
 }

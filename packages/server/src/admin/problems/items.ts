@@ -46,12 +46,14 @@ export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: 
 
 /**
  * Estimates the age of an item in milliseconds. An item has the version of its commit, but no time. A report of offers
- * has both. So the item is at least as old as the earliest such report whose version is not below the item's.
+ * has both. So the item is at least as old as the earliest such report whose version is not below the item's. With `kind`
+ * "take", it estimates the age of a lease in the same way.
  */
 const ageOf = Effect.fnUntraced(function* (
   { day, nowMillis, past }: Look,
   collection: string,
-  item: InspectItems.Found
+  item: InspectItems.Found,
+  kind: "offer" | "take" = "offer"
 ) {
   if (item.dueMillis !== undefined) return nowMillis - item.dueMillis
   const ageBy = (all: ReadonlyArray<Stats>) =>
@@ -60,19 +62,36 @@ const ageOf = Effect.fnUntraced(function* (
         course && course.version >= item.version ? Math.max(age, nowMillis - course.lastMillis) : age,
       0
     )
-  const offers = past.breakdown("offer", collection)
-  const recent = offers.flatMap((track) => track.recent)
-  const millis = ageBy([...recent, ...offers.flatMap((track) => track.days)])
+  const tracks = past.breakdown(kind, collection)
+  const recent = tracks.flatMap((track) => track.recent)
+  const millis = ageBy([...recent, ...tracks.flatMap((track) => track.days)])
   // If a recent report is from before the item, the estimate is good. Otherwise the item may be older than the recent
   // reports, so read those of the last day, which are finer than one sum for each day.
-  if (offers.length === 0 || recent.some(({ course }) => course && course.version < item.version)) return millis
+  if (tracks.length === 0 || recent.some(({ course }) => course && course.version < item.version)) return millis
   const steps = (yield* day)?.steps.flat() ?? []
-  return Math.max(millis, ageBy(steps.filter(({ kind, name }) => kind === "offer" && name === collection)))
+  return Math.max(millis, ageBy(steps.filter((step) => step.kind === kind && step.name === collection)))
 })
 
-/** Milliseconds since any consumer last took an item. `Infinity` if no take was reported. */
-const sinceTake = ({ nowMillis, past }: Look, collection: string): number =>
-  nowMillis - Math.max(...past.breakdown("take", collection).map(({ total }) => total.course?.lastMillis ?? -Infinity))
+/**
+ * Finds a lease that has lasted too long. The reports of handlers can't tell, if the handler runs in a client of a
+ * server, or if its process has died.
+ */
+const heldTooLong = Effect.fnUntraced(function* (
+  look: Look,
+  collection: string,
+  leases: ReadonlyArray<InspectItems.Lease>,
+  noun: string
+) {
+  const [oldest] = leases.toSorted((a, b) => a.version - b.version)
+  if (oldest === undefined) return undefined
+  const millis = yield* ageOf(look, collection, oldest, "take")
+  if (!isLong(millis, usualRun(look.past.of("handler", collection)))) return undefined
+  const holder = (yield* look.holders([oldest.key]))?.get(oldest.key)
+  return overdue(`a handler has held its ${noun} for ${minutes(millis)}`, {
+    list: "leased",
+    detail: `${holder === undefined ? "" : `In ${holder}. `}It is stuck, or its process has died`
+  })
+})
 
 /** Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long. */
 const ofHandlers = Effect.fnUntraced(function* (
@@ -84,12 +103,6 @@ const ofHandlers = Effect.fnUntraced(function* (
   const { nowMillis, past } = look
   const { dead, inFlight } = items
   const track = past.of("handler", collection)
-  // Estimates how long a handler has held the first item in flight. The reports can't tell if the handler runs in a
-  // client of a server, or if its process has died. But the item has been held at least since the last reported take,
-  // unless the item itself is younger than that.
-  const heldMillis = inFlight[0]
-    ? Math.min(yield* ageOf(look, collection, inFlight[0]), sinceTake(look, collection))
-    : 0
   const failure = dead.at(-1)?.failure
   return [
     dead.length > 0 &&
@@ -103,10 +116,7 @@ const ofHandlers = Effect.fnUntraced(function* (
     items.waiting.length + inFlight.length > 0 && fails(track, tolerances.item, nowMillis),
     unreadable(look, collection, noun),
     inFlight.length > 0 && hangs(track, "handler", nowMillis),
-    isLong(heldMillis, usualRun(track)) &&
-      overdue(`a handler has held its ${noun} for ${minutes(heldMillis)}`, {
-        detail: "It is stuck, or its process has died"
-      })
+    yield* heldTooLong(look, collection, inFlight, noun)
   ]
 })
 
@@ -143,8 +153,11 @@ export const queueProblems = Effect.fnUntraced(function* (look: Look, collection
  */
 export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string, isEmpty: boolean) {
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
+  // A tuple that has had a backoff is work, whatever its kind.
+  const delayed = items.waiting.find(({ dueMillis }) => dueMillis !== undefined)
+  const overdueRetry = delayed && (yield* lateItems(look, collection, delayed, "tuple"))
   const problems = [
-    ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")))
+    ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")), overdueRetry)
   ]
   const offers = items.waiting.length === 0 ? [] : look.past.breakdown("offer", collection)
   const isStarved =

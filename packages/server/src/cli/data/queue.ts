@@ -5,10 +5,12 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { revealIf } from "../../admin/secrets.ts"
+import { workOfQueue } from "../../admin/work.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
-import { duration, limit, noteLimit, printPage, reveal, toggle, withDefault } from "../flags.ts"
-import { printRows, printValue, type Row } from "../output.ts"
+import { inStore, NothingThere, target } from "../common.ts"
+import { duration, printPage, reveal, toggle, withDefault } from "../flags.ts"
+import { printValue } from "../output.ts"
+import { deadLetterCommands, listFlags, undeliveredRows } from "./work.ts"
 
 const openQueue = (name: string) => open(name, "DQueue", "DPriorityQueue")
 
@@ -50,35 +52,21 @@ const list = Command.make(
   {
     ...target,
     name,
-    dead: toggle("dead", "Lists dead letters: items that failed too often"),
-    limit,
+    ...listFlags,
     reveal
   },
-  Effect.fnUntraced(function* ({ dead, json, limit, name }) {
-    const { handle, toJson } = yield* openQueue(name)
-    const rows = dead
-      ? (yield* handle.deadLetters({ limit })).map(({ deliveries, failure, value }): Row => ({
-          deliveries,
-          failure,
-          value: Option.getOrUndefined(Option.map(value, toJson))
-        }))
-      : (yield* handle.values({ limit })).map((value): Row => ({ value: toJson(value) }))
+  Effect.fnUntraced(function* ({ json, name, ...which }) {
+    const entry = yield* openQueue(name)
+    const { dead, leased, limit } = which
+    const rows =
+      dead || leased
+        ? yield* undeliveredRows(workOfQueue(entry), which)
+        : (yield* entry.handle.values({ limit })).map((value) => ({ value: entry.toJson(value) }))
     yield* printPage(json, rows, limit)
   }, inStore)
 ).pipe(Command.withDescription("Prints the waiting items without taking them"))
 
-const retry = Command.make(
-  "retry",
-  { ...target, name, limit },
-  Effect.fnUntraced(function* ({ json, limit, name, ...options }) {
-    const write = Effect.flatMap(openQueue(name), ({ handle }) => handle.retryDeadLetters(limit))
-    const count = yield* onStore(options, write)
-    yield* printRows(json, [{ retried: count }])
-    yield* noteLimit(limit, count)
-  }, showStoreError)
-).pipe(Command.withDescription("Requeues dead letters"))
-
 export const queue = Command.make("queue").pipe(
   Command.withDescription("Offers, takes and lists the items of queues"),
-  Command.withSubcommands([offer, take, list, retry])
+  Command.withSubcommands([offer, take, list, ...deadLetterCommands(openQueue)])
 )

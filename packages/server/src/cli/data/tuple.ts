@@ -1,34 +1,45 @@
-/** The command `weft tuple`. It puts, takes and reads the tuples of a tuple space. */
+/** The command `weft tuple`. It puts, takes and reads the tuples of a tuple space, and retries its dead letters. */
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import type * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { workOfSpace } from "../../admin/work.ts"
 import { fromText, name, parse, readable, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
-import { reveal, toggle } from "../flags.ts"
-import { printLine } from "../output.ts"
+import { noteLimit, reveal, toggle } from "../flags.ts"
+import { printLine, printRows } from "../output.ts"
+import { deadLetterCommands, listFlags, undeliveredRows } from "./work.ts"
+
+const allSpaces = Effect.map(readable, (entries) =>
+  entries.flatMap((entry) => (entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []))
+)
+
+const noSpace = (name: string) => (spaces: ReadonlyArray<{ readonly name: string }>) => {
+  const names = spaces.length === 0 ? "The store has none" : `Use one of ${spaces.map(({ name }) => name).join(", ")}`
+  return refuse(`${JSON.stringify(name)} is not a tuple space that can be used here. ${names}.`)
+}
 
 /** Opens a space by its stored Schema, without the predicates of its applications. */
 const open = Effect.fnUntraced(function* (name: string) {
-  const entries = yield* readable
-  const spaces = entries.flatMap((entry) =>
-    entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []
-  )
+  const spaces = yield* allSpaces
   const found = spaces.find((space) => space.name === name)
-  if (found?.value === undefined) {
-    const names = spaces.length === 0 ? "The store has none" : `Use one of ${spaces.map(({ name }) => name).join(", ")}`
-    return yield* refuse(`${JSON.stringify(name)} is not a tuple space that can be used here. ${names}.`)
-  }
+  if (found?.value === undefined) return yield* noSpace(name)(spaces)
   // The Schema of a space is one of tuples.
   const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>
   return { space: StoreTupleSpace.make(name, { tuple }), tuple, redact: found.redact }
 })
 
-const fields = (description: string) =>
-  Argument.String("field").pipe(Argument.withDescription(description), Argument.atLeast(1))
+const openWork = (name: string) =>
+  Effect.filterOrElse(workOfSpace(name), Predicate.isNotUndefined, () => Effect.flatMap(allSpaces, noSpace(name)))
+
+const fields = (description: string, least = 1) =>
+  Argument.String("field").pipe(Argument.withDescription(description), Argument.atLeast(least))
 
 /** JSON stays as it is, so that no number is rounded. Any other text becomes a JSON text. */
 const jsonTextOf = (field: string): string => (parse(field) === field ? JSON.stringify(field) : field)
@@ -42,7 +53,7 @@ const out = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Puts a tuple into a space"))
 
-const template = fields("What a tuple must have in each field. _ stands for any value")
+const templateHelp = "What a tuple must have in each field. _ stands for any value"
 const templateOf = (fields: ReadonlyArray<string>) =>
   Effect.forEach(fields, (field) => (field === "_" ? Effect.succeed(any) : fromText("template", undefined, field)))
 
@@ -51,7 +62,7 @@ const take = Command.make(
   {
     ...target,
     name,
-    template,
+    template: fields(templateHelp),
     wait: toggle("wait", "Waits for a tuple")
   },
   Effect.fnUntraced(function* ({ json, name, template, wait }) {
@@ -64,10 +75,33 @@ const take = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it with its secrets"))
 
+/** Whether the JSON of a tuple matches the fields of a command line. No fields match all, and so does an unreadable tuple. */
+const matches = (template: ReadonlyArray<string>, json: unknown): boolean =>
+  template.length === 0 ||
+  !Array.isArray(json) ||
+  (json.length === template.length &&
+    template.every((field, i) => field === "_" || Equal.equals(parse(field), json[i])))
+
 const read = Command.make(
   "read",
-  { ...target, name, template, reveal },
-  Effect.fnUntraced(function* ({ json, name, reveal, template }) {
+  {
+    ...target,
+    name,
+    template: fields(`${templateHelp}. Optional with --dead and --leased`, 0),
+    ...listFlags,
+    limit: Flag.withDescription(listFlags.limit, "Most tuples to search with --dead or --leased"),
+    reveal
+  },
+  Effect.fnUntraced(function* ({ json, name, reveal, template, ...which }) {
+    if (which.dead || which.leased) {
+      const rows = yield* undeliveredRows(yield* openWork(name), which)
+      yield* printRows(
+        json,
+        rows.filter(({ value }) => matches(template, value))
+      )
+      return yield* noteLimit(which.limit, rows.length)
+    }
+    if (template.length === 0) return yield* refuse("Give a value or _ for each field of the tuples.")
     const { redact, space, tuple } = yield* open(name)
     for (const found of yield* space.readAll(yield* templateOf(template))) {
       const whole = toJson(tuple, found)
@@ -78,5 +112,5 @@ const read = Command.make(
 
 export const tuple = Command.make("tuple").pipe(
   Command.withDescription("Puts, takes and reads the tuples of a space"),
-  Command.withSubcommands([out, take, read])
+  Command.withSubcommands([out, take, read, ...deadLetterCommands(openWork)])
 )

@@ -18,13 +18,14 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/internal/client"
 import { forClients, type LeasedTuple, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
-import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
+import type { DeadLetter, TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
 import { beginWait, patiently } from "../../client/patiently.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import { omittable, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
+import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../deadLetters.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
 import {
@@ -168,6 +169,7 @@ type Read = Effect.Effect<any, StoreError, any>
 
 const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const tuples = Schema.Array(tuple)
+  const letters = wire<ReadonlyArray<DeadLetter<T>>>(Schema.Array(Schema.Struct(deadLetterFields(tuple))))
   const into = { into: Schema.String }
   const moving =
     (how: "collect" | "copyCollect") => (template: any, p: { readonly into: string }, server: ServerCall) =>
@@ -184,7 +186,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     interests: rpc("read", {}, Schema.Array(Interest), () =>
       Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
     ),
-    takeDeadLetters: rpc("take", {}, tuples, () => h.space.takeDeadLetters)
+    ...deadLetterTable(() => h.space, letters)
   }
 }
 
@@ -296,7 +298,7 @@ const storedTuplesHandle = (stub: Stub<StoredTuplesTable<any>>, templates: Templ
     copyCollect: (template, into) => method((p) => move(stub, "copyCollect", p, into))(template),
     notify: (template) => Stream.unwrap(method((p) => Effect.succeed(Stream.flattenIterable(notices(p))))(template)),
     interests: send("interests", {}),
-    takeDeadLetters: send("takeDeadLetters", {})
+    ...deadLetterMethods<DeadLetter<any>>(send)
   }
 }
 

@@ -418,6 +418,8 @@ export const Space = Struct({
   name: Text,
   /** A space with many tuples counts only the first 1,000. */
   tuples: Num,
+  /** Whether the caller may retry and remove dead letters. `Admin.rows` lists them, as for a queue. */
+  mayWrite: Flag,
   /** The templates that takers wait with, in the order of their arrival (`stamp`). At most `maxRows`. */
   waiting: List(Struct({ template: Json, stamp: Num }))
 })

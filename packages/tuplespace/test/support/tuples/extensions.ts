@@ -7,7 +7,7 @@ import { Effect, Exit, Fiber, Latch, Option, Schema, Stream } from "effect"
 import { until } from "@weft/domain/test/until"
 import * as TupleSpace from "../../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
-import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf } from "./testHelpers.ts"
+import { deadTuples, waitUntilWaiting, type Helpers, withClockAhead, reasonOf } from "./testHelpers.ts"
 import * as Changes from "@weft/domain/Changes"
 
 const { any, where } = TupleSpace
@@ -30,7 +30,7 @@ export const extensionTests = ({ test }: Helpers): void => {
           )
           assert.isTrue(Exit.isFailure(failed))
         }
-        assert.deepStrictEqual(yield* space.takeDeadLetters, [["job", 1, "poison"]])
+        assert.deepStrictEqual(yield* deadTuples(space), [["job", 1, "poison"]])
         yield* Effect.scoped(Effect.flatMap(space.takeLeased(["job", any, any]), (lease) => lease.done))
         assert.strictEqual(yield* space.count([any, any, any]), 0)
       }),
@@ -99,6 +99,45 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
       }),
       { maxDeliveries: 3, redeliverAfter: 0 }
+    )
+
+    test(
+      "dead letters are listed with their errors, and are retried at their positions or removed",
+      Effect.fnUntraced(function* (space: SuiteSpace) {
+        const jobs = ["job", any, any] as const
+        for (const n of [1, 2, 3, 4, 5]) yield* space.out(["job", n, "x"])
+        for (const n of [3, 1, 4, 2])
+          yield* Effect.exit(Effect.scoped(Effect.andThen(space.takeLeased(["job", n, any]), Effect.fail(`no ${n}`))))
+        const letters = yield* space.deadLetters()
+        assert.deepStrictEqual(
+          letters.map(({ deliveries, value }) => [Option.getOrThrow(value)[1], deliveries]),
+          [1, 2, 3, 4].map((n) => [n, 1])
+        )
+        assert.deepStrictEqual(
+          letters.map(({ failure }) => failure),
+          ["no 1", "no 2", "no 3", "no 4"]
+        )
+        const [one, two, three] = letters.map(({ stamp }) => stamp)
+        assert.deepStrictEqual(yield* space.deadLetters({ after: one, limit: 2 }), letters.slice(1, 3))
+        const refused = [space.deadLetters({ limit: 0 }), space.retryDeadLetters(0), space.removeDeadLetters(undefined)]
+        for (const call of refused)
+          assert.strictEqual(reasonOf(yield* Effect.flip<unknown, unknown, never>(call)), "InvalidInput")
+        // This template gets its index only after the tuples have died.
+        assert.strictEqual(yield* space.count(["job", any, "x"]), 1)
+        assert.strictEqual(yield* space.retryDeadLetters([three!, three!]), 1)
+        assert.strictEqual(yield* space.count(["job", any, "x"]), 2)
+        assert.strictEqual(yield* space.removeDeadLetters(1), 1)
+        assert.strictEqual(yield* space.removeDeadLetters([one!, three!]), 0)
+        const taker = yield* Effect.forkScoped(space.take(["job", 2, any]))
+        yield* waitUntilWaiting(space, 1)
+        assert.strictEqual(yield* space.retryDeadLetters([two!]), 1)
+        assert.deepStrictEqual(yield* Fiber.join(taker), ["job", 2, "x"])
+        assert.deepStrictEqual(yield* deadTuples(space), [["job", 4, "x"]])
+        // The retried tuple is older than the fifth, and its deliveries count from the start.
+        yield* Effect.scoped(space.takeLeased(jobs))
+        assert.deepInclude((yield* space.deadLetters())[0], { stamp: three!, deliveries: 1 })
+      }),
+      { maxDeliveries: 1 }
     )
 
     test("a tuple is gone after its time to live", (space) =>

@@ -7,7 +7,7 @@ import { Effect, Exit, Fiber, Option } from "effect"
 import { until } from "@weft/domain/test/until"
 import * as TupleSpace from "../../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
-import { waitUntilWaiting, type Helpers, withClockAhead } from "./testHelpers.ts"
+import { deadTuples, waitUntilWaiting, type Helpers, withClockAhead } from "./testHelpers.ts"
 
 const { any } = TupleSpace
 
@@ -92,7 +92,8 @@ export const limitTests = ({ test }: Helpers): void => {
         yield* Effect.scoped(space.takeLeased(["done", any]))
         assert.strictEqual(yield* space.count(["done", any]), 0)
         assert.isTrue(yield* isFull)
-        assert.deepStrictEqual(yield* space.takeDeadLetters, [["done", 2]])
+        assert.deepStrictEqual(yield* deadTuples(space), [["done", 2]])
+        yield* space.removeDeadLetters()
         assert.isFalse(yield* isFull)
         assert.deepStrictEqual(yield* space.takeAll(["done", any]), [["done", 0]])
       }),

@@ -1,11 +1,12 @@
 /** Options and helpers for the tests of tuple spaces. Each test gets a new, empty space. */
 import { it } from "@effect/vitest"
-import { Clock, Effect } from "effect"
+import { Clock, Effect, Option } from "effect"
 import type { Layer, Scope } from "effect"
 import type { Backend } from "@weft/domain/Backend"
 import { MomentStep } from "@weft/domain/test/internal/Interruptions"
 import { withUnboundMethods } from "@weft/domain/test/internal/withUnboundMethods"
 import { until } from "@weft/domain/test/until"
+import type { TupleSpace } from "../../../src/TupleSpace.ts"
 import type { WorkerRuntime } from "../../../src/Workers.ts"
 import { predicates, type SuiteSpace, tuple } from "./suiteSpace.ts"
 
@@ -91,3 +92,7 @@ export const withClockAhead = <A, E, R>(self: Effect.Effect<A, E, R>, millis: nu
 /** Waits until exactly `count` takes and reads are waiting in the space. */
 export const waitUntilWaiting = (space: SuiteSpace, count: number) =>
   until(Effect.map(space.interests, ({ length }) => length === count))
+
+/** Returns the tuples of a space's dead letters. */
+export const deadTuples = <T extends ReadonlyArray<unknown>, R>(space: Pick<TupleSpace<T, {}, R>, "deadLetters">) =>
+  Effect.map(space.deadLetters(), (letters) => letters.map(({ value }) => Option.getOrUndefined(value)))

@@ -1,0 +1,82 @@
+/**
+ * Gives the dashboard and the command line one view of queues and tuple spaces: what is leased and by whom, and the
+ * dead letters. It needs no code of the applications.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import type * as Catalog from "@weft/domain/Catalog"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { Description, InspectItems, InspectProcesses } from "@weft/domain/internal"
+import { getSpace } from "@weft/domain/internal/Catalog"
+import type { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { forClients } from "@weft/tuplespace/internal"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
+import type { DeadLetter, TupleSpace } from "@weft/tuplespace/TupleSpace"
+import { processNames } from "./processes.ts"
+import { asShown } from "./secrets.ts"
+import type { EntryOf, Read } from "./Viewer.ts"
+
+/** A dead letter, or an item or a tuple that is leased or delayed. */
+export type Listed = DeadLetter<unknown> & {
+  readonly dueMillis?: number | undefined
+  readonly holder?: string | undefined
+}
+
+type Tuples = Schema.Codec<ReadonlyArray<unknown>, unknown>
+
+export interface Work extends Pick<Catalog.Entry, "toJson"> {
+  readonly handle: Pick<TupleSpace<any, {}, Store>, "deadLetters" | "retryDeadLetters" | "removeDeadLetters">
+  /** The first items or tuples in flight, each with the key of its cell. */
+  readonly inFlight: (limit: number) => Read<ReadonlyArray<DeadLetter<unknown> & { readonly key: Key }>>
+  /** The first that wait for their next delivery, earliest first. */
+  readonly delayed: (limit: number) => Read<ReadonlyArray<Listed>>
+}
+
+export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQueue">): Work => {
+  const { base, queueCells } = Description.of(handle)!
+  const inFlight = (limit: number) => InspectItems.listed(base, queueCells!.inFlight, limit)
+  return { handle, toJson, inFlight, delayed: (limit) => handle.delayed({ limit }) }
+}
+
+/** Returns `undefined` if the store has no such tuple space. Hides secrets, unless they are revealed. */
+export const workOfSpace = Effect.fnUntraced(function* (
+  name: string
+): Effect.fn.Return<Work | undefined, StoreError, Store> {
+  // The cast is right, because the Schema of a space is one of tuples.
+  const found = yield* getSpace(name, (tuple) => forClients(StoreTupleSpace.make(name, { tuple: tuple as Tuples }))!)
+  if (Option.isNone(found)) return undefined
+  const { base, space, toJson } = yield* asShown(found.value)
+  const keys = SpaceStatus.keysOf(name)
+  return {
+    handle: space,
+    toJson,
+    inFlight: (limit) => InspectItems.listed(base, keys.inFlight, limit),
+    delayed: (limit) =>
+      Effect.map(InspectItems.listed(base, keys.delayed, limit), (found) =>
+        found.map((each) => ({ ...each, dueMillis: InspectItems.dueMillisOf(each.key, keys.delayed) }))
+      )
+  }
+})
+
+/**
+ * Returns the names of the processes that hold these cells in flight. Only an administrator may read sessions, so the
+ * result is empty in the store of any other user.
+ */
+export const holdersOf = (keys: ReadonlyArray<Key>): Read<ReadonlyMap<Key, string>> =>
+  keys.length === 0
+    ? Effect.succeed(new Map())
+    : Effect.zipWith(
+        InspectProcesses.holders(keys),
+        processNames,
+        (holders, nameOf) => new Map(holders.map(({ key, session }) => [key, nameOf(session)]))
+      ).pipe(Effect.catchReason("StoreError", "Denied", () => Effect.succeed(new Map())))
+
+/** Returns the first leased items or tuples, each with its holder if `holders` knows it. */
+export const leasedOf = Effect.fnUntraced(function* (work: Work, limit: number, holders: typeof holdersOf = holdersOf) {
+  const found = yield* work.inFlight(limit)
+  const names = yield* holders(found.map(({ key }) => key))
+  return found.map((each) => ({ ...each, holder: names.get(each.key) }))
+})

@@ -1,0 +1,155 @@
+/** An operator sees and mends queues and tuple spaces in the same way, on the dashboard and on the command line. */
+import { Effect, Fiber, Layer, Redacted, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { DQueue, Sessions } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { maxNameLength } from "@weft/domain/core/sessions/SessionCells"
+import type { StoreError } from "@weft/domain/StoreError"
+import { withLongLease } from "@weft/domain/test/patience"
+import { until } from "@weft/domain/test/until"
+import { StoreTupleSpace } from "@weft/tuplespace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import { permissions } from "../../src/auth/Permissions.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import { serveApi } from "../support/clients.ts"
+import { runWeft } from "../support/runWeft.ts"
+import { run } from "../support/served.ts"
+import { client, loggedIn, served } from "./servedDashboard.ts"
+
+const Task = Schema.Tuple([Schema.String, Schema.Redacted(Schema.String)])
+const api = {
+  items: DQueue.make("items", { value: Task, maxDeliveries: 1 }),
+  tuples: StoreTupleSpace.make("tuples", { tuple: Task, maxDeliveries: 1 })
+}
+const remote = Collections.remote(api)
+const taskOf = (path: string) => [path, Redacted.make("hunter2")] as const
+
+const token = Redacted.make("root")
+const users = { reader: Redacted.make("reader"), stranger: Redacted.make("stranger") }
+
+/** It would clear a terminal, and is too long. */
+const owner = `worker-1 \u001b[2J${"x".repeat(500)}`
+const shownOwner = owner.slice(0, maxNameLength)
+
+type Step = Effect.Effect<unknown, StoreError, any>
+
+const kinds: Record<string, { add: (path: string) => Step; lease: Step; size: Step; command: string; list: string }> = {
+  items: {
+    add: (path) => remote.items.offer(taskOf(path)),
+    lease: remote.items.takeLeased,
+    size: api.items.size,
+    command: "queue",
+    list: "list"
+  },
+  tuples: {
+    add: (path) => remote.tuples.out(taskOf(path)),
+    lease: remote.tuples.takeLeased([any, any]),
+    size: api.tuples.count([any, any]),
+    command: "tuple",
+    list: "read"
+  }
+}
+
+describe.each(Object.entries(kinds))("%s", (collection, { add, command, lease, list, size }) => {
+  /** A typed client fails three tasks, and holds a fourth. Returns the command line. */
+  const incident = Effect.gen(function* () {
+    yield* permissions.setMany([
+      ["reader", { read: [collection] }],
+      ["stranger", { read: ["other"] }]
+    ])
+    const { port } = yield* serveApi(api, yield* Backend, { token, users })
+    const url = `weft://127.0.0.1:${port}`
+    const worker = Client.layer(api, url, { token }).pipe(Layer.provide(Layer.succeed(Sessions.Owner, owner)))
+    const fail = Effect.exit(Effect.scoped(Effect.andThen(lease, Effect.fail("syntax error"))))
+    const work = Effect.all([Effect.forEach(["a", "b", "c", "hangs"], add), fail, fail, fail, lease])
+    yield* Effect.provideContext(withLongLease(work), yield* Layer.build(worker))
+    return (user: string, ...args: ReadonlyArray<string>) =>
+      Effect.promise(() => runWeft({ WEFT_STORE: url, WEFT_TOKEN: user })(...args))
+  })
+  const test = (title: string, body: Effect.Effect<unknown, unknown, any>) =>
+    // The cast is right, because `served` provides all that the tests need.
+    it(title, () => run(Effect.provide(Effect.scoped(body), served({ token, users })) as Effect.Effect<unknown>))
+
+  test(
+    "the dashboard lists leases and dead letters, and only a writer retries or removes one",
+    Effect.gen(function* () {
+      yield* incident
+      const [root, reader, stranger] = yield* Effect.all([loggedIn("root"), loggedIn("reader"), loggedIn("stranger")])
+      const [leased, dead] = [
+        { collection, section: "leased" },
+        { collection, section: "dead" }
+      ]
+      const held = (yield* reader["Admin.rows"](leased)).rows
+      expect(held).toMatchObject([{ cells: { holder: shownOwner, deliveries: 1 } }])
+      const { rows } = yield* reader["Admin.rows"](dead)
+      expect(rows.map(({ cells }) => cells)).toEqual(
+        Array.from("abc", () => ({ deliveries: 1, error: "syntax error" }))
+      )
+      expect(JSON.stringify([held, rows])).toMatch(/"hangs".*"a".*"b".*"c"/)
+      expect(JSON.stringify([held, rows])).not.toContain("hunter2")
+      expect(JSON.stringify(yield* reader["Admin.rows"]({ ...dead, reveal: true }))).toContain("hunter2")
+      expect((yield* root["Admin.clients"]()).clients).toMatchObject([{ name: shownOwner, items: 1 }])
+      const retry = { ...dead, id: rows[1]!.id, action: "retry" } as const
+      const remove = { ...dead, id: rows[0]!.id, action: "remove" } as const
+      for (const call of [
+        stranger["Admin.rows"](leased),
+        stranger["Admin.rows"](dead),
+        reader["Admin.change"](retry),
+        reader["Admin.change"](remove)
+      ] as ReadonlyArray<Effect.Effect<unknown, unknown>>)
+        expect(yield* Effect.flip(call)).toMatchObject({ reason: { _tag: "Denied" } })
+      expect(yield* Effect.forEach([retry, retry, remove], (each) => root["Admin.change"](each))).toEqual([
+        true,
+        false,
+        true
+      ])
+      expect([(yield* root["Admin.rows"](dead)).rows, yield* size]).toEqual([[rows[2]], 1])
+    })
+  )
+
+  test(
+    "the command line lists leases and dead letters, and only a writer retries or removes them",
+    Effect.gen(function* () {
+      const weft = yield* incident
+      const rows = (user: string, word: string, ...args: ReadonlyArray<string>) =>
+        Effect.map(weft(user, command, word, collection, ...args, "--json"), ({ printed }) =>
+          printed.split("\n").flatMap((line) => (line ? [JSON.parse(line)] : []))
+        )
+      const valueOf = (path: string) => [path, { $weft: "redacted" }]
+      expect(yield* rows("reader", list, "--dead")).toEqual(
+        Array.from("abc", (path) => ({ deliveries: 1, failure: "syntax error", value: valueOf(path) }))
+      )
+      const held = { deliveries: 1, value: valueOf("hangs") }
+      expect(yield* rows("root", list, "--leased")).toEqual([{ ...held, holder: shownOwner }])
+      // Only an administrator may read sessions.
+      expect(yield* rows("reader", list, "--leased")).toEqual([held])
+      expect((yield* weft("root", command, list, collection, "--leased")).printed).toContain("worker-1 \\u001b[2Jx")
+      if (command === "tuple") {
+        expect(yield* rows("root", list, "b", "_", "--dead")).toMatchObject([{ value: valueOf("b") }])
+        expect(yield* rows("root", list, "b", "--dead")).toEqual([])
+      }
+      for (const word of ["retry", "remove-dead"])
+        expect((yield* weft("reader", command, word, collection)).exitCode).toBe(1)
+      expect(yield* rows("root", "remove-dead", "--limit", "1")).toEqual([{ removed: 1 }])
+      expect([yield* rows("root", "retry"), yield* size]).toEqual([[{ retried: 2 }], 2])
+    })
+  )
+})
+
+it("a tuple that the dashboard retries without the application's transformations wakes a taker by its index", () =>
+  run(
+    Effect.gen(function* () {
+      const Job = Schema.Literal("job")
+      const tuple = Schema.Union([Schema.Tuple([Job]), Schema.Tuple([Job, Schema.FiniteFromString])])
+      const space = StoreTupleSpace.make("coded", { tuple, maxDeliveries: 1 })
+      yield* Effect.andThen(space.out(["job", 7]), Effect.scoped(space.takeLeased(["job", 7])))
+      const taker = yield* Effect.forkScoped(space.take(["job", 7]))
+      yield* until(Effect.map(space.interests, ({ length }) => length === 1))
+      const admin = yield* client
+      const dead = { collection: "coded", section: "dead" }
+      const [row] = (yield* admin["Admin.rows"](dead)).rows
+      expect(yield* admin["Admin.change"]({ ...dead, id: row!.id, action: "retry" })).toBe(true)
+      expect(yield* Fiber.join(taker)).toEqual(["job", 7])
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  ))
