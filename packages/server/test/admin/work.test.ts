@@ -153,3 +153,16 @@ it("a tuple that the dashboard retries without the application's transformations
       expect(yield* Fiber.join(taker)).toEqual(["job", 7])
     }).pipe(Effect.scoped, Effect.provide(served()))
   ))
+
+it("a read-only dashboard changes no dead letter of a space", () =>
+  run(
+    Effect.gen(function* () {
+      yield* Effect.andThen(api.tuples.out(taskOf("a")), Effect.scoped(api.tuples.takeLeased([any, any])))
+      const admin = yield* client
+      const dead = { collection: "tuples", section: "dead" }
+      const [row] = (yield* admin["Admin.rows"](dead)).rows
+      const refusal = yield* Effect.flip(admin["Admin.change"]({ ...dead, id: row!.id, action: "remove" }))
+      expect(refusal).toMatchObject({ reason: { _tag: "Denied" } })
+      expect(yield* admin["Admin.spaces"]()).toMatchObject([{ mayWrite: false }])
+    }).pipe(Effect.scoped, Effect.provide(served({ readOnly: true })))
+  ))
