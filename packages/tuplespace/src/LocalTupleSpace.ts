@@ -120,8 +120,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       this.resumeWaiters()
     })
     this.deadLetters = this.dead.list
-    this.retryDeadLetters = this.dead.retry
-    this.removeDeadLetters = this.dead.remove
+    this.retryDeadLetters = (...which) => outsideOnly(() => this.dead.retry(...which))
+    this.removeDeadLetters = (...which) => outsideOnly(() => this.dead.remove(...which))
   }
 
   readonly out = (

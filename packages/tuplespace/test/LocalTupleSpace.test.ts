@@ -83,6 +83,8 @@ it.effect("refuses each change inside a transaction, and allows reads and a chan
       space.process([any], () => Effect.void),
       space.collect([any], space),
       space.copyCollect([any], space),
+      space.retryDeadLetters(),
+      space.removeDeadLetters(),
       done
     ]
     for (const change of changes) {

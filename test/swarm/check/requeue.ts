@@ -11,7 +11,7 @@ import type { Operation } from "../plan/Plan.ts"
 
 const takes = new Set([
   ...["take", "takeN", "takeBetween", "poll", "pollUpTo"].map((name) => `DQueue.${name}`),
-  ...["take", "takeIfPresent", "takeAll", "takeDeadLetters"].map((name) => `TupleSpace.${name}`),
+  ...["take", "takeIfPresent", "takeAll"].map((name) => `TupleSpace.${name}`),
   "DMap.takeFirst",
   "DSet.takeFirst"
 ])

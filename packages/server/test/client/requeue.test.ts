@@ -63,7 +63,7 @@ type Work = Effect.Effect<unknown, unknown, any>
 it.each<{ name: string; call: Work; left: ReadonlyArray<number> }>([
   { name: "takeFirst of a map is requeued", call: remote.notes.takeFirst(), left: [1, 1, 1] },
   { name: "takeFirst of a set is requeued", call: remote.tags.takeFirst(), left: [1, 1, 1] },
-  { name: "takeDeadLetters is requeued", call: remote.tasks.takeDeadLetters, left: [1, 1, 1] },
+  { name: "removeDeadLetters stays", call: remote.tasks.removeDeadLetters(), left: [1, 1, 0] },
   { name: "remove of a map stays", call: remote.notes.remove(1), left: [0, 1, 1] },
   { name: "remove of a set stays", call: remote.tags.remove(1), left: [1, 0, 1] },
   { name: "server function stays", call: remote.redeem({}), left: [0, 1, 1] }
@@ -82,7 +82,7 @@ it.each<{ name: string; call: Work; left: ReadonlyArray<number> }>([
       yield* Effect.sleep("1 second")
       link.cut()
       yield* Fiber.interrupt(caller)
-      const dead = Effect.map(tasks.takeDeadLetters, ({ length }) => length)
+      const dead = Effect.map(tasks.deadLetters(), ({ length }) => length)
       expect(yield* local(Effect.all([notes.size, tags.size, dead]))).toEqual(left)
     })
   )

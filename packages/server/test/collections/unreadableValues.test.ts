@@ -312,9 +312,10 @@ const kinds: Record<string, Kind> = {
     others: "name ref events controls declareSchedules group hold pause resume setLimits"
   },
   space: {
-    make: (name, value) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([value]) }),
+    make: (name, value) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([value]), maxDeliveries: 1 }),
     write: (h) => h.out(["wasm"]),
-    prepare: (h) => h.out(["js"]),
+    prepare: (h) =>
+      Effect.all([Effect.exit(h.process([any], () => Effect.fail("dead"))), h.out(["wasm"]), h.out(["js"])]),
     fails: {
       take: (h) => h.take([any]),
       read: (h) => h.read([any]),
@@ -326,16 +327,18 @@ const kinds: Record<string, Kind> = {
     works: {
       out: (h) => h.out(["js"]),
       interests: (h) => h.interests,
+      retryDeadLetters: (h) => h.retryDeadLetters(),
+      removeDeadLetters: (h) => h.removeDeadLetters(),
       process: (h) => handled((handler) => h.process([any], handler)),
       takeLeased: (h) => handled((handler) => Effect.flatMap(h.takeLeased([any]), ({ tuple }: any) => handler(tuple)))
     },
-    failsOnlyRemotely: { notify: (h, write) => next(h.notify([any]), write) },
+    failsOnlyRemotely: { notify: (h, write) => next(h.notify([any]), write), deadLetters: (h) => h.deadLetters() },
     failsOnlyLocally: {
       count: (h) => h.count([any]),
       collect: (h) => h.collect([any], h),
       copyCollect: (h) => h.copyCollect([any], h)
     },
-    others: "name takeDeadLetters"
+    others: "name"
   }
 }
 
