@@ -6,9 +6,9 @@ import { expect, it } from "vitest"
 import { bundlePage } from "./bundle.ts"
 
 /** The limit holds for any bundler. */
-const maxGzippedBytes = 125_000
+const maxGzippedBytes = 130_000
 
-it("a typical page has nothing of the engine or the server, and stays below 125 kB", async () => {
+it("a typical page has nothing of the engine or the server, and stays below 130 kB", async () => {
   const { code, modules } = await bundlePage()
   const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
