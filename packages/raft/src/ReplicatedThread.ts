@@ -10,6 +10,7 @@ import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Record from "effect/Record"
 import * as Schema from "effect/Schema"
@@ -119,6 +120,7 @@ class Thread {
   /**
    * Sends a request to the thread, and returns what `use` makes of the result. `use` runs as soon as the result
    * arrives, even if the caller was interrupted. `read` relies on that, because the thread sends each state only once.
+   * A proposal is interrupted with its caller. The thread would otherwise retry it, also after the caller's next command.
    */
   ask<R extends Request, A>(request: R, use: (result: Results[R["_tag"]]) => A): Effect.Effect<A, RaftError> {
     const operation = operations[request._tag]
@@ -137,6 +139,11 @@ class Thread {
         resume(Effect.runSyncExit(Effect.sync(() => use(message.result as Results[R["_tag"]]))))
       })
       this.worker.postMessage({ number, request } satisfies ToThread)
+      if (operation !== "propose") return
+      return Effect.sync(() => {
+        this.open.delete(number)
+        this.worker.postMessage({ interrupt: number } satisfies ToThread)
+      })
     })
   }
 
@@ -286,16 +293,20 @@ export const serve = async <E>(
     checks = started.machine.checks
     const answer = answerOf(started)
     const fork = Effect.runForkWith(yield* Effect.context<never>())
+    const running = new Map<number, Fiber.Fiber<void>>()
     const untilStop = Effect.callback<void>((resume) => {
       port.on("message", (message: ToThread) => {
         if (message === "stop") return resume(Effect.void)
+        if ("interrupt" in message) return running.get(message.interrupt)?.interruptUnsafe()
         const { number, request } = message
         const answered = Effect.match(answer(request), {
           onSuccess: (result) => post({ number, result: result() }),
           onFailure: (error) => post({ number, error: Schema.encodeSync(RaftError)(error) })
         })
         // After a defect, the request has no answer, and its caller would wait for ever. So the thread ends.
-        fork(Effect.catchDefect(answered, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
+        const fiber = fork(Effect.catchDefect(answered, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
+        running.set(number, fiber)
+        fiber.addObserver(() => running.delete(number))
       })
     })
     yield* Effect.raceFirst(untilStop, started.node.stopped)

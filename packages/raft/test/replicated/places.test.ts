@@ -1,4 +1,7 @@
 /** Replicated objects whose node runs in a worker thread, or in the steps of the caller's loop. */
+import { randomUUID } from "node:crypto"
+import { once } from "node:events"
+import { BroadcastChannel } from "node:worker_threads"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Schema, Stream } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
@@ -58,6 +61,30 @@ describe("a node in a thread", () => {
       assert.deepStrictEqual(yield* pull, [2])
       yield* Effect.ignore(names.endThread())
       assert.include(String(yield* Effect.flip(pull)), "code 7")
+    })
+  )
+
+  it.live("does not propose a command again whose caller is interrupted", () =>
+    Effect.gen(function* () {
+      const channel = new BroadcastChannel(randomUUID())
+      yield* Effect.addFinalizer(() => Effect.sync(() => channel.close()))
+      const network = (order: "cut off" | "heal") =>
+        Effect.promise(() => {
+          channel.postMessage(order)
+          return once(channel, "message")
+        })
+      const outageWorker = new URL("./outageWorker.ts", import.meta.url)
+      const thread = yield* ReplicatedThread.make({ module: outageWorker, objects, argv: [channel.name] })
+      const { visits } = thread.objects
+      yield* Effect.andThen(visits.add(1), network("cut off"))
+      const leaving = yield* Effect.forkChild(visits.add(10), { startImmediately: true })
+      // The thread answers in order, so the two commands get separate entries.
+      yield* Effect.andThen(thread.status, Fiber.interrupt(leaving))
+      const waiting = yield* Effect.forkChild(visits.add(100), { startImmediately: true })
+      yield* Effect.all([thread.status, network("heal"), Fiber.join(waiting)])
+      // An entry that is still being retried would take effect within these round trips.
+      yield* Effect.replicateEffect(Effect.delay(visits.read(), 20), 12)
+      assert.strictEqual(yield* visits.read(), 101)
     })
   )
 
