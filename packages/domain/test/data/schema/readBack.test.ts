@@ -1,5 +1,5 @@
 /** A value or a key that is accepted can be read, also if its stored form differs from the one that was checked. */
-import { BigDecimal, Duration, Effect, Option, Schema, SchemaGetter, SchemaIssue } from "effect"
+import { BigDecimal, Context, Duration, Effect, Option, Schema, SchemaGetter, SchemaIssue } from "effect"
 import { Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
@@ -180,6 +180,31 @@ it("refuses such a value in a document and a job", () =>
       yield* expectRefusal(DJobs.make("jobs", { value }).add({ amount: normalized }))
     })
   ))
+
+it.each([
+  ["is forbidden", Effect.fail(new SchemaIssue.Forbidden({}))],
+  ["dies", Effect.die("no private key")]
+])("accepts a checked struct from a writer whose decoder %s", (_, withoutKey) => {
+  const HasKey = Context.Reference("test/HasKey", { defaultValue: () => false })
+  const secret = Schema.String.pipe(
+    Schema.decode({
+      decode: SchemaGetter.transformEffect((text: string) =>
+        HasKey.use((hasKey) => (hasKey ? Effect.succeed(text.slice(1)) : withoutKey))
+      ),
+      encode: SchemaGetter.transform((text: string) => `#${text}`)
+    })
+  )
+  const value = Schema.Struct({ secret: Schema.NullOr(secret), amount: Schema.BigDecimal }).check(amountHasCents)
+  const queue = DQueue.make("queue", { value })
+  const withKey = Effect.provideService(HasKey, true)
+  return run(
+    Effect.gen(function* () {
+      yield* queue.offer({ secret: "a", amount: kept })
+      expect((yield* withKey(queue.take)).secret).toBe("a")
+      yield* expectRefusal(withKey(queue.offer({ secret: "a", amount: normalized })))
+    })
+  )
+})
 
 it("starts no workflow whose payload no worker could read", () => {
   const Pay = Workflow.make("Pay", { payload: { amount: Money }, idempotencyKey: ({ amount }) => String(amount) })
