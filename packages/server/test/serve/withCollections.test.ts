@@ -21,6 +21,7 @@ import * as Api from "../../src/Api.ts"
 import * as Permissions from "../../src/auth/Permissions.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
 import { loadModule } from "../../src/cli/servers/userModule.ts"
+import { names } from "../support/settingsModule.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { toHeaders } from "../../src/protocol/calls/callId.ts"
@@ -216,6 +217,16 @@ it("weft serve --module offers the exports that it can, and says what is wrong w
       expect(Object.keys((yield* load("shop.ts")).members).toSorted()).toEqual(["accounts", "book", "letters"])
       expect((yield* Effect.flip(load("freePort.ts"))).message).toContain("exports no collection")
       expect((yield* Effect.flip(load("missing.ts"))).message).toContain("can't be loaded")
+    })
+  ))
+
+it("weft serve --module uses a store with the settings that the module gives it", () =>
+  run(
+    Effect.gen(function* () {
+      const { layer } = yield* loadModule(path.join(import.meta.dirname, "../support/settingsModule.ts"))
+      const served = layer.pipe(Layer.provideMerge(Store.layer()), Layer.provide(MemoryBackend.layer()))
+      const stored = Effect.andThen(names.add("ada"), names.values())
+      expect(yield* Effect.provide(stored, served)).toEqual(["ada of the module"])
     })
   ))
 

@@ -30,7 +30,8 @@ const servicesOf = (
   members: ReadonlyArray<readonly [string, unknown]>
 ) =>
   Effect.gen(function* () {
-    const services = yield* Effect.catchCause(Layer.build(layer), (cause) =>
+    // Without `fresh`, a `Store.layer()` in the module would be the store that is open already, and lack its settings.
+    const services = yield* Effect.catchCause(Layer.build(Layer.fresh(layer)), (cause) =>
       invalid(
         `The export \`layer\` of ${file} failed: ${String(Cause.squash(cause))}`,
         "The command gives that Layer Store and Backend. Provide everything else it needs in the module"
