@@ -13,7 +13,16 @@ type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
 }
 
 /** A string from the environment, such as "false", would count as true. */
-const switches = ["acceptRecomputedState", "allowIncomplete", "announceCommits", "dryRun", "observer", "stepped"]
+const switches = [
+  "acceptRecomputedState",
+  "allowIncomplete",
+  "announceCommits",
+  "dryRun",
+  "mutual",
+  "observer",
+  "stepped",
+  "trusted"
+]
 
 const check = (subject: string, options: object | undefined, names: object, path: string): void => {
   for (const [name, value] of Object.entries(options ?? {})) {

@@ -1,9 +1,12 @@
 /** Each option of a declaration refuses a value of the wrong kind, which Node lets through without the compiler. */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Weft from "@weft/domain"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as Replicated from "@weft/raft/Replicated"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
@@ -86,6 +89,32 @@ it("an operation refuses a switch that is a string", async () => {
   const error = await Effect.runPromise(Effect.provide(Effect.flip(values), Weft.Store.layerMemory))
   expect(error.reason._tag).toBe("InvalidInput")
 })
+
+const inMemory = <A, E>(program: Effect.Effect<A, E, Weft.Store>) =>
+  Effect.runPromise(Effect.provide(program, Weft.Store.layerMemory))
+
+it.each<[string, object, (options: any) => Effect.Effect<unknown, unknown, any>]>([
+  ["ahead", { ahead: "false" }, (options) => Weft.Migrations.migrate(DMap.make("a", entries), options)],
+  ["resumeAt", { resumeAt: "a" }, (options) => Weft.Migrations.check([], options)],
+  ["ranges", { ranges: { start: "", end: "a" } }, (options) => Effect.succeed(Weft.Store.changes(options))],
+  ["values", { values: "false" }, (options) => Effect.succeed(Weft.Store.changes(options))],
+  ["grace", { grace: "soon" }, (options) => Layer.build(WeftWorkflow.layer(options))],
+  ["trusted", { trusted: "false" }, (options) => Effect.succeed(Replicated.define(options))]
+])("refuses a wrong kind of `%s`", (name, options, use) =>
+  expect(inMemory(Effect.scoped(Effect.suspend(() => use(options))))).rejects.toThrow(name)
+)
+
+it("refuses an object that is not a date, which would count as one in 1970", () =>
+  inMemory(
+    Effect.gen(function* () {
+      const jobs = DJobs.make("jobs", { value })
+      for (const at of [new Date(0), { year: 2000 }, { epochMilliseconds: 0 }]) yield* jobs.add("a", { at })
+      const hour = Duration.hours(1) as never
+      const added = yield* Effect.flip(jobs.add("a", { at: hour }))
+      const removed = yield* Effect.flip(jobs.removeAll({ state: "waiting", added: { from: hour } }))
+      expect([added.reason._tag, removed.reason._tag]).toEqual(["InvalidInput", "InvalidInput"])
+    })
+  ))
 
 it("a Raft node refuses a switch that is a string", async () => {
   const started = Effect.scoped(Effect.suspend(() => Replicated.make({ observer: "false" } as never)))

@@ -20,7 +20,7 @@ export const optionKinds: ReadonlyMap<string, OptionKind> = new Map([
   ...kind(
     "true or false",
     Predicate.isBoolean,
-    "allowAnyone allowLoss audit dryRun escalate force rawStore readOnly readyWithoutStore replace reverse traces"
+    "ahead allowAnyone allowLoss audit dryRun escalate force rawStore readOnly readyWithoutStore replace reverse traces values"
   ),
   ...kind('true, false or "perPartition"', (value) => Predicate.isBoolean(value) || value === "perPartition", "unique"),
   ...kind("a string", Predicate.isString, "label owner"),
@@ -29,7 +29,11 @@ export const optionKinds: ReadonlyMap<string, OptionKind> = new Map([
     Predicate.isFunction,
     "authenticate authorize equivalence of onDead onIndexProgress onProgress run sum up"
   ),
-  ...kind("an array", Array.isArray, "argv checkpointMigrations errorMigrations migrations origins resultMigrations"),
+  ...kind(
+    "an array",
+    Array.isArray,
+    "argv checkpointMigrations errorMigrations leave migrations origins ranges resultMigrations resumeAt"
+  ),
   ...kind("an object", (value) => typeof value === "object", "indexes limits predicates rateLimit totals"),
   ...kind("a Schema", Predicate.hasProperty("ast"), "success tuple"),
   ...kind("Store, or a class from Store.named", Predicate.hasProperty("key"), "store"),

@@ -286,6 +286,8 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const keepMillis = millisOption("keep of WeftWorkflow", keep)
   if (keepMillis === 0) throw new RangeError("keep of WeftWorkflow must be longer than 0 ms")
   wholeOption("concurrency of WeftWorkflow", concurrency, 1)
+  // A worker checks this only in the background, where it would fail again and again.
+  if (grace !== undefined) millisOption("grace of WeftWorkflow", grace)
   const [shared, scope] = [yield* makeShared(options, handles), yield* Effect.scope]
   const { dataWaits, executions, store } = shared
   const closed = Deferred.makeUnsafe<never>()

@@ -3,13 +3,12 @@
  * other. A step is one call of `bulk.ts`, which changes some of the jobs. Clients of a server use this too, so it
  * imports nothing of the engine.
  */
-import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Record from "effect/Record"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../../backend/errors.ts"
+import { epochMillisOf } from "../../../backend/input/dates.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import type { BulkActions, BulkOptions, Filter } from "../types/BulkTypes.ts"
@@ -53,8 +52,7 @@ export interface Search<in A> {
 /** Converts the dates of a period to milliseconds. What is no date stays as it is, and the Schema refuses it. */
 const inMillis = (period: unknown): unknown => {
   if (typeof period !== "object" || period === null) return period
-  const millisOf = (date: any) =>
-    date === undefined ? date : (Option.getOrUndefined(DateTime.make(date))?.epochMilliseconds ?? String(date))
+  const millisOf = (date: any) => (date === undefined ? date : (epochMillisOf(date) ?? String(date)))
   const given = Object.entries(period).map(([name, date]) => [name, millisOf(date)])
   // A date in the place of a period has no fields, and must not pass for a period without bounds.
   return given.length === 0 ? String(period) : Object.fromEntries(given)
