@@ -277,11 +277,12 @@ export class Journal {
     this.undo?.push(undoDeletedRange, undefined, 0, undefined, 0)
   }
 
-  /** Adds to a counter. Returns `undefined`, or the reason why the addition is impossible. */
-  add(key: Key, delta: number): FailedAddition["reason"] | undefined {
+  /** Adds to a counter (see `TxView.add`). Returns `undefined`, or the reason why the addition is impossible. */
+  add(key: Key, delta: number, opposite?: Key): FailedAddition["reason"] | undefined {
     if (!Number.isSafeInteger(delta)) return "overflow"
     const { taking } = this
-    if (taking !== undefined) taking.counts = pushed(taking.counts, { key, delta })
+    if (taking !== undefined)
+      taking.counts = pushed(taking.counts, opposite === undefined ? { key, delta } : { key: opposite, delta: -delta })
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     if (entry.kind === WriteKind.set || entry.kind === WriteKind.append) {
       const before = entry.value === undefined ? undefined : toCounter(entry.value)

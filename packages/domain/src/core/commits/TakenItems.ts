@@ -22,7 +22,7 @@ import { encodeString } from "../values/ValueCodec.ts"
 export interface TakenItem {
   /** The removed cells and their values: the item, and its cells in indexes. */
   readonly cells: ReadonlyArray<{ readonly key: Key; readonly value: Value }>
-  /** What the take has added to counters, such as the size. */
+  /** What a requeue subtracts from counters, such as the size. */
   readonly counts: ReadonlyArray<{ readonly key: Key; readonly delta: number }>
 }
 

@@ -646,7 +646,7 @@ export class Attempt implements TxView, TransactionHandle {
     if (start < end) this.journal.deleteRange(start, end)
   }
 
-  add(key: Key, delta: number): void {
+  add(key: Key, delta: number, opposite?: Key): void {
     this.checkKey(key)
     // The parent may have set the key to something that is no counter. Then the addition would fail only in `merge`, where
     // the body can't handle the error. So the branch copies the parent's value, and adds to that now.
@@ -655,7 +655,7 @@ export class Attempt implements TxView, TransactionHandle {
       if (value === undefined) this.journal.delete(key)
       else this.journal.set(key, value)
     }
-    const reason = this.journal.add(key, delta)
+    const reason = this.journal.add(key, delta, opposite)
     if (reason !== undefined) throw failedAddition({ key, delta, reason })
   }
 

@@ -75,10 +75,6 @@ export class ShardedCapacity {
       if (i === 1) tx.prefetch(this.keys, [])
       const key = this.keys[(first + i) % maxShards]!
       const free = tx.counter(key)
-      // A shard can be negative. When a take is interrupted, the engine requeues its item and undoes the take's
-      // addition to a shard, although other writers may have used that capacity already. The other shards then hold
-      // more than is really free, so the capacity is split anew.
-      if (free < 0) return wanted - missing + this.reserveAndSplit(tx, missing)
       if (free > 0) tx.add(key, -Math.min(free, missing))
       missing -= Math.min(free, missing)
     }
@@ -110,8 +106,11 @@ export class ShardedCapacity {
 
   /** Records that `count` items were removed, which frees their capacity. Reads nothing. */
   release(tx: TxView, count = 1): void {
-    if (count > 0)
-      tx.add(this.isBounded ? this.keys[this.releaseShard(tx)]! : this.total, this.isBounded ? count : -count)
+    if (count <= 0) return
+    // Others may use this capacity at once. If a requeue took it from its shard again, that shard could be negative, and
+    // the others would admit offers to a full queue. So a requeue adds to the total, as `reserveBeyondLimit` does.
+    if (this.isBounded) tx.add(this.keys[this.releaseShard(tx)]!, count, this.total)
+    else tx.add(this.total, -count)
   }
 
   /**
