@@ -2,7 +2,7 @@
 import { check } from "./check/check.ts"
 import type { Failure, History } from "./check/History.ts"
 import { setConstants } from "./constants.ts"
-import type { Plan } from "./plan/Plan.ts"
+import { kindsOf, type Plan } from "./plan/Plan.ts"
 import { forRealStore, runOnStore } from "./run/real.ts"
 import { runSimulated } from "./run/simulated.ts"
 
@@ -20,6 +20,7 @@ export const play = async (given: Plan, urls?: ReadonlyArray<string>): Promise<P
   const plan = urls === undefined ? given : forRealStore(given)
   setConstants(new Map(plan.constants))
   const history = await (urls === undefined ? runSimulated(plan) : runOnStore(plan, urls))
+  for (const name of kindsOf(plan)) history.situations.add(`kind ${name}`)
   history.situations.add(`keys ${plan.schemas.key}`).add(`values ${plan.schemas.value}`)
   return { plan, history, failure: check(plan, history, clockErrorMillis[urls === undefined ? "simulated" : "real"]) }
 }

@@ -12,6 +12,7 @@ const stepLines = (step: Step, results: Results): Array<string> => {
     const call = `${step.on}.${step.row.replace(/^\w+\./, "")}(${step.args.map((each) => JSON.stringify(each)).join(", ")})`
     return [prefix + call + (step.id in results ? ` => ${results[step.id]}` : "")]
   }
+  if (step.is === "hook") return [`hook ${step.id}`]
   if (step.is === "orElse") return ["try", ...inner(step.steps), "orElse", ...inner(step.others)]
   return ["millis" in step ? `${step.is} (${step.millis} ms)` : step.is, ...("steps" in step ? inner(step.steps) : [])]
 }

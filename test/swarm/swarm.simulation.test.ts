@@ -7,7 +7,7 @@ import { badNetwork } from "../../packages/domain/testing/FaultyBackend.ts"
 import { chooseSeed } from "../../packages/domain/testing/Prng.ts"
 import { execArgv } from "../../scripts/tests/projects.ts"
 import type { Report } from "./command.ts"
-import { operationNames } from "./kinds/kinds.ts"
+import { kindNames, operationNames } from "./kinds/kinds.ts"
 import { keySchemas, valueSchemas } from "./kinds/schemas.ts"
 import { eventNames, forms, links, modifiers } from "./plan/Plan.ts"
 import { shapes } from "./plan/Programs.ts"
@@ -29,6 +29,7 @@ const expectToPass = async (signal: AbortSignal, seeds: number, ...options: Arra
 }
 
 const features = {
+  kind: kindNames,
   operation: operationNames,
   keys: Object.keys(keySchemas),
   values: Object.keys(valueSchemas),

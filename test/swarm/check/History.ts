@@ -30,6 +30,8 @@ export interface Observation {
   readonly isReader?: boolean
   /** Absent if they are unknown. */
   readonly results?: Results | undefined
+  /** The ids of the `hook` steps whose effects have run. Absent if they are unknown. */
+  readonly hooks?: ReadonlyArray<number> | undefined
   /** The version of its commit, or of the state that it has read. */
   readonly version?: number | undefined
   /** An observation that must come before this one. */
@@ -49,7 +51,7 @@ export interface Failure {
   readonly kind:
     | "no order"
     | "undecided"
-    | "torn read"
+    | "broken invariant"
     | "wrong commit"
     | "wrong change"
     | "error"
@@ -70,6 +72,8 @@ export class History {
   /** Events, errors and log messages, for the reader of a failure. */
   readonly notes: Array<{ readonly at: Instant; readonly text: string }> = []
   readonly situations = new Set<string>()
+  /** What the rows of all processes share (`Witness.ts`). */
+  readonly shared = new Map<() => unknown, any>()
   readonly millis: () => number
   private ticks = 0
 

@@ -1,5 +1,6 @@
 /** Runs the steps of one observation on the model, and compares the results. */
-import { checksum, valuesIn } from "../kinds/arguments.ts"
+import { valuesIn } from "../kinds/arguments.ts"
+import { checksum } from "../kinds/details.ts"
 import { type Circumstances, type Expiry, isFailure, type Model, waits } from "../kinds/Kind.ts"
 import { type KindName, kinds } from "../kinds/kinds.ts"
 import { kindsIn, mayWrite, type Operation, rowOf, type Step, type Steps } from "../plan/Plan.ts"
@@ -27,6 +28,8 @@ export interface Setting {
   readonly unknownTakes: ReadonlyMap<KindName, number>
   /** By how much a process may be wrong about the store's time. */
   readonly clockErrorMillis: number
+  /** Set if one process writes all entries. Those with the same TTL then expire in the order of their writes. */
+  readonly hasOneClock: boolean
 }
 
 /** A result in which the model differs from Weft. */
@@ -35,6 +38,12 @@ export interface Difference {
 }
 
 const duplicate: Difference = { difference: "other choices have the same outcome" }
+
+/** Whether a result lists the value in an entry's name. `undefined` if the name has none, or the result is no list. */
+const isListed = (entry: string, result: string): boolean | undefined => {
+  const [value] = result.startsWith("[") ? valuesIn(entry) : []
+  return value === undefined ? undefined : result.includes(value)
+}
 
 class Replay {
   private state: State
@@ -48,6 +57,10 @@ class Replay {
   private readonly latestMillis: number
   /** Whether entries are alive, by the id of their expiry. One call sees one time. */
   private readonly decided = new Map<string, boolean>()
+  /** Those decisions that were choices. */
+  private readonly chosen: Array<readonly [Expiry, isAlive: boolean]> = []
+  /** The ids of the `hook` steps that have not been rolled back. */
+  private hooks: ReadonlyArray<number> = []
   private readonly foundExpired: Array<readonly [KindName, string]> = []
 
   constructor(state: State, observation: Observation, setting: Setting, choices: Choices) {
@@ -66,13 +79,24 @@ class Replay {
     if (this.observation.isRequeue === true) return this.requeue()
     let ending: Ending = "done"
     for (let i = 0; i < steps.length && ending === "done" && this.difference === undefined; i++) {
-      const progress = () => JSON.stringify([i, this.state, this.hasOtherWrites, [...this.decided], this.foundExpired])
+      const progress = () =>
+        JSON.stringify([
+          i,
+          this.state,
+          this.hasOtherWrites,
+          this.hooks.toSorted(),
+          [...this.decided],
+          this.foundExpired
+        ])
       if (this.choices.isDuplicate(progress)) return duplicate
       ending = this.step(steps[i]!)
     }
     if (this.difference !== undefined) return { difference: this.difference }
     if (ending !== (observed === "unknown" || observed === "discarded" ? "done" : observed))
       return { difference: `its ending is "${observed}", but in the model "${ending}"` }
+    const hooks = String(ending === "done" ? this.hooks.toSorted() : [])
+    if (this.observation.hooks !== undefined && String(this.observation.hooks.toSorted()) !== hooks)
+      return { difference: `it has run the hooks [${this.observation.hooks}], but the model [${hooks}]` }
     if (!mayTakeEffect(this.observation)) return before
     if (Object.entries(this.state).every(([on, { json }]) => json === before[on as KindName]!.json)) return before
     // The model keeps expired entries, so it may have removed one that the store no longer had.
@@ -111,12 +135,13 @@ class Replay {
   }
 
   private atomically(steps: Steps): Ending {
-    const { hasOtherWrites, state: before } = this
+    const { hasOtherWrites, hooks, state: before } = this
     for (const step of steps) {
       const ending = this.difference === undefined ? this.step(step) : "failed"
       if (ending === "done") continue
       this.state = before
       this.hasOtherWrites = hasOtherWrites
+      this.hooks = hooks
       return ending
     }
     return "done"
@@ -129,7 +154,11 @@ class Replay {
       case "sleep":
       case "interrupted":
         return "done"
+      case "hook":
+        this.hooks = [...this.hooks, step.id]
+        return "done"
       case "fail":
+      case "die":
         return "failed"
       case "retry":
         return "waits"
@@ -165,7 +194,7 @@ class Replay {
   }
 
   private modelFor({ id, on }: Operation): Model<unknown> {
-    const { results, start, steps } = this.observation
+    const { end, results, start, steps } = this.observation
     return {
       data: JSON.parse(this.state[on]!.json),
       observed: results?.[id] && JSON.parse(results[id]),
@@ -173,27 +202,43 @@ class Replay {
       unknownTakes: this.setting.unknownTakes.get(on) ?? 0,
       choose: this.choices.choose,
       isOwn: (value) => valuesIn(JSON.stringify(steps)).some((own) => value.endsWith(own)),
-      expiryAfter: (millis) => {
-        if (millis === undefined) return undefined
+      expiryAfter: (millis = kinds[on].timeToLive) => {
+        if (millis === undefined || millis === "Infinity") return undefined
         const expiry = {
           id: `${start.tick}.${id}`,
           earliestMillis: this.earliestMillis + millis,
-          latestMillis: this.latestMillis + millis
+          latestMillis: this.latestMillis + millis,
+          origin: [millis, start.tick, end.tick] as const
         }
-        this.decided.set(expiry.id, true)
+        this.decided.set(expiry.id, millis > 0)
         return expiry
       },
-      isAlive: (key, expiry) => expiry === undefined || this.isAlive(on, `${key} ${expiry.id}`, expiry)
+      isAlive: (key, expiry) => expiry === undefined || this.isAlive(on, `${key} ${expiry.id}`, expiry, results?.[id])
     }
   }
 
-  private isAlive(on: KindName, entry: string, { earliestMillis, id, latestMillis }: Expiry): boolean {
+  private isAlive(on: KindName, entry: string, expiry: Expiry, result = ""): boolean {
+    const { earliestMillis, id, latestMillis } = expiry
     if (this.state[on]!.expired.includes(entry)) return false
     if (this.latestMillis < earliestMillis) return true
-    const isAlive = this.decided.get(id) ?? (this.earliestMillis <= latestMillis && this.choices.choose(2) === 0)
+    const isAlive =
+      this.decided.get(id) ??
+      (this.earliestMillis <= latestMillis && (isListed(entry, result) ?? this.chooseIfAlive(expiry)))
     this.decided.set(id, isAlive)
     if (!isAlive) this.foundExpired.push([on, entry])
     return isAlive
+  }
+
+  /** Many entries may expire during one call. Trying each subset would take too long, so this uses their order. */
+  private chooseIfAlive(expiry: Expiry): boolean {
+    const precedes = (a: Expiry, b: Expiry) =>
+      a.latestMillis < b.earliestMillis ||
+      (this.setting.hasOneClock && a.origin[0] === b.origin[0] && a.origin[2] < b.origin[1])
+    const implied = this.chosen.find(([other, isAlive]) =>
+      isAlive ? precedes(other, expiry) : precedes(expiry, other)
+    )
+    if (implied === undefined) this.chosen.push([expiry, this.choices.choose(2) === 0])
+    return (implied ?? this.chosen.at(-1)!)[1]
   }
 }
 

@@ -8,7 +8,7 @@
 import { isSystemKey } from "../../../packages/domain/src/core/SystemKeys.ts"
 import { valuesIn } from "../kinds/arguments.ts"
 import { kinds } from "../kinds/kinds.ts"
-import { hasEvent, hasOutages, mayWrite, operationsOf, type Plan, rowOf } from "../plan/Plan.ts"
+import { hasEvent, hasOutages, mayKeepExpired, mayWrite, operationsOf, type Plan, rowOf } from "../plan/Plan.ts"
 import { type Failure, type History, mayTakeEffect, type Observation } from "./History.ts"
 import { isTake } from "./requeue.ts"
 import { type Candidate, never, Search } from "./Search.ts"
@@ -39,7 +39,9 @@ const withLog = (history: History, arePrompt = false): Array<Candidate> => {
     if (!mayWrite(steps)) return ending === "done" ? [observation] : []
     const values = valuesIn(JSON.stringify(steps))
     const [commit] = values.flatMap((value) => first.get(value) ?? [])
-    const unwritten = history.hasAllCommits ? values.filter((value) => !first.has(value)) : []
+    // A value that expires at once may be evicted before its commit, but the model keeps it.
+    const mustBeLogged = history.hasAllCommits && !JSON.stringify(steps).includes('"timeToLive":0')
+    const unwritten = mustBeLogged ? values.filter((value) => !first.has(value)) : []
     const latest = ending === "unknown" && !arePrompt ? { tick: never, millis: end.millis + maxLateMillis } : end
     if (commit === undefined) return ending === "refused" ? [] : [{ ...observation, end: latest, unwritten }]
 
@@ -111,9 +113,12 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
         ({ modifiers, steps }) =>
           modifiers.includes("interrupt") && operationsOf(steps).some((each) => rowOf(each).takes)
       ),
-    mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0
+    mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0,
+    mayRaiseEpoch: hasEvent(plan, "newEpoch", "move"),
+    mayKeepExpired: mayKeepExpired(plan)
   }
-  const search = () => new Search({ circumstances, clockErrorMillis, unknownTakes: history.unknownTakes })
+  const hasOneClock = plan.processes.length === 1 && plan.events.length === 0 && plan.faults.length === 0
+  const search = () => new Search({ circumstances, clockErrorMillis, hasOneClock, unknownTakes: history.unknownTakes })
   const failure = history.failures[0] ?? search().run(candidates)
   // Late commits are rare, and there are far fewer orders without them.
   return failure?.kind === "undecided" && search().run(withLog(history, true)) === undefined ? undefined : failure

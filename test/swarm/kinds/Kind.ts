@@ -4,7 +4,7 @@
  */
 import type { Effect, Stream } from "effect"
 import type { Changes } from "@weft/domain"
-import type { Argument } from "./arguments.ts"
+import type { Argument, Lifetime } from "./arguments.ts"
 import type { Key, Schemas, Value } from "./schemas.ts"
 
 export type Work<A = unknown> = Effect.Effect<A, unknown, any>
@@ -15,6 +15,8 @@ export interface Expiry {
   readonly id: string
   readonly earliestMillis: number
   readonly latestMillis: number
+  /** Its TTL, and the ticks between which it was written. */
+  readonly origin: readonly [millis: number, start: number, end: number]
 }
 
 /** What the model of an operation works with. */
@@ -30,8 +32,12 @@ export interface Model<Data> {
   readonly choose: (count: number) => number
   /** Whether the present transaction has written this value. */
   readonly isOwn: (value: string) => boolean
-  readonly expiryAfter: (millis: number | undefined) => Expiry | undefined
-  /** Ask only about entries that the result depends on: once a writer has found an entry expired, it must stay so. */
+  /** Without a TTL, it uses that of the kind. */
+  readonly expiryAfter: (timeToLive: Lifetime["timeToLive"]) => Expiry | undefined
+  /**
+   * Ask only about entries that the result depends on: once a writer has found an entry expired, it must stay so. If the
+   * key has the entry's value and the result is an array, ask only about entries that it lists if they are alive.
+   */
   readonly isAlive: (key: unknown, expiry: Expiry | undefined) => boolean
 }
 
@@ -44,6 +50,10 @@ export interface Circumstances {
   readonly mayRequeue: boolean
   /** A migration or a requeue may give an unchanged value a new version. A store sees only that the cell was written. */
   readonly mayRewrite: boolean
+  /** The store may begin a new epoch, which tells readers that they may have missed something. It can't know more. */
+  readonly mayRaiseEpoch: boolean
+  /** The cleanup may not have removed all expired items by the end of the run. An idle store has no timer for it. */
+  readonly mayKeepExpired: boolean
 }
 
 /** The model's result for an operation that has to wait. */
@@ -66,6 +76,10 @@ export interface Traits {
   readonly needsIndex?: boolean
   /** A typed client needs several calls for the operation, and so runs it in a server function. */
   readonly needsStore?: boolean
+  /** It may have to wait until the lock of a dead process is free. */
+  readonly needsLock?: boolean
+  /** The model tells versions by their values, so a plan with `null` values leaves the operation out. */
+  readonly needsUniqueValues?: boolean
   /** Set for a consumer: the most items that it takes, and whether an interruption is sure to requeue them. */
   readonly takes?: { readonly max: number; readonly isUndone: boolean }
 }
@@ -98,14 +112,21 @@ export interface Declaration extends Schemas {
   readonly name: string
   readonly hasIndexes: boolean
   /** Registers a collection for servers and migrations. In a typed client, it returns the remote handle. */
-  readonly use: <C extends { readonly name: string }>(collection: C) => C
+  readonly use: <C extends object>(collection: C, name?: string) => C
 }
 
 export type Followed = Changes.Followed<Key, Value> | Changes.Difference<Key, Value>
 
+/** The last value of each key in a stream of changes, in the model's form and in the order of their first changes. */
+export type Copy = Array<[key: any, value: any]>
+
+export const inKeyOrder = (copy: Copy): Copy => copy.toSorted(([a], [b]) => a - b)
+
 export interface Kind<Handle = any, Data = any> {
   readonly declare: (declaration: Declaration) => Handle
   readonly empty: Data
+  /** The TTL that the collection is declared with, in milliseconds. */
+  readonly timeToLive?: number | undefined
   /** By the name in `test/ownWrites`, such as `DMap.get`. Words after a space tell variants apart. */
   readonly rows: Readonly<Record<string, Row<Handle, Data>>> & { readonly contents: Row<Handle, Data> }
   /** The rows that every program has. Without them, the collection would stay empty, or a queue would only grow. */
@@ -115,8 +136,13 @@ export interface Kind<Handle = any, Data = any> {
   /** Set if Weft refuses a Schema that waits. The kind then gets a class instead. */
   readonly needsSynchronousSchema?: boolean
   /** Streams that keep a copy current, by the row whose result the copy must equal. */
-  readonly followers?: Readonly<Record<string, (handle: Handle) => Stream.Stream<Followed, unknown, any>>>
-  readonly changes?: (handle: Handle) => Stream.Stream<Changes.Change<unknown, unknown>, unknown, any>
+  readonly followers?: Readonly<Record<string, (handle: Handle, ...args: any) => Stream.Stream<Followed, unknown, any>>>
+  readonly changes?: (
+    handle: Handle,
+    options: Changes.Options
+  ) => Stream.Stream<Changes.Change<unknown, unknown>, unknown, any>
+  /** Returns the result of `contents` after all changes since the store was empty. */
+  readonly contentsOf?: (copy: Copy) => unknown
 }
 
 export const kind = <Handle, Data>(definition: Kind<Handle, Data>): Kind => definition

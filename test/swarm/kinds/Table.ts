@@ -53,11 +53,11 @@ export const clear = <V>(model: Model<Table<V>>): void => {
 export const select = <A>(items: ReadonlyArray<Entry<A>>, range: Range, isPresent: (item: A) => boolean): Array<A> => {
   const { after = -1, from = 0, limit = Infinity, offset = 0, through = Infinity, until = Infinity } = range
   const within = items
-    .filter(([at]) => at >= from && at > after && at <= through && at < until)
+    .filter(([at]) => at === (range.equals ?? at) && at >= from && at > after && at <= through && at < until)
     .sort(([a], [b]) => a - b)
   const found: Array<A> = []
   for (const [, item] of range.reverse === true ? within.reverse() : within)
-    if (found.length < offset + limit && isPresent(item)) found.push(item)
+    if (limit > 0 && found.length < offset + limit && isPresent(item)) found.push(item)
   return found.slice(offset)
 }
 
@@ -76,7 +76,7 @@ export const keys = <V>(model: Model<Table<V>>, range?: Range, index?: Index<V>)
   entries(model, range, index).map(([key]) => key)
 
 export const first = <V>(model: Model<Table<V>>, range?: Range, index?: Index<V>): Entry<V> | undefined =>
-  entries(model, { ...range, limit: 1 }, index)[0]
+  entries(model, { ...range, limit: Math.min(1, range?.limit ?? 1) }, index)[0]
 
 export const takeFirst = <V>(model: Model<Table<V>>, range: Range): Entry<V> | undefined => {
   const entry = first(model, range)

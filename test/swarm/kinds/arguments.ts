@@ -12,7 +12,9 @@ import { type Key, type Schemas, textOf, type Value } from "./schemas.ts"
 export class Dice extends Prng {
   /** With few keys, operations meet. With many, they reach limits. */
   readonly keys = this.pick([2, 4, 4, 8, 24])
-  readonly hasExpiry = this.chance(0.3)
+  readonly hasExpiry = this.chance(0.4)
+  /** Whether the Schema of the values has `null`. That value is not unique. */
+  readonly hasNulls = this.chance(0.12)
   private lastNumber = 99
 
   /** Returns a number that the plan does not have yet. */
@@ -53,6 +55,15 @@ export const value: Argument<string, Value> = {
   pass: (text, { makeValue }) => makeValue(text)
 }
 
+/** For kinds whose model can do without unique values. */
+export const valueOrNull: typeof value = {
+  ...value,
+  draw: (dice) => (dice.hasNulls && dice.chance(0.4) ? "" : value.draw(dice))
+}
+
+/** Matches no Schema of values or keys. */
+export const invalid: any = Symbol("invalid")
+
 /** A value inside a document or a tuple. */
 export const field: Argument<string, Value> = { draw: value.draw, pass: (text, { makeField }) => makeField(text) }
 
@@ -68,16 +79,10 @@ export const suffix: Argument<string, (old?: Value) => Value> = {
 /** Finds the drawn values in a string. Those of the copies of a call begin with a letter. */
 export const valuesIn = (text: string): ReadonlyArray<string> => text.match(/<[a-z]?\d{3,}>/g) ?? []
 
-/** A number that depends on the whole string. */
-export const checksum = (text: string): number => {
-  let sum = 0
-  for (let i = 0; i < text.length; i++) sum = (sum * 31 + text.charCodeAt(i)) % 1009
-  return sum
-}
-
 /** Without `max`, the list is sometimes as long as there are keys. */
 export const several = <A, B>(item: Argument<A, B>, max?: number): Argument<Array<A>, Array<B>> => ({
-  draw: (dice) => dice.times(1, max ?? (dice.chance(0.3) ? dice.keys : 3), () => item.draw(dice)),
+  draw: (dice) =>
+    dice.times(dice.chance(0.1) ? 0 : 1, max ?? (dice.chance(0.3) ? dice.keys : 3), () => item.draw(dice)),
   pass: (items, schemas) => items.map((each) => item.pass(each, schemas))
 })
 
@@ -90,16 +95,19 @@ export const pair = <A, B, C, D>(first: Argument<A, B>, second: Argument<C, D>):
 export const dayMillis = 86_400_000
 
 export interface Lifetime {
-  readonly timeToLive?: number
+  readonly timeToLive?: number | "Infinity" | undefined
 }
 
+const timesToLive = [0, 8, 8, 30, 30, 120, 1_000, dayMillis, "Infinity"] as const
+
 export const lifetime = plain((dice): Lifetime =>
-  dice.hasExpiry ? someOf(dice, { timeToLive: dice.pick([8, 30, 120, 1_000, dayMillis]) }, 0.4) : {}
+  dice.hasExpiry ? someOf(dice, { timeToLive: dice.pick(timesToLive) }, 0.5) : {}
 )
 
 export const forever = plain((): Lifetime => ({}))
 
 export interface Bounds<K = number> {
+  readonly equals?: K
   readonly from?: K
   readonly after?: K
   readonly through?: K
@@ -117,7 +125,10 @@ export const boundsOf = <K>(bound: Argument<number, K>): Argument<Bounds, Bounds
     const ends = [bound.draw(dice), bound.draw(dice)]
     const lower = { [dice.pick(["from", "from", "after"])]: Math.min(...ends) }
     const upper = { [dice.pick(["through", "through", "until"])]: Math.max(...ends) }
-    return dice.pick([lower, upper, { ...lower, ...upper }])
+    // Bounds may also repeat or contradict each other.
+    const extra = { [dice.pick(["equals", "equals", "from", "after", "through", "until"])]: bound.draw(dice) }
+    const usual = dice.pick([lower, upper, { ...lower, ...upper }])
+    return dice.chance(0.8) ? usual : { ...dice.pick([{}, usual]), ...extra }
   },
   pass: (bounds, schemas) =>
     Object.fromEntries(Object.entries(bounds).map(([name, at]) => [name, bound.pass(at, schemas)]))
@@ -125,9 +136,9 @@ export const boundsOf = <K>(bound: Argument<number, K>): Argument<Bounds, Bounds
 
 export const rangeOf = <K>(bound: Argument<number, K>): Argument<Range, Range<K>> => ({
   draw: (dice) => ({
-    ...(dice.chance(0.4) && boundsOf(bound).draw(dice)),
-    ...someOf(dice, { reverse: true, limit: dice.between(1, 4) }, 0.4),
-    ...someOf(dice, { offset: 1 }, 0.1)
+    ...(dice.chance(0.5) && boundsOf(bound).draw(dice)),
+    ...someOf(dice, { reverse: true, limit: dice.pick([0, 1, 1, 2, 2, 3, 5]) }, 0.4),
+    ...someOf(dice, { offset: dice.pick([0, 1, 1, 2, 3]) }, 0.2)
   }),
   pass: ({ limit, offset, reverse, ...bounds }, schemas) => ({
     ...boundsOf(bound).pass(bounds, schemas),

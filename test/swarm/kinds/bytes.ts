@@ -1,7 +1,9 @@
 /** A sequence of bytes. The model keeps only those that are not zero. */
 import { Effect } from "effect"
 import { DBytes } from "@weft/domain"
+import { someOf } from "../../ownWrites/subject.ts"
 import { type Argument, plain } from "./arguments.ts"
+import { overwrite } from "./details.ts"
 import { kind, type Model, rowsFor } from "./Kind.ts"
 
 interface Sparse {
@@ -13,22 +15,39 @@ const { read, write } = rowsFor<DBytes.DBytes, Sparse>()
 
 /** Near the borders of blocks. */
 const offset = plain((dice) => dice.pick([0, 16_382, 32_766]) + dice.below(4))
+const range = plain((dice) => someOf(dice, { from: offset.draw(dice), until: offset.draw(dice) }, 0.8))
 
-const someBytes: Argument<Array<number>, Uint8Array> = {
-  draw: (dice) => dice.times(1, 3, () => dice.between(128, 255)),
-  pass: (bytes) => Uint8Array.from(bytes)
+/** A few bytes, or about a block of zeros between two others. */
+const someBytes: Argument<Sparse, Uint8Array> = {
+  draw: (dice) => {
+    const size = dice.below(4) + dice.pick([0, 1, 1, 1, 16_382])
+    const filled = [0, 1, size - 1].filter((i) => i >= 0 && i < size)
+    return { size, at: Object.fromEntries(filled.map((i) => [i, dice.pick([0, 1, 1, 1]) * dice.between(128, 255)])) }
+  },
+  pass: ({ at, size }) => Object.assign(new Uint8Array(size), at)
 }
 
 const toSparse = (bytes: Uint8Array): Sparse => {
   const at: Sparse["at"] = {}
   for (let i = 0; i < bytes.length; i++) if (bytes[i] !== 0) at[i] = bytes[i]!
+  overwrite(bytes)
   return { size: bytes.length, at }
 }
 
-const writeAt = ({ data }: Model<Sparse>, offset: number, bytes: ReadonlyArray<number>) => {
-  for (const [i, byte] of bytes.entries()) data.at[offset + i] = byte
-  data.size = Math.max(data.size, offset + bytes.length)
+const writeAt = ({ data }: Model<Sparse>, offset: number, { at, size }: Sparse) => {
+  for (const i of Object.keys(data.at).map(Number)) if (i >= offset && i < offset + size) delete data.at[i]
+  for (const [i, byte] of Object.entries(at)) if (byte !== 0) data.at[offset + Number(i)] = byte
+  if (size > 0) data.size = Math.max(data.size, offset + size)
 }
+
+const slice = ({ at, size }: Sparse, from = 0, until = size): Sparse => ({
+  size: Math.max(0, Math.min(size, until) - from),
+  at: Object.fromEntries(
+    Object.entries(at).flatMap(([i, byte]) =>
+      Number(i) >= from && Number(i) < until ? [[Number(i) - from, byte]] : []
+    )
+  )
+})
 
 export const bytes = kind<DBytes.DBytes, Sparse>({
   declare: ({ name, use }) => use(DBytes.make(name)),
@@ -41,9 +60,9 @@ export const bytes = kind<DBytes.DBytes, Sparse>({
       ({ data }) => data
     ),
     "DBytes.read": read(
-      [offset],
-      (h, from) => Effect.map(h.read({ from, until: from + 3 }), (bytes) => [...bytes]),
-      ({ data }, from) => [from, from + 1, from + 2].filter((i) => i < data.size).map((i) => data.at[i] ?? 0)
+      [range],
+      (h, range) => Effect.map(h.read(range), toSparse),
+      ({ data }, { from, until }) => slice(data, from, until)
     ),
     "DBytes.size": read(
       [],
@@ -59,9 +78,7 @@ export const bytes = kind<DBytes.DBytes, Sparse>({
     "DBytes.resize": write(
       [offset],
       (h, size) => h.resize(size),
-      (m, size) => {
-        m.data = { size, at: Object.fromEntries(Object.entries(m.data.at).filter(([i]) => Number(i) < size)) }
-      }
+      (m, size) => void (m.data = { ...slice(m.data, 0, size), size })
     )
   }
 })

@@ -1,11 +1,12 @@
 /** A counter, and counters by key. */
 import { DCounter } from "@weft/domain"
-import { key, plain, rangeOf } from "./arguments.ts"
-import { kind, type Model, rowsFor } from "./Kind.ts"
+import { key, type Lifetime, lifetime, plain, rangeOf } from "./arguments.ts"
+import { fails, kind, type Model, rowsFor } from "./Kind.ts"
 import type { Key } from "./schemas.ts"
 import * as Table from "./Table.ts"
 
-const amount = plain((dice) => dice.fresh())
+/** Small amounts let a counter come back to 0. Large ones need more than 32 bits. */
+const amount = plain((dice) => dice.pick([0, 1, -1, dice.fresh(), dice.fresh(), -dice.fresh(), 2 ** 32 + dice.fresh()]))
 
 const single = rowsFor<DCounter.DCounter, number>()
 
@@ -19,7 +20,8 @@ export const counter = kind<DCounter.DCounter, number>({
   declare: ({ name, use }) => use(DCounter.make(name)),
   empty: 0,
   staples: ["DCounter.add", "DCounter.addAndGet"],
-  changes: (h) => h.changes(),
+  changes: (h, options) => h.changes(options),
+  contentsOf: (copy) => copy[0]?.[1] ?? 0,
   rows: {
     contents,
     "DCounter.get": contents,
@@ -27,6 +29,12 @@ export const counter = kind<DCounter.DCounter, number>({
       [amount],
       (h, n) => h.add(n),
       (m, n) => void (m.data += n)
+    ),
+    "DCounter.add a fraction": single.write(
+      [],
+      (h) => h.add(0.5),
+      () => fails("InvalidInput"),
+      { needsStore: true }
     ),
     "DCounter.addAndGet": single.write(
       [amount],
@@ -60,15 +68,17 @@ type Counts = Table.Table<number>
 
 const { read, write } = rowsFor<DCounter.ByKey<Key>, Counts>()
 
-const byKey = (life: { readonly timeToLive?: number }) => {
-  const add = (model: Model<Counts>, key: number, amount: number) => {
+const byKey = (timeToLive?: number) => {
+  const add = (model: Model<Counts>, key: number, amount: number, life: Lifetime) => {
     const old = Table.get(model, key)
-    if (old === undefined) Table.set(model, key, amount, life)
+    // The first addition with a TTL sets the expiry time.
+    if (old === undefined || model.data[key]!.expiry === undefined) Table.set(model, key, (old ?? 0) + amount, life)
     else Table.replace(model, key, old + amount)
     return (old ?? 0) + amount
   }
   return kind<DCounter.ByKey<Key>, Counts>({
-    declare: ({ key, name, use }) => use(DCounter.byKey(name, { key, ...life })),
+    timeToLive,
+    declare: ({ key, name, use }) => use(DCounter.byKey(name, { key, timeToLive })),
     empty: {},
     staples: ["ByKey.addAndGet"],
     rows: {
@@ -80,11 +90,11 @@ const byKey = (life: { readonly timeToLive?: number }) => {
       ),
       "ByKey.entries": read([rangeOf(key)], (h, range) => h.entries(range), Table.entries),
       "ByKey.add": write(
-        [key, amount],
+        [key, amount, lifetime],
         (h, ...args) => h.add(...args),
         (m, ...args) => void add(m, ...args)
       ),
-      "ByKey.addAndGet": write([key, amount], (h, ...args) => h.addAndGet(...args), add),
+      "ByKey.addAndGet": write([key, amount, lifetime], (h, ...args) => h.addAndGet(...args), add),
       "ByKey.reset": write(
         [key],
         (h, key) => h.reset(key),
@@ -95,5 +105,5 @@ const byKey = (life: { readonly timeToLive?: number }) => {
   })
 }
 
-export const counters = byKey({})
-export const expiringCounters = byKey({ timeToLive: 60 })
+export const counters = byKey()
+export const expiringCounters = byKey(60)

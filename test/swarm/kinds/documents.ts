@@ -65,6 +65,21 @@ export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
       ({ data }, part, leaf, value) =>
         data[part] === undefined ? fails("InvalidInput") : void (data[part][leaf] = value)
     ),
+    "DDoc.set no leaf": write(
+      [name, name],
+      (h, part, leaf) => h.at(part).at(leaf).set(undefined),
+      ({ data }, part, leaf) => (data[part] === undefined ? fails("InvalidInput") : void delete data[part][leaf])
+    ),
+    "DDoc.update the whole": write(
+      [name, name],
+      (h, from, to) =>
+        h.update((old) => (old[from] === undefined ? old : { ...Record.remove(old, from), [to]: old[from] })),
+      ({ data }, from, to) => {
+        const part = data[from]
+        delete data[from]
+        if (part !== undefined) data[to] = part
+      }
+    ),
     "DDoc.update": write(
       [name, name, fieldSuffix],
       (h, part, leaf, append) => h.at(part).update((old) => ({ ...old, [leaf]: append(old?.[leaf]) })),

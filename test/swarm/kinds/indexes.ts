@@ -1,11 +1,12 @@
 /** Maps with an index, with a unique index, and with a total. */
 import { Effect, Record, Schema } from "effect"
 import { DMap } from "@weft/domain"
-import { boundsOf, checksum, forever, lifetime, type Range, rangeOf, several, small } from "./arguments.ts"
-import { type Declaration, fails, kind, type Model, type Row, rowsFor } from "./Kind.ts"
+import { type Bounds, boundsOf, forever, lifetime, type Range, rangeOf, several, small } from "./arguments.ts"
+import { checksum } from "./details.ts"
+import { type Declaration, fails, inKeyOrder, kind, type Model, type Row, rowsFor } from "./Kind.ts"
 import { type AnyMap, anyMap, mapRows, rangeRows } from "./maps.ts"
 import { agree } from "./opacity.ts"
-import { type Key, textOf, type Value } from "./schemas.ts"
+import { type Key, numberOf, textOf, type Value } from "./schemas.ts"
 import * as Table from "./Table.ts"
 
 /** None, one or two keys. */
@@ -28,6 +29,9 @@ type Summed = Indexed & { readonly totals: { readonly total: DMap.MapTotal<numbe
 /** The handle of a release without indexes. The cast is right, because that runs no row with `needsIndex`. */
 const withoutIndexes = ({ key, name, use, values }: Declaration) => use(DMap.make(name, { key, ...values })) as Summed
 
+const onceEach = (entries: ReadonlyArray<readonly [Key, Value]>) =>
+  inKeyOrder([...new Map(entries.map(([key, value]) => [numberOf(key), value]))])
+
 const indexRows = (index: Table.Index) => {
   const { read, write } = rowsFor<Indexed, Table.Table>()
   const countByValues = (h: Indexed) => Effect.map(h.values(), (values) => values.map(textOf).flatMap(index).length)
@@ -39,6 +43,18 @@ const indexRows = (index: Table.Index) => {
       (h) => Effect.map(h.entries(), (all) => all.filter(isIndexed)),
       (m) => Table.entries(m).filter(isIndexed),
       { needsIndex, runsOnly: "inAudit" }
+    ),
+    indexedEntriesWithin: read(
+      [boundsOf(small)],
+      (h, bounds) => Effect.map(h.by.index.entries(bounds), onceEach),
+      (m, bounds) => onceEach(Table.entries(m, bounds, index)),
+      { needsIndex }
+    ),
+    "RangeReads.entries of the whole index": read(
+      [],
+      (h) => h.by.index.entries(),
+      (m) => Table.entries(m, {}, index),
+      { needsIndex }
     ),
     "RangeReads.count by index and by values": read(
       [],
@@ -64,7 +80,11 @@ const indexRows = (index: Table.Index) => {
 const anyIndexed = {
   ...anyMap,
   needsSynchronousSchema: true,
-  followers: { ...anyMap.followers, indexedEntries: (h: Indexed) => h.by.index.follow() }
+  followers: {
+    ...anyMap.followers,
+    indexedEntries: (h: Indexed) => h.by.index.follow(),
+    indexedEntriesWithin: (h: Indexed, bounds: Bounds) => h.by.index.follow(bounds)
+  }
 }
 
 const { read } = rowsFor<Indexed, Table.Table>()
@@ -96,7 +116,9 @@ const keepingNamesUnique = (row: Row<AnyMap, Table.Table>): typeof row => ({
     const result = row.model(m, ...args)
     const written = Object.entries(m.data).filter(([key, entry]) => entry !== before[Number(key)])
     const names = written.flatMap(([, { value }]) => namesOf(value))
-    return names.some((name) => Table.keys(m, only(name), namesOf).length > 1) ? fails("NotUnique") : result
+    // A new entry claims its name even if its TTL is 0.
+    const isTaken = (name: number) => Table.keys(m, only(name), namesOf).some((key) => m.data[key] === before[key])
+    return new Set(names).size < names.length || names.some(isTaken) ? fails("NotUnique") : result
   }
 })
 

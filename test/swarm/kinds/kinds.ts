@@ -1,29 +1,48 @@
 /** All kinds of collection. A plan has at most one collection of each, under this name. */
 import { bytes } from "./bytes.ts"
 import { consumedJobs, consumedQueue, consumedSpace } from "./consumers.ts"
+import { barrier, coordination, latch, locks } from "./coordination.ts"
 import { counter, counters, expiringCounters } from "./counters.ts"
+import { failingQueue } from "./deliveries.ts"
 import { document } from "./documents.ts"
+import { tasks } from "./fields.ts"
 import { indexedMap, summedMap, uniqueMap } from "./indexes.ts"
 import { jobs } from "./jobs.ts"
 import { list } from "./lists.ts"
 import { lockedMap } from "./locks.ts"
-import { map } from "./maps.ts"
+import { expiringMap, map } from "./maps.ts"
 import { twins } from "./opacity.ts"
-import { boundedQueue, droppingQueue, priorityQueue, queue, slidingQueue } from "./queues.ts"
-import { ref } from "./refs.ts"
-import { set } from "./sets.ts"
-import { topic } from "./topics.ts"
+import {
+  boundedQueue,
+  droppingQueue,
+  expiringQueue,
+  highestFirstQueue,
+  priorityQueue,
+  queue,
+  slidingQueue
+} from "./queues.ts"
+import { expiringRef, ref } from "./refs.ts"
+import { expiringSet, set } from "./sets.ts"
+import { expiringTopic, streamedTopic, topic } from "./topics.ts"
 import { spaces } from "./tuples.ts"
 
 export const kinds = {
   map,
+  expiringMap,
   indexedMap,
   uniqueMap,
   summedMap,
+  tasks,
   twins,
   lockedMap,
+  locks,
+  coordination,
+  latch,
+  barrier,
   set,
+  expiringSet,
   ref,
+  expiringRef,
   counter,
   counters,
   expiringCounters,
@@ -31,11 +50,16 @@ export const kinds = {
   document,
   bytes,
   queue,
+  expiringQueue,
   priorityQueue,
+  highestFirstQueue,
   boundedQueue,
   droppingQueue,
   slidingQueue,
+  failingQueue,
   topic,
+  streamedTopic,
+  expiringTopic,
   spaces,
   jobs,
   consumedQueue,

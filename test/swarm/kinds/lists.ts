@@ -1,21 +1,24 @@
 /** A list. */
 import { DList } from "@weft/domain"
-import { between, several, small, value } from "./arguments.ts"
-import { kind, rowsFor } from "./Kind.ts"
+import { someOf } from "../../ownWrites/subject.ts"
+import { invalid, plain, several, value, valueOrNull } from "./arguments.ts"
+import { fails, inKeyOrder, kind, rowsFor } from "./Kind.ts"
 import type { Value } from "./schemas.ts"
 
 const { read, write } = rowsFor<DList.DList<Value>, Array<string>>()
 
-const index = between(-2, 4)
+const index = plain((dice) => (dice.chance(0.7) ? dice.between(-3, 3) : dice.between(-10, 10)))
+const slice = plain((dice) => someOf(dice, { from: index.draw(dice), until: index.draw(dice) }, 0.7))
 
 /** A value that may occur several times, so that a search can find it. */
-const common: typeof value = { ...value, draw: (dice) => dice.pick(["x", "y"]) }
+const common: typeof value = { ...value, draw: (dice) => dice.pick(["x", "y", ""]) }
 
 export const list = kind<DList.DList<Value>, Array<string>>({
   declare: ({ name, use, values }) => use(DList.make(name, values)),
   empty: [],
   staples: ["DList.append", "DList.appendAll"],
-  changes: (h) => h.changes(),
+  changes: (h, options) => h.changes(options),
+  contentsOf: (copy) => inKeyOrder(copy).map(([, value]) => value),
   rows: {
     contents: read(
       [],
@@ -28,9 +31,9 @@ export const list = kind<DList.DList<Value>, Array<string>>({
       ({ data }, i) => data.at(i)
     ),
     "DList.values": read(
-      [small, between(3, 6)],
-      (h, from, until) => h.values({ from, until }),
-      ({ data }, from, until) => data.slice(from, until)
+      [slice],
+      (h, slice) => h.values(slice),
+      ({ data }, { from, until }) => data.slice(from, until)
     ),
     "DList.size": read(
       [],
@@ -53,7 +56,7 @@ export const list = kind<DList.DList<Value>, Array<string>>({
       ({ data }, value) => data.filter((each) => each === value).length
     ),
     "DList.set": write(
-      [index, value],
+      [index, valueOrNull],
       (h, i, value) => h.set(i, value),
       ({ data }, i, value) => (data.at(i) === undefined ? undefined : data.splice(i, 1, value)[0])
     ),
@@ -67,21 +70,27 @@ export const list = kind<DList.DList<Value>, Array<string>>({
       (h, ...values) => h.appendAll(values),
       ({ data }, ...values) => void data.push(...values)
     ),
+    "DList.appendAll with an invalid value": write(
+      [value],
+      (h, value) => h.appendAll([value, invalid]),
+      () => fails("InvalidInput"),
+      { needsStore: true }
+    ),
     "DList.prepend": write(
       [value],
       (h, value) => h.prepend(value),
       ({ data }, value) => void data.unshift(value)
     ),
     "DList.prependAll": write(
-      [several(value, 3)],
+      [several(valueOrNull, 3)],
       (h, values) => h.prependAll(values),
       ({ data }, values) => void data.unshift(...values)
     ),
     "DList.insert": write(
-      [small, value],
+      [index, valueOrNull],
       (h, i, value) => h.insert(i, value),
       ({ data }, i, value) => {
-        if (i > data.length) return false
+        if (Math.abs(i) > data.length) return false
         data.splice(i, 0, value)
         return true
       }

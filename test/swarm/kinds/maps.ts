@@ -1,21 +1,24 @@
 /** A map, and the rows that maps with indexes share with it. */
 import { Effect, Option, Stream } from "effect"
-import { DMap } from "@weft/domain"
+import { type Changes, DMap, type Key as Keys } from "@weft/domain"
 import {
   type Argument,
   between,
   boundsOf,
+  invalid,
   key,
   type Lifetime,
   lifetime,
   oneOf,
   pair,
+  type Range,
   rangeOf,
   several,
   suffix,
-  value
+  value,
+  valueOrNull
 } from "./arguments.ts"
-import { fails, kind, rowsFor, type Traits } from "./Kind.ts"
+import { fails, inKeyOrder, isFailure, kind, rowsFor, type Traits } from "./Kind.ts"
 import { agree } from "./opacity.ts"
 import { type Key, numberOf, type Value } from "./schemas.ts"
 import * as Table from "./Table.ts"
@@ -33,11 +36,15 @@ export const rangeRows = <Handle, I>(
   const range = rangeOf(bound)
   const variant = index === undefined ? "" : " by index"
   const traits: Traits = { needsIndex: index !== undefined }
-  const allPages = Effect.fnUntraced(function* (handle: Handle, limit: number, reverse: boolean) {
-    const pages = [yield* readsOf(handle).page({ limit, reverse })]
-    while (pages.at(-1)!.next !== undefined)
-      pages.push(yield* readsOf(handle).page({ limit, reverse, cursor: pages.at(-1)!.next }))
-    return pages.flatMap(({ entries }) => entries)
+  /** Pages to the end and back, and reads the first page again up to its cursor. */
+  const allPages = Effect.fnUntraced(function* (handle: Handle, { offset: _, ...range }: Range<I>, limit: number) {
+    const page = (more: object) => readsOf(handle).page({ ...(range as Keys.Range<I>), limit, ...more })
+    const pages = [yield* page({})]
+    while (pages.at(-1)!.next !== undefined) pages.push(yield* page({ cursor: pages.at(-1)!.next }))
+    const back = [pages.at(-1)!]
+    while (back[0]!.previous !== undefined) back.unshift(yield* page({ cursor: back[0]!.previous }))
+    const again = yield* page({ untilCursor: pages[0]!.next ?? "end" })
+    return [pages, back, [again]].map((list) => list.flatMap(({ entries }) => entries))
   })
   return {
     [`RangeReads.entries${variant}`]: read(
@@ -83,19 +90,24 @@ export const rangeRows = <Handle, I>(
       traits
     ),
     [`RangeReads.page${variant} to the end`]: read(
-      [between(2, 6), oneOf(false, true)],
+      [range, between(1, 6)],
       allPages,
-      (m, _, reverse) => Table.entries(m, { reverse }, index),
+      (m, { limit: _, offset: __, ...range }, limit) => {
+        const all = Table.entries(m, range, index)
+        return [all, all, all.slice(0, limit)]
+      },
       { ...traits, runsOnly: "inTransaction" }
     )
   }
 }
 
 const { read, write } = rowsFor<AnyMap, Table.Table>()
+const needsUniqueValues = true
 
 export const mapRows = (life: Argument<Lifetime>) => ({
   ...rangeRows((h: AnyMap) => h, key),
   contents: read([], (h) => h.entries(), Table.entries),
+  entriesWithin: read([boundsOf(key)], (h, bounds) => h.entries(bounds), Table.entries),
   "DMap.get": read([key], (h, key) => h.get(key), Table.get),
   "DMap.getMany": read(
     [several(key)],
@@ -123,26 +135,48 @@ export const mapRows = (life: Argument<Lifetime>) => ({
   "DMap.getVersioned": read(
     [key],
     (h, key) => keepVersion(h, numberOf(key), Effect.map(h.getVersioned(key), Option.getOrUndefined)),
-    getVersioned
+    getVersioned,
+    { needsUniqueValues }
+  ),
+  "DMap.getVersioned for the expiry": read(
+    [key],
+    (h, key) =>
+      Effect.map(
+        h.getVersioned(key),
+        Option.map(({ expiresAtMillis }) => expiresAtMillis !== undefined)
+      ),
+    (m, key) => {
+      const found = getVersioned(m, key)
+      return found === undefined || isFailure(found) ? found : m.data[key]!.expiry !== undefined
+    },
+    { needsUniqueValues }
   ),
   "DMap.compareAndSet": write(
     [key, value, life],
     (h, key, value, life) => withVersion(h, numberOf(key), (version) => h.compareAndSet(key, version, value, life)),
-    compareAndSet
+    compareAndSet,
+    { needsUniqueValues }
   ),
-  "DMap.set": write([key, value, life], (h, ...args) => h.set(...args), Table.set),
-  "DMap.getAndSet": write([key, value, life], (h, ...args) => h.getAndSet(...args), Table.getAndSet),
+  "DMap.set": write([key, valueOrNull, life], (h, ...args) => h.set(...args), Table.set),
+  "DMap.getAndSet": write([key, valueOrNull, life], (h, ...args) => h.getAndSet(...args), Table.getAndSet),
   "DMap.setMany": write(
-    [several(pair(key, value)), life],
+    [several(pair(key, valueOrNull)), life],
     (h, ...args) => h.setMany(...args),
     (m, entries, life) => entries.forEach(([key, value]) => Table.set(m, key, value, life))
   ),
+  "DMap.setMany with an invalid value": write(
+    [pair(key, value), key],
+    (h, entry, key) => h.setMany([entry, [key, invalid]]),
+    () => fails("InvalidInput"),
+    { needsStore: true }
+  ),
   "DMap.getOrSet": write(
-    [key, value, life],
+    [key, valueOrNull, life],
     (h, key, value, life) => h.getOrSet(key, () => value, life),
     (m, key, value, life) => {
-      if (!Table.has(m, key)) Table.set(m, key, value, life)
-      return Table.get(m, key)
+      const old = Table.get(m, key)
+      if (old === undefined) Table.set(m, key, value, life)
+      return old ?? value
     }
   ),
   "DMap.update": write(
@@ -177,8 +211,8 @@ export const mapRows = (life: Argument<Lifetime>) => ({
   "DMap.clear": write([], (h) => h.clear, Table.clear),
   // The count depends on what the cleanup has already removed.
   "DMap.evictExpired": write(
-    [],
-    (h) => Effect.asVoid(h.evictExpired()),
+    [oneOf(1, 256)],
+    (h, limit) => Effect.asVoid(h.evictExpired(limit)),
     () => {}
   )
 })
@@ -186,12 +220,21 @@ export const mapRows = (life: Argument<Lifetime>) => ({
 export const anyMap = {
   empty: {},
   staples: ["DMap.set", "DMap.setMany", "DMap.modifyAt"],
-  followers: { contents: (h: AnyMap) => h.follow() },
-  changes: (h: AnyMap) => h.changes()
+  followers: {
+    contents: (h: AnyMap) => h.follow(),
+    entriesWithin: (h: AnyMap, bounds: Keys.Bounds<Key>) => h.follow(bounds)
+  },
+  changes: (h: AnyMap, options: Changes.Options) => h.changes(options),
+  contentsOf: inKeyOrder
 }
 
-export const map = kind<AnyMap, Table.Table>({
-  ...anyMap,
-  declare: ({ key, name, use, values }) => use(DMap.make(name, { key, ...values })),
-  rows: mapRows(lifetime)
-})
+const mapWith = (timeToLive?: number) =>
+  kind<AnyMap, Table.Table>({
+    ...anyMap,
+    timeToLive,
+    declare: ({ key, name, use, values }) => use(DMap.make(name, { key, ...values, timeToLive })),
+    rows: mapRows(lifetime)
+  })
+
+export const map = mapWith()
+export const expiringMap = mapWith(100)

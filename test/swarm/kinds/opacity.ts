@@ -2,21 +2,19 @@
  * Invariants that each attempt checks by itself. The model can't judge an attempt that may have read writes of its
  * process that were never committed, but even such an attempt must see one state.
  */
-import { Context, Effect, Schema } from "effect"
+import { Effect, Schema } from "effect"
 import { DMap } from "@weft/domain"
 import { oneOf, small, value } from "./arguments.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
 import { toPlain, type Value } from "./schemas.ts"
 import * as Table from "./Table.ts"
-
-/** Reports a broken invariant. An error would vanish with the attempt. */
-export class OnTornRead extends Context.Service<OnTornRead, (message: string) => void>()("swarm/OnTornRead") {}
+import { Witness } from "./Witness.ts"
 
 /** Runs two reads that must have the same result, and returns it. */
 export const agree = Effect.fnUntraced(function* (first: Work, second: Work) {
   const results = [yield* first, yield* second]
   const [a, b] = results.map((result) => JSON.stringify(toPlain(result)))
-  if (a !== b) (yield* OnTornRead)(`One attempt has read both ${a} and ${b}`)
+  if (a !== b) (yield* Witness).fail(`One attempt has read both ${a} and ${b}`)
   return results[0]
 })
 

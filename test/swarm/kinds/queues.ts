@@ -1,19 +1,23 @@
 /** Queues whose takes are parts of transactions. `consumers.ts` has the takes that run alone. */
 import { Effect } from "effect"
-import { DPriorityQueue, DQueue } from "@weft/domain"
+import { type Changes, DPriorityQueue, DQueue } from "@weft/domain"
+import { someOf } from "../../ownWrites/subject.ts"
 import {
   type Argument,
   between,
   dayMillis,
+  invalid,
   type Lifetime,
   lifetime,
+  oneOf,
   plain,
   several,
   small,
-  value
+  value,
+  valueOrNull
 } from "./arguments.ts"
-import { type Expiry, kind, type Model, rowsFor, waits } from "./Kind.ts"
-import type { Value } from "./schemas.ts"
+import { type Expiry, fails, kind, type Model, rowsFor, waits } from "./Kind.ts"
+import { toPlain, type Value } from "./schemas.ts"
 
 interface Item {
   readonly value: string
@@ -53,27 +57,26 @@ const remove = (model: Model<Items>, items: Array<Item>) => {
 
 const poll = (model: Model<Items>, max: number) => remove(model, find(model, "available", max))
 
-const take = (model: Model<Items>, min: number, max: number) => {
-  const taken = poll(model, max)
-  return taken.length < min ? waits : taken
-}
+const take = (model: Model<Items>, min: number, max: number) =>
+  find(model, "available", min).length < min ? waits : poll(model, max)
 
 /** Returns the values that the queue refuses. */
 const offer = (model: Model<Items>, values: Array<string>, options: Offer, { capacity, strategy }: Bound) => {
   let room = Math.max(0, capacity - stored(model.data).length)
-  if (values.length > room && strategy === "suspend") return waits
+  if (values.length > room && strategy === "suspend") return values.length > capacity ? fails("InvalidInput") : waits
   if (values.length > room && strategy === "sliding") room += poll(model, values.length - room).length
-  const accepted = values.slice(0, room)
-  const { delay, priority = 0, timeToLive } = options
+  const first = strategy === "sliding" ? Math.max(0, values.length - room) : 0
+  const accepted = values.slice(first, first + room)
+  const { delay = 0, priority = 0, timeToLive } = options
   for (const value of accepted)
     model.data.push({
       value,
       priority,
       expiry: model.expiryAfter(timeToLive),
-      state: delay === undefined ? "available" : "delayed"
+      state: delay > 0 ? "delayed" : "available"
     })
 
-  return values.slice(accepted.length)
+  return values.slice(first + accepted.length)
 }
 
 const offerRows = (
@@ -84,7 +87,7 @@ const offerRows = (
   const mayWait = bound.strategy === "suspend"
   return {
     [`${owner}.offer`]: write(
-      [value, options],
+      [valueOrNull, options],
       (h, ...args) => h.offer(...args),
       (m, value, options) => {
         const refused = offer(m, [value], options, bound)
@@ -98,10 +101,16 @@ const offerRows = (
       (m, value, options) => offer(m, [value], options, { ...bound, strategy: "dropping" }).length === 0
     ),
     [`${owner}.offerAll`]: write(
-      [several(value, 3), options],
+      [several(value, Math.min(6, bound.capacity + 1)), options],
       (h, ...args) => h.offerAll(...args),
       (m, values, options) => offer(m, values, options, bound),
       { mayWait }
+    ),
+    [`${owner}.offerAll with an invalid value`]: write(
+      [value],
+      (h, value) => h.offerAll([value, invalid]),
+      () => fails("InvalidInput"),
+      { needsStore: true }
     ),
     "DQueue.isFull": read(
       [],
@@ -111,7 +120,8 @@ const offerRows = (
   }
 }
 
-const takeRows = {
+/** A take waits for at most as many items as the queue can hold. */
+const takeRows = (capacity = Infinity) => ({
   contents: read(
     [],
     (h) => h.values(),
@@ -141,13 +151,18 @@ const takeRows = {
   "DQueue.takeN": write(
     [small],
     (h, count) => h.takeN(count),
-    (m, count) => take(m, count, count),
+    (m, count) => take(m, Math.min(count, capacity), count),
     { runsOnly: "inTransaction", mayWait: true }
   ),
-  "DQueue.takeBetween": write([small, between(3, 4)], (h, min, max) => h.takeBetween(min, max), take, {
-    runsOnly: "inTransaction",
-    mayWait: true
-  }),
+  "DQueue.takeBetween": write(
+    [small, oneOf(0, 1, 100)],
+    (h, min, more) => h.takeBetween(min, min + more),
+    (m, min, more) => take(m, Math.min(min, capacity), min + more),
+    {
+      runsOnly: "inTransaction",
+      mayWait: true
+    }
+  ),
   "DQueue.poll": write(
     [],
     (h) => h.poll,
@@ -160,7 +175,7 @@ const takeRows = {
     (h) => h.clear,
     (m) => void remove(m, waiting(m.data))
   )
-}
+})
 
 /**
  * Only for queues without expiry, because an expired item counts until the cleanup removes it. `size` says so. To leave
@@ -174,9 +189,17 @@ const sizeRow = {
   )
 }
 
+const revive = (letters: Array<Item>) => {
+  for (const letter of letters) letter.state = "available"
+  return letters.length
+}
+
+const lastStampTwice = (h: Queue) =>
+  Effect.map(h.deadLetters(), (letters) => letters.slice(-1).flatMap(({ stamp }) => [stamp, stamp]))
+
 const undeliveredRows = {
   failDeliveries: write(
-    [several(value, 4)],
+    [several(value, 8)],
     (h, values) =>
       Effect.forEach(values, (value) => Effect.andThen(h.offer(value), Effect.flip(h.process(Effect.fail)))),
     (m, values) => {
@@ -188,14 +211,35 @@ const undeliveredRows = {
   // The order depends on when each offer has read the clock. A transaction can't list its own offers.
   "DQueue.delayed": read(
     [],
-    (h) => Effect.map(h.delayed(), ({ length }) => length),
-    (m) => find(m, "delayed").length,
+    (h) => Effect.map(h.delayed(), (items) => items.map(({ value }) => toPlain(value)).sort()),
+    (m) => valuesOf(find(m, "delayed")).sort(),
     { runsOnly: "alone" }
   ),
   "DQueue.deadLetters": read(
     [],
     (h) => Effect.map(h.deadLetters(), (letters) => letters.map(({ value }) => value)),
     (m) => valuesOf(find(m, "dead"))
+  ),
+  "DQueue.deadLetters after the first": read(
+    [between(1, 2)],
+    (h, limit) =>
+      Effect.flatMap(h.deadLetters({ limit: 1 }), ([first]) =>
+        Effect.map(h.deadLetters({ after: first?.stamp, limit }), (letters) => letters.map(({ value }) => value))
+      ),
+    (m, limit) => valuesOf(find(m, "dead").slice(1, 1 + limit)),
+    { runsOnly: "inTransaction" }
+  ),
+  "DQueue.removeDeadLetters by stamp": write(
+    [],
+    (h) => Effect.flatMap(lastStampTwice(h), h.removeDeadLetters),
+    (m) => remove(m, find(m, "dead").slice(-1)).length,
+    { runsOnly: "inTransaction" }
+  ),
+  "DQueue.retryDeadLetters by stamp": write(
+    [],
+    (h) => Effect.flatMap(lastStampTwice(h), h.retryDeadLetters),
+    (m) => revive(find(m, "dead").slice(-1)),
+    { runsOnly: "inTransaction" }
   ),
   "DQueue.removeDeadLetters": write(
     [between(1, 2)],
@@ -205,39 +249,68 @@ const undeliveredRows = {
   "DQueue.retryDeadLetters": write(
     [between(1, 2)],
     (h, count) => h.retryDeadLetters(count),
-    (m, count) => {
-      const letters = find(m, "dead", count)
-      for (const letter of letters) letter.state = "available"
-      return letters.length
-    }
+    (m, count) => revive(find(m, "dead", count))
   )
 }
 
-const anyQueue = { empty: [], staples: ["DQueue.offer", "DQueue.pollUpTo"], changes: (h: Queue) => h.changes() }
+const anyQueue = {
+  empty: [],
+  staples: ["DQueue.offer", "DQueue.pollUpTo"],
+  changes: (h: Queue, options: Changes.Options) => h.changes(options)
+}
 const noOptions = plain((): Offer => ({}))
-const withDelay = plain((dice): Offer => (dice.chance(0.2) ? { delay: dayMillis } : {}))
-const withPriority = plain((dice): Offer => ({ ...lifetime.draw(dice), priority: dice.below(3) }))
+const withDelay = plain((dice): Offer => (dice.chance(0.3) ? { delay: dice.pick([-1, 0, dayMillis, dayMillis]) } : {}))
+const withPriority = plain((dice): Offer => someOf(dice, { priority: dice.pick([-2, -0.5, 0, 1, 10]) }, 0.8))
+const withAll = plain((dice): Offer => ({ ...lifetime.draw(dice), ...withPriority.draw(dice) }))
 
 export const queue = kind<Queue, Items>({
   ...anyQueue,
   declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, maxDeliveries: 1 })),
-  rows: { ...offerRows("DQueue", withDelay), ...takeRows, ...sizeRow, ...undeliveredRows }
+  rows: { ...offerRows("DQueue", withDelay), ...takeRows(), ...sizeRow, ...undeliveredRows }
 })
 
 export const priorityQueue = kind<Queue, Items>({
   ...anyQueue,
   declare: ({ name, use, values }) => use(DPriorityQueue.make(name, values)),
   staples: ["DPriorityQueue.offer", "DQueue.poll"],
-  rows: { ...offerRows("DPriorityQueue", withPriority), ...takeRows }
+  rows: { ...offerRows("DPriorityQueue", withAll), ...takeRows() }
+})
+
+const reversed: Argument<Offer> = { ...withPriority, pass: ({ priority }) => (priority ? { priority: -priority } : {}) }
+const ofHighestFirst = { capacity: 20, strategy: "dropping" } as const
+
+/** Weft gets the negated priorities. The capacity is more than the number of its shards. */
+export const highestFirstQueue = kind<Queue, Items>({
+  ...priorityQueue,
+  declare: ({ name, use, values }) =>
+    use(DPriorityQueue.make(name, { ...values, ...ofHighestFirst, first: "highest" })),
+  staples: ["DPriorityQueue.offerAll", "DQueue.poll"],
+  rows: { ...offerRows("DPriorityQueue", reversed, ofHighestFirst), ...takeRows(ofHighestFirst.capacity), ...sizeRow }
+})
+
+export const expiringQueue = kind<Queue, Items>({
+  ...anyQueue,
+  timeToLive: 100,
+  declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, timeToLive: 100 })),
+  rows: {
+    ...offerRows("DQueue", lifetime),
+    ...takeRows(),
+    "DQueue.size": read(
+      [],
+      (h) => h.size,
+      (m) => (m.circumstances.mayKeepExpired ? m.observed : find(m, "available").length),
+      { runsOnly: "inAudit" }
+    )
+  }
 })
 
 const bounded = (bound: Bound) =>
   kind<Queue, Items>({
     ...anyQueue,
     declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, ...bound })),
-    rows: { ...offerRows("DQueue", noOptions, bound), ...takeRows, ...sizeRow }
+    rows: { ...offerRows("DQueue", noOptions, bound), ...takeRows(bound.capacity), ...sizeRow }
   })
 
-export const boundedQueue = bounded({ capacity: 4, strategy: "suspend" })
+export const boundedQueue = bounded({ capacity: 2, strategy: "suspend" })
 export const droppingQueue = bounded({ capacity: 5, strategy: "dropping" })
 export const slidingQueue = bounded({ capacity: 3, strategy: "sliding" })

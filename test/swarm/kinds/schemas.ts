@@ -1,11 +1,14 @@
 /** The Schemas that a seed can choose. In the model, a key is always a number, and a value a string. */
-import { Effect, Equal, Hash, Option, Predicate, Result, Schema, SchemaGetter } from "effect"
+import { Effect, Equal, Hash, Option, Predicate, Record, Result, Schema, SchemaGetter } from "effect"
 import { Migrations } from "@weft/domain"
+import { Detailed, detailed, Exotic, exotic } from "./details.ts"
+import { storedKeys } from "./storedKeys.ts"
 
 export type Key = number | { readonly number: number }
-export type Value = string | { readonly text: string }
+/** `null` stands for the empty string. */
+export type Value = string | null | { readonly text: string }
 
-export const textOf = (value: Value): string => (Predicate.isString(value) ? value : value.text)
+export const textOf = (value: Value): string => (Predicate.isString(value) ? value : (value?.text ?? ""))
 export const numberOf = (key: Key): number => (Predicate.isNumber(key) ? key : key.number)
 
 class Note extends Schema.Class<Note>("Note")({ text: Schema.String }) {}
@@ -19,6 +22,8 @@ class Entity extends Schema.Class<Entity>("Entity")({ id: Schema.Int, text: Sche
     return this.id
   }
 }
+
+class DetailedNote extends Schema.Class<DetailedNote>("DetailedNote")(Detailed.fields) {}
 
 const withDefault = Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("free")))
 
@@ -45,6 +50,10 @@ export const valueSchemas = {
   class: valueSchema(Note, (text) => new Note({ text })),
   default: valueSchema(Schema.Struct({ text: Schema.String, plan: withDefault }), (text) => ({ text, plan: "free" })),
   equalById: valueSchema(Entity, (text) => new Entity({ id: 1, text })),
+  nullable: valueSchema(Schema.NullOr(Schema.String), (text) => (text === "" ? null : text)),
+  detailed: valueSchema(Detailed, detailed),
+  detailedClass: valueSchema(DetailedNote, (text) => new DetailedNote(detailed(text))),
+  exotic: valueSchema(Exotic, exotic),
   waits: valueSchema(
     waitingIf(() => true),
     (text) => ({ text })
@@ -80,12 +89,23 @@ const objectKey = <A extends Key>(
   make
 })
 
+const storedAs = ({ keys, schema }: (typeof storedKeys)["dates"]) => ({
+  schema: schema.pipe(
+    Schema.decodeTo(Schema.Struct({ number: Schema.Int }), {
+      decode: SchemaGetter.transform((stored) => ({ number: keys.findIndex(Equal.equals(stored)) })),
+      encode: SchemaGetter.transform(({ number }) => keys[number])
+    })
+  ),
+  make: (number: number) => ({ number })
+})
+
 /** The Schema of a key must not wait. */
 export const keySchemas = {
   plain: { schema: Schema.Int, make: (number: number) => number },
   class: objectKey(Id, (number) => new Id({ number })),
   default: objectKey(Schema.Struct({ number: Schema.Int, plan: withDefault }), (number) => ({ number, plan: "free" })),
-  equalById: objectKey(EntityId, (number) => new EntityId({ number }))
+  equalById: objectKey(EntityId, (number) => new EntityId({ number })),
+  ...Record.map(storedKeys, storedAs)
 }
 
 /** No other Schema can read these values without a migration. */
@@ -146,12 +166,19 @@ export const schemasOf = (names: SchemaNames, migration: "none" | "before" | "af
 /** Turns a result of Weft into the model's form: keys are numbers, values are strings, and `None` is `null`. */
 export const toPlain = (result: unknown): unknown => {
   if (Array.isArray(result)) return result.map(toPlain)
+  if (result === null) return ""
   if (!Predicate.isObject(result)) return result ?? null
-  if (Option.isOption(result)) return toPlain(Option.getOrNull(result))
+  if (Option.isOption(result)) return toPlain(Option.getOrUndefined(result))
   if (Result.isResult(result)) return Result.isSuccess(result) ? toPlain(result.success) : String(result.failure)
   return (
     result["text"] ??
     result["number"] ??
     Object.fromEntries(Object.entries(result).map(([name, part]) => [name, toPlain(part)]))
   )
+}
+
+/** Returns the values in a result of Weft. */
+export const valuesOf = (result: unknown): Array<{ readonly text: string }> => {
+  if (typeof result !== "object" || result === null) return []
+  return "text" in result ? [result as { readonly text: string }] : Object.values(result).flatMap(valuesOf)
 }

@@ -1,8 +1,8 @@
-/** A topic with two subscriptions. */
-import { Effect } from "effect"
-import { DTopic, Tx } from "@weft/domain"
-import { between, oneOf, several, small, value } from "./arguments.ts"
-import { fails, kind, type Model, rowsFor, waits, type Work } from "./Kind.ts"
+/** Topics: one with two subscriptions, one that is streamed, and one whose messages expire. */
+import { Effect, Stream } from "effect"
+import { type Changes, DTopic, Key, Tx } from "@weft/domain"
+import { between, invalid, oneOf, several, small, value } from "./arguments.ts"
+import { type Expiry, fails, kind, type Model, rowsFor, waits, type Work } from "./Kind.ts"
 import type { Value } from "./schemas.ts"
 
 interface Log {
@@ -32,12 +32,32 @@ const beforeLast = ({ data, isOwn }: Model<Log>, last: number, move: (index: num
 const seek = (model: Model<Log>, name: string, last: number) =>
   beforeLast(model, last, (index) => (model.data.cursors[name] = index))
 
-const next = ({ data, isOwn }: Model<Log>, name: string) => {
-  const index = Math.max(data.cursors[name] ?? 0, data.trimmed)
+const next = ({ circumstances, data, isOwn, observed }: Model<Log>, name: string) => {
+  const cursor = data.cursors[name] ?? data.trimmed
+  const index = Math.max(cursor, data.trimmed)
   const message = data.messages[index]
   if (message === undefined) return waits
   data.cursors[name] = index + 1
-  return isOwn(message) ? fails("InvalidInput") : message
+  const isOfNewEpoch = circumstances.mayRaiseEpoch && Array.isArray(observed) && observed[1] === true
+  return isOwn(message) ? fails("InvalidInput") : [message, cursor < index || isOfNewEpoch]
+}
+
+const shown = ({ hasMissed, value }: DTopic.Message<Value>) => [value, hasMissed]
+
+/** Takes a message, and passes its position on. Returns what `next` does. */
+const withPosition = (h: Topic, name: string, use: (position: Key.Stamp) => Work) =>
+  withReader(h, name, ({ take }) =>
+    Effect.map(
+      Effect.tap(take, ({ position }) => use(position)),
+      shown
+    )
+  )
+
+/** Calls `use` with the index after the message that `next` returns. */
+const afterNext = (model: Model<Log>, name: string, use: (index: number) => void) => {
+  const result = next(model, name)
+  if (Array.isArray(result)) use(model.data.cursors[name]!)
+  return result
 }
 
 export const topic = kind<Topic, Log>({
@@ -70,6 +90,17 @@ export const topic = kind<Topic, Log>({
       (h, values) => h.publishAll(values),
       ({ data }, values) => void data.messages.push(...values)
     ),
+    "DTopic.publishAll with an invalid value": write(
+      [value],
+      (h, value) => h.publishAll([value, invalid]),
+      () => fails("InvalidInput"),
+      { needsStore: true }
+    ),
+    "DTopic.subscribe from now": write(
+      [reader],
+      (h, name) => Effect.asVoid(h.subscribe(name)),
+      (m, name) => (name in m.data.cursors ? undefined : seek(m, name, 0))
+    ),
     "DTopic.subscribe": write(
       [reader, small],
       (h, name, last) => Effect.asVoid(h.subscribe(name, { from: { last } })),
@@ -88,6 +119,24 @@ export const topic = kind<Topic, Log>({
       seek,
       { runsOnly: "inTransaction" }
     ),
+    "Subscription.seek the start": write(
+      [reader],
+      (h, name) => withReader(h, name, ({ seek }) => seek("start")),
+      ({ data }, name) => void (data.cursors[name] = data.trimmed),
+      { runsOnly: "inTransaction" }
+    ),
+    "Subscription.seek a position": write(
+      [reader, reader],
+      (h, name, other) => withPosition(h, name, (position) => withReader(h, other, ({ seek }) => seek(position))),
+      (m, name, other) => afterNext(m, name, (index) => (m.data.cursors[other] = index)),
+      { runsOnly: "inTransaction", mayWait: true }
+    ),
+    "DTopic.trim to a position": write(
+      [reader],
+      (h, name) => withPosition(h, name, h.trim),
+      (m, name) => afterNext(m, name, (index) => (m.data.trimmed = index)),
+      { runsOnly: "inTransaction", mayWait: true }
+    ),
     "Subscription.remove": write(
       [reader],
       (h, name) => withReader(h, name, ({ remove }) => remove),
@@ -96,15 +145,70 @@ export const topic = kind<Topic, Log>({
     ),
     "Subscription.take": write(
       [reader],
-      (h, name) => withReader(h, name, ({ take }) => Effect.map(take, ({ value }) => value)),
+      (h, name) => withReader(h, name, ({ take }) => Effect.map(take, shown)),
       next,
       { runsOnly: "inTransaction", mayWait: true }
     ),
     "Subscription.process": write(
       [reader],
-      (h, name) => withReader(h, name, ({ process }) => process(({ value }) => Effect.succeed(value))),
+      (h, name) => withReader(h, name, ({ process }) => process((message) => Effect.succeed(shown(message)))),
       next,
       { runsOnly: "inTransaction", mayWait: true }
+    )
+  }
+})
+
+/** The stream of messages, in the form of changes. It resumes from a position without its tag. */
+const messagesAsChanges = (h: Topic, { from }: Changes.Options) =>
+  Stream.map(
+    h.messages({ from: typeof from === "object" ? new Key.Stamp(from.version, from.index) : "start" }),
+    ({ position: { index, version }, value }) =>
+      ({ _tag: "Added", key: [version, index], value, version, index }) as any
+  )
+
+const ofStream = rowsFor<Topic, Array<string>>()
+
+/** Nothing is removed from this topic, so a stream must get each message once, and in order. */
+export const streamedTopic = kind<Topic, Array<string>>({
+  declare: ({ name, use, values }) => use(DTopic.make(name, values)),
+  empty: [],
+  staples: ["DTopic.publishAll"],
+  isPermanent: true,
+  changes: messagesAsChanges,
+  contentsOf: (copy) => copy.map(([, value]) => value),
+  rows: {
+    contents: ofStream.read(
+      [],
+      (h) => h.values({ limit: 10_000 }),
+      ({ data }) => data
+    ),
+    "DTopic.publishAll": ofStream.write(
+      [several(value, 2)],
+      (h, values) => h.publishAll(values),
+      ({ data }, values) => void data.push(...values)
+    )
+  }
+})
+
+type Expiring = Array<{ readonly value: string; readonly expiry: Expiry | undefined }>
+
+const ofExpiring = rowsFor<Topic, Expiring>()
+
+export const expiringTopic = kind<Topic, Expiring>({
+  timeToLive: 100,
+  declare: ({ name, use, values }) => use(DTopic.make(name, { ...values, timeToLive: 100 })),
+  empty: [],
+  staples: ["DTopic.publishAll"],
+  rows: {
+    contents: ofExpiring.read(
+      [],
+      (h) => h.values({ limit: 10_000 }),
+      ({ data, isAlive }) => data.filter(({ expiry, value }) => isAlive(value, expiry)).map(({ value }) => value)
+    ),
+    "DTopic.publishAll": ofExpiring.write(
+      [several(value, 2)],
+      (h, values) => h.publishAll(values),
+      (m, values) => void m.data.push(...values.map((value) => ({ value, expiry: m.expiryAfter(undefined) })))
     )
   }
 })

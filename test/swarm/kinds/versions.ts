@@ -5,7 +5,7 @@
 import { Effect } from "effect"
 import type { Lifetime } from "./arguments.ts"
 import { fails, type Model, type Work } from "./Kind.ts"
-import type { Value } from "./schemas.ts"
+import { textOf, type Value } from "./schemas.ts"
 import * as Table from "./Table.ts"
 
 interface Versioned {
@@ -19,7 +19,10 @@ const lastRead = new WeakMap<object, Map<number, Versioned | undefined>>()
 /** Keeps the version for `withVersion`, and returns the value. */
 export const keepVersion = (handle: object, key: number, read: Work<Versioned | undefined>): Work =>
   Effect.map(read, (found) => {
-    lastRead.set(handle, (lastRead.get(handle) ?? new Map()).set(key, found))
+    lastRead.set(
+      handle,
+      (lastRead.get(handle) ?? new Map()).set(key, found && { ...found, value: textOf(found.value) })
+    )
     return found?.value
   })
 

@@ -20,8 +20,11 @@ export type Step =
   | Operation
   | { readonly is: "sleep"; readonly millis: number }
   | { readonly is: "fail" }
+  | { readonly is: "die" }
+  /** Registers an effect with `Tx.onCommit`. */
+  | { readonly is: "hook"; readonly id: number }
   | { readonly is: "retry" }
-  /** A nested transaction, whose failure is caught. */
+  /** A nested transaction, whose failure or defect is caught. */
   | { readonly is: "nested"; readonly steps: Steps }
   /** Runs each step as a concurrent branch. One that fails or waits is skipped. */
   | { readonly is: "concurrent"; readonly steps: Steps }
@@ -31,14 +34,15 @@ export type Step =
 
 export type Steps = ReadonlyArray<Step>
 
-/** `alone` is one operation outside of a transaction. */
-export const forms = ["alone", "transact", "versioned", "runLocked"] as const
+/** `alone` is one operation outside of a transaction. `explain` must write nothing. */
+export const forms = ["alone", "transact", "fn", "versioned", "runLocked", "explain"] as const
 
 /** `tripled` makes three equal calls at once. They differ only in the values that they write. */
 export const modifiers = [
   "label",
   "onCommit",
   "readOnly",
+  "noEscalation",
   "timeout",
   "schedule",
   "interrupt",
@@ -64,6 +68,8 @@ export interface Watcher {
   readonly delayMillis: number
   /** How long it takes to handle what it receives. */
   readonly lagMillis: number
+  /** For `changes`: after so many, it starts a new stream from the last position. */
+  readonly resumesAfter?: number
   readonly steps: ReadonlyArray<Operation>
 }
 
@@ -113,6 +119,9 @@ export interface Plan {
   readonly schemas: SchemaNames
   readonly isShuffled: boolean
   readonly hasReports: boolean
+  readonly hasTracer: boolean
+  /** After so many steps, the scheduler pauses a fiber. */
+  readonly maxOpsBeforeYield: number
   /** Only for the links `file` and `uncached`. */
   readonly hasGroupCommit: boolean
   readonly jitterMillis: number
@@ -163,6 +172,14 @@ export const hasEvent = ({ events }: Plan, ...names: ReadonlyArray<Event["is"]>)
 
 export const hasServer = ({ processes }: Plan): boolean =>
   processes.some(({ link }) => link === "raw" || link === "typed")
+
+/** Whether expired items may outlast the run. Their writer removes them at once, but other processes only much later. */
+export const mayKeepExpired = (plan: Plan): boolean => {
+  const expires = (each: Operation) =>
+    kinds[each.on].timeToLive !== undefined || JSON.stringify(each).includes("timeToLive")
+  const losesWriters = hasOutages(plan) || hasEvent(plan, "deploy", "drop", "migrate")
+  return [...plan.setup, ...(losesWriters ? plan.calls.flatMap(({ steps }) => operationsOf(steps)) : [])].some(expires)
+}
 
 /** Whether a process may lose its store, its session or its life. */
 export const hasOutages = (plan: Plan): boolean =>

@@ -4,7 +4,7 @@ import type { Row } from "../kinds/Kind.ts"
 import { type KindName, kinds } from "../kinds/kinds.ts"
 import { type Operation, rowOf, type Step, type Steps } from "./Plan.ts"
 
-export const shapes = ["sleep", "fail", "nested", "concurrent", "interrupted", "orElse"] as const
+export const shapes = ["sleep", "fail", "die", "hook", "nested", "concurrent", "interrupted", "orElse"] as const
 
 const maxDepth = 2
 
@@ -25,18 +25,20 @@ export class Programs {
   private readonly repeatChance: number
   private readonly shapeChance: number
 
-  constructor(dice: Dice, names: ReadonlyArray<KindName>) {
+  /** With `isBroad`, it has all rows. */
+  constructor(dice: Dice, names: ReadonlyArray<KindName>, isBroad: boolean) {
     this.dice = dice
     this.rowsByKind = names.map((on) => {
       const { staples, rows } = kinds[on]
-      const chosen = dice.subset(Object.keys(rows), dice.pick([0.2, 0.5, 1]))
-      const moreStaples = dice.times(0, chosen.length >> 1, () => dice.pick(staples))
+      const possible = Object.keys(rows).filter((row) => !(dice.hasNulls && rows[row]!.needsUniqueValues))
+      const chosen = dice.subset(possible, isBroad ? 1 : dice.pick([0.3, 0.6, 1]))
+      const moreStaples = dice.times(chosen.length >> 3, chosen.length >> 1, () => dice.pick(staples))
       // One write is much more common than the others. If it removes data, the collection is often empty.
-      const common = dice.pick(Object.keys(rows).filter((row) => rows[row]!.isWrite))
-      const repeats = dice.times(0, chosen.length + 2, () => common)
+      const common = dice.pick(possible.filter((row) => rows[row]!.isWrite || staples.includes(row)))
+      const repeats = dice.times(0, isBroad ? 2 : chosen.length + 2, () => common)
       return ["contents", ...chosen, ...staples, ...moreStaples, ...repeats].map((row) => ({ on, row }))
     })
-    this.shapes = dice.subset(shapes, dice.pick([0.3, 0.6]))
+    this.shapes = dice.subset(shapes, dice.pick([0.3, 0.6, 1]))
     this.shapeChance = dice.pick([0.15, 0.3, 0.5])
     this.repeatChance = dice.pick([0, 0.2, 0.5])
     this.viewed = dice.chance(0.4) ? dice.times(1, 2, () => this.operation(isQuery)) : []
@@ -59,6 +61,14 @@ export class Programs {
     const { on, row } = dice.pick(dice.pick(choices))
     this.drawn.push(this.operationOf(on, row))
     return this.drawn.at(-1)!
+  }
+
+  /** Reads one collection in all ways that need no argument: its contents, its size, its indexes and so on. */
+  survey(): Steps {
+    const { on } = this.dice.pick(this.rowsByKind)[0]!
+    return Object.entries(kinds[on].rows)
+      .filter(([, row]) => isQuery(row) && row.args.length === 0)
+      .map(([row]) => this.operationOf(on, row))
   }
 
   steps(test: Test, min: number, max: number, depth = 0): Steps {
@@ -87,15 +97,19 @@ export class Programs {
     if (this.viewed.length > 0 && dice.chance(0.25))
       return { ...dice.pick(this.viewed), id: dice.fresh(), isViewed: true }
     if (this.shapes.length === 0 || depth === maxDepth || !dice.chance(this.shapeChance)) return this.operation(test)
-    const inner = (min = 1) => this.steps(test, min, 3, depth + 1)
+    const hook = (): Steps => (this.shapes.includes("hook") ? dice.subset([{ is: "hook", id: dice.fresh() }]) : [])
+    const inner = (min = 1) => [...hook(), ...this.steps(test, min, 3, depth + 1)]
     const is = dice.pick(this.shapes)
     switch (is) {
       case "sleep":
         return { is, millis: dice.pick([0, 1, 3, 10, 70]) }
       case "fail":
+      case "die":
         return dice.chance(0.4) ? { is } : this.operation(test)
+      case "hook":
+        return { is, id: dice.fresh() }
       case "nested":
-        return { is, steps: [...inner(), ...dice.subset([{ is: "fail" }], 0.3)] }
+        return { is, steps: [...inner(), ...dice.subset([{ is: dice.pick(["fail", "die"] as const) }], 0.4)] }
       case "concurrent":
         // The checker tries each order of the branches, so an inner step has only two.
         return {

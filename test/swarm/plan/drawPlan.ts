@@ -24,19 +24,19 @@ import { isQuery, joins, Programs, runsAlone } from "./Programs.ts"
 /** These kinds have the most code or the most conflicts, so they come more often. */
 const favourites: ReadonlyArray<KindName> = [
   "map",
-  "map",
-  "indexedMap",
   "indexedMap",
   "indexedMap",
   "uniqueMap",
   "summedMap",
   "summedMap",
-  "ref",
-  "document",
   "jobs",
-  "jobs",
-  "consumedQueue",
-  "consumedJobs"
+  "locks",
+  "consumedQueue"
+]
+
+/** The kinds take turns as the first one, so that a few hundred seeds in a row are sure to reach each several times. */
+const drawKinds = (dice: Dice, among: ReadonlyArray<KindName>): Array<KindName> => [
+  ...new Set([among[dice.seed % among.length]!, ...dice.shuffle(among).slice(0, dice.pick([0, 0, 0, 0, 1, 1, 2, 6]))])
 ]
 
 const drawProcesses = (dice: Dice, names: ReadonlyArray<KindName>): Array<Process> => {
@@ -55,22 +55,27 @@ const drawProcesses = (dice: Dice, names: ReadonlyArray<KindName>): Array<Proces
 }
 
 /** Returns a function that draws calls. The shares of their forms are the same for the whole plan. */
-const callsOf = (dice: Dice, programs: Programs, paceMillis: number, hasConsumers: boolean) => {
-  // Consumers run only outside transactions.
-  const aloneShare = dice.pick(hasConsumers ? [0.6, 0.9] : [0.05, 0.3, 0.6, 0.9])
+const callsOf = (dice: Dice, programs: Programs, paceMillis: number, names: ReadonlyArray<KindName>) => {
+  // Consumers and locks run only outside transactions.
+  const runsMostlyAlone = names.some((on) => kinds[on].staples.some((row) => !joins(rowOf({ on, row }))))
+  const aloneShare = dice.pick(runsMostlyAlone ? [0.7, 0.9] : [0.05, 0.3, 0.6, 0.9])
   const lockedShare = dice.chance(0.2) ? 0.5 : 0
+  const explainShare = dice.pick([0, 0, 0.05])
   const awaitShare = dice.pick([0, 0, 0.2])
   const maxSteps = dice.pick([2, 3, 4, 6])
   const general = [...dice.subset(["tripled"]), ...dice.subset(["interrupt"], 0.3), ...dice.subset(["underLock"], 0.15)]
-  const options = dice.subset(["timeout", "schedule"], 0.35)
+  const options = dice.subset(["timeout", "schedule", "noEscalation"], 0.35)
   const drawBody = (isReader: boolean): Pick<Call, "form" | "modifiers" | "steps"> => {
     if (dice.chance(aloneShare)) {
       const operation = programs.operation((row) => runsAlone(row) && !(isReader && row.isWrite))
       return { form: "alone", modifiers: [], steps: [operation] }
     }
-    const steps = programs.steps(isReader ? isQuery : joins, 1, maxSteps)
+    // A survey shows what the calls before it have done, before later ones overwrite that.
+    const survey = dice.chance(0.15) ? programs.survey() : []
+    const steps = [...programs.steps(isReader ? isQuery : joins, 1, maxSteps), ...survey]
+    if (dice.chance(explainShare) && !mayWait(steps)) return { form: "explain", modifiers: [], steps }
     if (dice.chance(lockedShare)) return { form: "runLocked", modifiers: ["onCommit"], steps }
-    const form = dice.pick(["transact", "versioned", "versioned"] as const)
+    const form = dice.pick(["transact", "fn", "versioned", "versioned"] as const)
     const modifiers = [...dice.subset(["label", "onCommit"]), ...dice.subset(options, 0.15)]
     if (dice.chance(awaitShare))
       return { form, modifiers, steps: [{ ...programs.operation(isQuery), isAwaited: true }, ...steps.slice(1)] }
@@ -94,8 +99,13 @@ const drawWatcher = (dice: Dice, programs: Programs, on: KindName, process: stri
   const common = { process, delayMillis: dice.below(60), lagMillis: dice.pick([0, 0, 5, 50]) }
   if (followers !== undefined && dice.chance(0.4))
     return { ...common, is: "follow", steps: [programs.operationOf(on, dice.pick(Object.keys(followers)))] }
-  if (changes !== undefined && dice.chance(0.3))
-    return { ...common, is: "changes", steps: [programs.operationOf(on, "contents")] }
+  if (changes !== undefined && dice.chance(0.5))
+    return {
+      ...common,
+      is: "changes",
+      resumesAfter: dice.pick([3, 10, 1_000]),
+      steps: [programs.operationOf(on, "contents")]
+    }
   return { ...common, is: "live", steps: dice.times(1, 3, () => programs.operation(isQuery)) }
 }
 
@@ -126,6 +136,8 @@ const drawEvents = (
 
 const drawSetup = (dice: Dice, programs: Programs, on: KindName): Array<Operation> => {
   const { staples, rows } = kinds[on]
+  // This process ends before anything expires, so it would leave the cleanup to others.
+  if (kinds[on].timeToLive !== undefined && dice.chance(0.7)) return []
   const special = Object.keys(rows).filter((row) => rows[row]!.runsOnly === "inSetup")
   const filling = dice
     .times(0, dice.pick([0, 3, 6]), () => dice.pick(staples))
@@ -141,32 +153,49 @@ const drawConstants = (dice: Dice, deploysIndex: boolean): Plan["constants"] => 
     .map(([name, values]) => [name, dice.pick(values)])
 }
 
+const drawSchemas = (dice: Dice): Plan["schemas"] => ({
+  key: dice.chance(0.4) ? "plain" : dice.pick(Record.keys(keySchemas)),
+  value: dice.hasNulls ? "nullable" : dice.chance(0.1) ? "plain" : dice.pick(Record.keys(valueSchemas))
+})
+
+/**
+ * A third of the seeds are *solo*: one fiber makes many calls with all operations of a kind, without faults. Such calls cost
+ * little, and find what is wrong even without a race.
+ */
+const drawSolo = (dice: Dice, programs: Programs, names: ReadonlyArray<KindName>, plan: Plan): Plan => {
+  const drawCall = callsOf(dice, programs, dice.pick([0, 4, 10]), names)
+  const link = dice.pick(["memory", "memory", "memory", "file", "cached"] as const)
+  return {
+    ...plan,
+    faults: [],
+    processes: [{ name: "p0", link, lacks: [] }],
+    calls: dice.times(150, 250, () => drawCall("p0", 0, false)),
+    watchers: dice.times(0, 3, () => drawWatcher(dice, programs, dice.pick(names), "p0")),
+    events: []
+  }
+}
+
 /** `among` limits the kinds of collection. */
 export const drawPlan = (seed: number, among: ReadonlyArray<KindName> = [...kindNames, ...favourites]): Plan => {
   const dice = new Dice(seed)
-  const names = [...new Set(dice.shuffle(among).slice(0, dice.pick([1, 1, 1, 2, 2, 2, 3, 3, 5, 10])))]
-  const programs = new Programs(dice, names)
+  const names = drawKinds(dice, among)
+  const isSolo = ((seed % among.length) + Math.floor(seed / among.length)) % 3 === 0
+  const programs = new Programs(dice, names, isSolo)
   const processes = drawProcesses(dice, names)
   const paceMillis = dice.pick([0, 0, 4, 25])
-  const drawCall = callsOf(
-    dice,
-    programs,
-    paceMillis,
-    names.some((name) => name.startsWith("consumed"))
-  )
+  const drawCall = callsOf(dice, programs, paceMillis, names)
   const callsIn = ({ name }: Process, i: number) => {
     const readerShare = dice.pick(i === 0 ? [0.1, 0.3] : [0.1, 0.1, 0.4, 0.9])
     const fibers = dice.pick([1, 2, 3, 3, 6])
-    return dice.times(10, 30, (n) => drawCall(name, n % fibers, dice.chance(readerShare)))
+    return dice.times(15, 40, (n) => drawCall(name, n % fibers, dice.chance(readerShare)))
   }
-  return {
+  const plan: Plan = {
     seed,
-    schemas: {
-      key: dice.chance(0.5) ? "plain" : dice.pick(Record.keys(keySchemas)),
-      value: dice.chance(0.2) ? "plain" : dice.pick(Record.keys(valueSchemas))
-    },
+    schemas: drawSchemas(dice),
     isShuffled: dice.chance(0.5),
     hasReports: dice.chance(0.1),
+    hasTracer: dice.chance(0.15),
+    maxOpsBeforeYield: dice.chance(0.2) ? dice.between(8, 200) : 2_048,
     hasGroupCommit: dice.chance(0.7),
     jitterMillis: dice.pick([0, 2, 10]),
     streamLagMillis: dice.pick([0, 2, 30]),
@@ -184,9 +213,10 @@ export const drawPlan = (seed: number, among: ReadonlyArray<KindName> = [...kind
     processes,
     setup: names.flatMap((on) => drawSetup(dice, programs, on)),
     calls: processes.flatMap(callsIn),
-    watchers: dice.chance(0.4)
+    watchers: dice.chance(0.5)
       ? dice.times(1, 4, () => drawWatcher(dice, programs, dice.pick(names), dice.pick(processes).name))
       : [],
     events: drawEvents(dice, names, processes, paceMillis)
   }
+  return isSolo ? drawSolo(dice, programs, names, plan) : plan
 }

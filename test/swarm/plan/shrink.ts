@@ -86,6 +86,7 @@ const withPlainSetting: Pass = (plan) => {
     { schemas: { ...schemas, key: "plain" } },
     { schemas: { ...schemas, value: "plain" } },
     { hasReports: false },
+    { hasTracer: false },
     { hasGroupCommit: false },
     { streamLagMillis: 0 },
     ...processes.map((process, i) => ({ processes: processes.with(i, { ...process, lacks: [] }) })),

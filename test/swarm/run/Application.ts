@@ -1,14 +1,17 @@
 /** The collections of one started process, and how it runs steps on them through Weft's public API. */
-import { Effect, Predicate } from "effect"
+import { inspect } from "node:util"
+import { Context, Effect, Equal, Predicate } from "effect"
 import { DCounter, Lock, Tx, type View } from "@weft/domain"
 import type { History, Results } from "../check/History.ts"
-import { checksum } from "../kinds/arguments.ts"
+import { checksum, overwrite } from "../kinds/details.ts"
 import { type Declaration, fails, waits, type Work } from "../kinds/Kind.ts"
 import { type KindName, kinds, operationName } from "../kinds/kinds.ts"
-import { OnTornRead } from "../kinds/opacity.ts"
-import { type Schemas, schemasOf, synchronous, toPlain } from "../kinds/schemas.ts"
+import { type Schemas, schemasOf, synchronous, toPlain, valuesOf } from "../kinds/schemas.ts"
+import { Witness } from "../kinds/Witness.ts"
 import {
   filterOperations,
+  hasEvent,
+  hasOutages,
   kindsOf,
   mayWait,
   mayWrite,
@@ -20,10 +23,18 @@ import {
   type Steps
 } from "../plan/Plan.ts"
 
-type Collection = { readonly name: string }
+/** The error of the step `fail`, and the defect of `die`. */
+const plannedFailure = "failed"
 
-/** The error of the step `fail`. */
-export const plannedFailure = "failed"
+/** Runs `fallback` after a step `fail` or `die`. */
+export const catchPlanned = <A, B>(work: Work<A>, fallback: Work<B>): Work<A | B> =>
+  work.pipe(
+    Effect.catchIf(
+      (error) => error === plannedFailure,
+      () => fallback
+    ),
+    Effect.catchDefect((defect) => (defect === plannedFailure ? fallback : Effect.die(defect)))
+  )
 
 export const tagOf = (error: unknown): string =>
   Predicate.hasProperty(error, "reason") && Predicate.isObject(error.reason)
@@ -33,12 +44,14 @@ export const tagOf = (error: unknown): string =>
 /** These errors are results, which the model must predict. */
 const isResult = (error: unknown) => ["InvalidInput", "KeyNotFound", "NotUnique"].includes(tagOf(error))
 
-const unlessItFails = (work: Work) =>
-  Effect.catchIf(
-    work,
-    (error) => error === plannedFailure,
-    () => Effect.void
-  )
+const unlessItFails = (work: Work) => catchPlanned(work, Effect.void)
+
+/** Gets the id of each `hook` step whose effect runs. */
+export const OnHook = Context.Reference<(id: number) => void>("swarm/OnHook", { defaultValue: () => () => {} })
+
+/** Unlike `Equal`, it compares all fields of an entity. Effect's own types may have cached more than their contents. */
+const haveSameFields = (a: object, b: object) =>
+  Object.getPrototypeOf(a) === Object.getPrototypeOf(b) && Equal.equals({ ...a }, { ...b })
 
 /** Weft refuses a wait that nothing can end, as after a read of an empty range. So this reads a key that nobody writes. */
 const retry = Effect.andThen(DCounter.make("unused").get, Tx.retry)
@@ -50,10 +63,11 @@ export class Application {
   readonly lacks: Release
   readonly handles = new Map<KindName, unknown>()
   /** All that the kinds have declared, by name. */
-  readonly collections: Record<string, Collection> = {}
+  readonly collections: Record<string, object> = {}
   readonly locks: ReturnType<typeof Lock.make>
   readonly views = new Map<string, View.View<string, any>>()
   private readonly history: History
+  private readonly mayLoseSessions: boolean
   private readonly schemas = new Map<KindName, Schemas>()
 
   /** A typed client passes its `remote` handles. */
@@ -61,11 +75,12 @@ export class Application {
     this.name = name
     this.lacks = lacks
     this.history = history
+    this.mayLoseSessions = hasOutages(plan) || hasEvent(plan, "drop")
     const hasMigration = plan.processes.some((process) => process.lacks.includes("migration"))
     const migration = lacks.includes("migration") ? "before" : hasMigration ? "after" : "none"
-    const use: Declaration["use"] = (collection) => {
-      this.collections[collection.name] = collection
-      return (remote[collection.name] as typeof collection | undefined) ?? collection
+    const use: Declaration["use"] = (collection, name = (collection as { readonly name: string }).name) => {
+      this.collections[name] = collection
+      return (remote[name] as typeof collection | undefined) ?? collection
     }
     const hasIndexes = !lacks.includes("indexes")
     for (const name of kindsOf(plan)) {
@@ -82,20 +97,50 @@ export class Application {
     return this.lacks.includes("indexes") ? filterOperations(steps, (each) => rowOf(each).needsIndex !== true) : steps
   }
 
-  /** Calls an operation, and returns its result as the model's JSON. */
-  invoke(operation: Operation): Work<string> {
-    const { args, call } = rowOf(operation)
-    const passed = args.map(({ pass }, i) => pass(operation.args[i], this.schemas.get(operation.on)!))
-    return Effect.suspend(() => call(this.handles.get(operation.on), ...passed)).pipe(
+  /** Returns the arguments of an operation, as Weft gets them. */
+  argumentsOf(operation: Operation): Array<unknown> {
+    return rowOf(operation).args.map(({ pass }, i) => pass(operation.args[i], this.schemas.get(operation.on)!))
+  }
+
+  /** Calls an operation, and returns its result. */
+  call(operation: Operation, passed = this.argumentsOf(operation)): Work {
+    return Effect.suspend(() => rowOf(operation).call(this.handles.get(operation.on), ...passed)).pipe(
       Effect.catchIf(isResult, (error) => {
         this.history.note(`${this.name}: ${error}`)
         return Effect.succeed(fails(tagOf(error)))
       }),
-      Effect.map((result) => JSON.stringify(toPlain(result))),
-      Effect.provideService(OnTornRead, (message) =>
-        this.history.fail("torn read", `${this.name}, ${operation.row}: ${message}`)
-      )
+      Effect.provideService(Witness, this.witnessOf(operation))
     )
+  }
+
+  /** Returns a result as the model's JSON. That has only the text of each value, so this checks the other fields. */
+  toJson(operation: Operation, result: unknown): string {
+    for (const value of valuesOf(result))
+      if (!haveSameFields(value, this.schemas.get(operation.on)!.makeField(value.text) as object))
+        this.witnessOf(operation).fail(`This value was never written: ${inspect(value, { depth: 4 })}`)
+    return JSON.stringify(toPlain(result))
+  }
+
+  /** Returns an operation's result as the model's JSON. Then it overwrites both that and the arguments, as a caller may. */
+  invoke(operation: Operation): Work<string> {
+    return Effect.suspend(() => {
+      const passed = this.argumentsOf(operation)
+      return Effect.map(this.call(operation, passed), (result) => {
+        const json = this.toJson(operation, result)
+        overwrite([passed, result])
+        return json
+      })
+    })
+  }
+
+  private witnessOf({ row }: Operation): Witness["Service"] {
+    const { history, mayLoseSessions, name } = this
+    return {
+      fail: (message) => history.fail("broken invariant", `${name}, ${row}: ${message}`),
+      mayLoseSessions,
+      millis: history.millis,
+      shared: (make) => history.shared.get(make) ?? history.shared.set(make, make()).get(make)
+    }
   }
 
   /** Runs steps, and writes their results into `results`. */
@@ -121,6 +166,10 @@ export class Application {
         return Effect.sleep(step.millis)
       case "fail":
         return Effect.fail(plannedFailure)
+      case "die":
+        return Effect.die(plannedFailure)
+      case "hook":
+        return Effect.flatMap(OnHook, (onHook) => Tx.onCommit(Effect.sync(() => onHook(step.id))))
       case "retry":
         return Tx.retry
       case "nested":

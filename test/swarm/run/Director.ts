@@ -185,5 +185,5 @@ export class Director {
 /** All reads of a collection that need no argument. */
 const readsOfAudit = (on: KindName): Steps =>
   Object.entries(kinds[on].rows)
-    .filter(([, { args, isWrite }]) => !isWrite && args.length === 0)
+    .filter(([, { args, isWrite, mayWait }]) => !isWrite && mayWait !== true && args.length === 0)
     .map(([row], id) => ({ is: "operation", id, on, row, args: [] }))

@@ -7,7 +7,7 @@ import type { Work } from "../kinds/Kind.ts"
 import { type Call, hasEvent, hasOutages, mayWait, mayWrite, operationsOf, rowOf, type Steps } from "../plan/Plan.ts"
 import { type Actor, reportError } from "./Actor.ts"
 import { transactOnServer } from "./api.ts"
-import { plannedFailure, tagOf } from "./Application.ts"
+import { catchPlanned, OnHook, tagOf } from "./Application.ts"
 
 export type CallBody = Pick<Call, "form" | "modifiers" | "limitMillis" | "steps">
 
@@ -45,6 +45,8 @@ export class RunningCall {
   private mayHaveCommitted = false
   private version: number | undefined
   private commitHooks = 0
+  /** The ids of the `hook` steps whose effects have run. */
+  private readonly hooks: Array<number> = []
   private checkedAttempts = 0
 
   constructor(actor: Actor, call: CallBody, siblings: ReadonlyArray<RunningCall> = []) {
@@ -99,11 +101,8 @@ export class RunningCall {
         return ending
       })
     const work = form === "alone" ? application.perform(steps, this.attempt.results) : this.transaction()
-    return Effect.catchIf(
-      Effect.as(work, "done" as const),
-      (error) => error === plannedFailure,
-      () => Effect.succeed("failed" as const)
-    )
+    const ending = catchPlanned(Effect.as(work, "done" as const), Effect.succeed("failed" as const))
+    return Effect.provideService(ending, OnHook, (id) => void this.hooks.push(id))
   }
 
   private transaction(): Work {
@@ -111,10 +110,16 @@ export class RunningCall {
     const options: Tx.Options = {
       ...(modifiers.includes("label") && { label: `${steps.length} steps` }),
       ...(modifiers.includes("readOnly") && { readOnly: true }),
+      ...(modifiers.includes("noEscalation") && { escalate: false }),
       ...(modifiers.includes("timeout") && { timeout: limitMillis }),
       ...(modifiers.includes("schedule") && { retry: Schedule.recurs(limitMillis % 5) })
     }
     if (form === "runLocked") return Store.runLocked(this.body())
+    if (form === "explain") return Tx.explain(this.body())
+    if (form === "fn") {
+      const { label = "call", ...others } = options
+      return Tx.fn(label, others)(() => this.body())()
+    }
     if (form === "transact") return Tx.transactWith(this.body(), options)
     return Effect.map(Tx.versioned(this.body(), options), ({ version }) => {
       if (this.attempt.hasWrites) this.version = version
@@ -186,10 +191,12 @@ export class RunningCall {
     if (commitHooks > 1 || (isDone && finished > 0 && this.call.modifiers.includes("onCommit") && commitHooks === 0))
       this.actor.history.fail("wrong commit", `${this.who} has run its onCommit ${commitHooks} times`)
     if (Exit.isFailure(exit)) this.endWithError(exit.cause)
+    else if (this.call.form === "explain" && this.actor.remote === undefined) this.record({ ending: "refused" })
     else
       this.record({
         ending: exit.value,
         results,
+        hooks: this.actor.remote === undefined ? this.hooks : undefined,
         version,
         isReader,
         start: hasWrites ? start : { ...this.start, millis: start.millis }
@@ -217,6 +224,8 @@ export class RunningCall {
   }
 
   private record(outcome: Pick<Observation, "ending"> & Partial<Observation>): void {
+    if (outcome.ending === "refused" && this.hooks.length > 0)
+      this.actor.history.fail("wrong commit", `${this.who} has run a hook without a commit`)
     this.observation = this.actor.history.observe({
       who: this.who,
       steps: this.call.steps,

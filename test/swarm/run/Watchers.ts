@@ -5,10 +5,10 @@
 import { Cause, Effect, Stream } from "effect"
 import { type Changes, type StoreError, Tx, View } from "@weft/domain"
 import { type Observation, type Results } from "../check/History.ts"
-import type { Followed, Work } from "../kinds/Kind.ts"
+import type { Copy, Followed, Work } from "../kinds/Kind.ts"
 import { kinds } from "../kinds/kinds.ts"
 import { numberOf, textOf, toPlain } from "../kinds/schemas.ts"
-import type { Operation, Steps, Watcher } from "../plan/Plan.ts"
+import { mayKeepExpired, type Operation, type Steps, type Watcher } from "../plan/Plan.ts"
 import { type Actor, reportError } from "./Actor.ts"
 import { viewName } from "./Application.ts"
 
@@ -91,8 +91,12 @@ export class Watchers {
   private live(watcher: Watcher, watched: Watched): Work {
     const { application, remote } = this.actor
     const observe = this.observer(watched)
-    const stream =
-      remote?.query.live({ steps: JSON.stringify(watcher.steps) }) ?? Tx.live(application.query(watcher.steps))
+    const { steps } = watcher
+    // The body returns the values themselves, so that Weft has to tell whether they differ.
+    const local = Stream.map(Tx.live(Effect.forEach(steps, (each) => application.call(each))), (results) =>
+      JSON.stringify(Object.fromEntries(steps.map((each, i) => [each.id, application.toJson(each, results[i])])))
+    )
+    const stream = remote?.query.live({ steps: JSON.stringify(steps) }) ?? local
     return consume(stream, watcher, (json) => {
       observe(JSON.parse(json))
       watched.latest = () => JSON.parse(json)
@@ -105,7 +109,11 @@ export class Watchers {
     const observe = this.observer(watched)
     let copy = new Map<number, string>()
     const results = () => ({ [id]: JSON.stringify([...copy].sort(([a], [b]) => a - b)) })
-    return consume(kinds[on].followers![row]!(application.handles.get(on)), watcher, (change: Followed) => {
+    const stream = kinds[on].followers![row]!(
+      application.handles.get(on),
+      ...application.argumentsOf(watcher.steps[0]!)
+    )
+    return consume(stream, watcher, (change: Followed) => {
       watched.latest = results
       if (change._tag === "Snapshot") {
         copy = new Map(change.entries.map(([key, value]) => [numberOf(key), textOf(value)]))
@@ -120,25 +128,36 @@ export class Watchers {
     })
   }
 
-  /** Between gaps, each change must begin with the value that the last one of its key has left. */
+  /**
+   * Streams all changes since the store was empty. Each must begin with the value that the last one of its key has left,
+   * and together they must lead to the final contents. After a gap, only the keys that have changed since are known.
+   */
   private changes(watcher: Watcher, watched: Watched): Work {
-    const { application, history } = this.actor
-    const { on } = watcher.steps[0]!
+    const { application, history, plan } = this.actor
+    const { id, on } = watcher.steps[0]!
+    const { changes, contentsOf } = kinds[on]
     const values = new Map<string, unknown>()
-    this.running.delete(watched)
-    return consume(
-      kinds[on].changes!(application.handles.get(on)),
-      watcher,
-      (change: Changes.Change<unknown, unknown>) => {
-        if (change._tag === "Gap") return values.clear()
-        const key = JSON.stringify(toPlain(change.key))
-        if (
-          change._tag === "Unreadable" ||
-          ("oldValue" in change && values.has(key) && values.get(key) !== toPlain(change.oldValue))
-        )
-          history.fail("wrong change", `${watched.who} has ${values.get(key)}, and gets ${show(change)}`)
-        values.set(key, change._tag === "Added" || change._tag === "Updated" ? toPlain(change.value) : undefined)
+    let from: Changes.Options["from"] = 0
+    let isComplete = true
+    const copy = (): Copy =>
+      [...values].flatMap(([key, value]) => (value === undefined ? [] : [[JSON.parse(key), value]]))
+    watched.latest = () =>
+      isComplete && contentsOf && !mayKeepExpired(plan) ? { [id]: JSON.stringify(contentsOf(copy())) } : undefined
+    const apply = (change: Changes.Change<unknown, unknown>) => {
+      if (change._tag === "Gap") {
+        from = change.to
+        isComplete = false
+        return values.clear()
       }
-    )
+      from = { version: change.version, index: change.index, origin: change.origin }
+      const key = JSON.stringify(toPlain(change.key))
+      const old = "oldValue" in change ? toPlain(change.oldValue) : undefined
+      const isKnown = values.has(key) || isComplete
+      if (change._tag === "Unreadable" || (isKnown && values.get(key) !== old))
+        history.fail("wrong change", `${watched.who} has ${values.get(key)}, and gets ${show(change)}`)
+      values.set(key, change._tag === "Added" || change._tag === "Updated" ? toPlain(change.value) : undefined)
+    }
+    const part = Stream.suspend(() => changes!(application.handles.get(on), { from }))
+    return Effect.forever(consume(Stream.take(part, watcher.resumesAfter!), watcher, apply))
   }
 }

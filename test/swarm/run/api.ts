@@ -6,7 +6,7 @@ import * as ServerQuery from "../../../packages/server/src/ServerQuery.ts"
 import type { Ending, Results } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
 import type { Steps } from "../plan/Plan.ts"
-import type { Application } from "./Application.ts"
+import { type Application, catchPlanned } from "./Application.ts"
 
 export interface Reply {
   readonly ending: Ending
@@ -28,7 +28,9 @@ export const apiOf = (application: Application) => {
       const results: Results = {}
       const reply = (ending: string) => JSON.stringify({ ending, results })
       return Effect.mapBoth(
-        Tx.orElse(application.perform(JSON.parse(steps), results), () => Effect.fail("waits")),
+        Tx.orElse(catchPlanned(application.perform(JSON.parse(steps), results), Effect.fail("failed")), () =>
+          Effect.fail("waits")
+        ),
         {
           onSuccess: () => reply("done"),
           onFailure: (error) => (Predicate.isString(error) ? reply(error) : error)

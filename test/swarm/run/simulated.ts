@@ -1,5 +1,5 @@
 /** Runs a plan in simulated time. Each process has a host of its own, which can pause or die. */
-import { Cause, Effect, Fiber, Layer, Metric, Redacted } from "effect"
+import { Cause, Effect, Fiber, Layer, Metric, Redacted, References, Tracer } from "effect"
 import { Move, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { Faults } from "../../../packages/domain/testing/FaultyBackend.ts"
@@ -21,7 +21,6 @@ import {
   hasEvent,
   hasOutages,
   hasServer,
-  kindsIn,
   type Link,
   mayWait,
   operationsOf,
@@ -57,10 +56,13 @@ const allowedMillis = (plan: Plan, { call }: RunningCall): number => {
     (sum, { forMillis, is }) => sum + 1_500 + (is === "pause" || is === "killServer" ? forMillis : 0),
     0
   )
-  const needsLock = call.modifiers.includes("underLock") || kindsIn(call.steps).includes("lockedMap")
+  const needsLock =
+    call.modifiers.includes("underLock") || operationsOf(call.steps).some((each) => rowOf(each).needsLock)
   const mayAwaitTimeout = (needsLock && isDisturbed(plan)) || (hasServer(plan) && plan.faults.length > 0)
   return outageMillis + (mayAwaitTimeout ? recoveryMillis : promptMillis)
 }
+
+const tracer = Tracer.make({ span: (options) => new Tracer.NativeSpan(options) })
 
 /** The cast is right: each program is given its store or its client. */
 const startOn = (host: Host, program: Work) => host.start(program as Effect.Effect<unknown, unknown>)
@@ -197,7 +199,9 @@ export const runSimulated = async (plan: Plan): Promise<History> => {
     program.pipe(
       Effect.provideService(RandomNames, () => Array.from({ length: 16 }, () => prng.below(36).toString(36)).join("")),
       Effect.provideService(Metric.MetricRegistry, new Map()),
-      Effect.provide(logTo(history))
+      Effect.provideService(References.MaxOpsBeforeYield, plan.maxOpsBeforeYield),
+      Effect.provide(logTo(history)),
+      (run) => (plan.hasTracer ? Effect.withTracer(run, tracer) : run)
     )
   )
   return history

@@ -1,0 +1,97 @@
+/**
+ * Checks who holds locks at the same time, and in which order. A process can lose a lock before it notices, so this
+ * checks nothing if the plan has outages. `lockedMap` checks the fences that then protect the data.
+ */
+import { Effect } from "effect"
+import type { Work } from "./Kind.ts"
+import { type Witness, witnessed } from "./Witness.ts"
+
+/** What a request holds, in the terms of any lock. Each name is a path, and includes all below it. */
+export interface Claims {
+  readonly read?: ReadonlyArray<string>
+  readonly write?: ReadonlyArray<string>
+  /** Of the semaphore. */
+  readonly permits?: number
+}
+
+export const permits = 3
+
+const overlap = (some: ReadonlyArray<string> = [], others: ReadonlyArray<string> = []) =>
+  some.some((a) => others.some((b) => `${a}/`.startsWith(`${b}/`) || `${b}/`.startsWith(`${a}/`)))
+
+const conflict = (a: Claims, b: Claims) =>
+  overlap(a.write, b.write) ||
+  overlap(a.write, b.read) ||
+  overlap(a.read, b.write) ||
+  (a.permits ?? 0) + (b.permits ?? 0) > permits
+
+const makeShared = () => ({ requests: new Array<Request>() })
+
+export class Request {
+  readonly owner: string
+  private readonly witness: Witness["Service"]
+  /** All requests of the run. */
+  private readonly all: ReadonlyArray<Request>
+  private readonly asked: Claims
+  private held: Claims = {}
+  private wasGranted = false
+  private token: number | undefined
+  /** The requests that a status has shown behind this one, while both were waiting. */
+  private readonly behind = new Set<Request>()
+
+  constructor(witness: Witness["Service"], asked: Claims) {
+    const { requests } = witness.shared(makeShared)
+    this.owner = `request ${requests.push(this)}`
+    this.witness = witness
+    this.all = requests
+    this.asked = asked
+  }
+
+  /** Runs the work of a request that was granted. */
+  hold(work: Work, token?: number): Work {
+    return Effect.suspend(() => {
+      for (const other of this.all.filter(
+        (other) => other.wasGranted && other !== this && conflict(this.asked, other.asked)
+      )) {
+        if (this.behind.has(other)) this.fail(`${other.owner} has overtaken it`)
+        if (token! <= other.token!) this.fail(`Its token is ${token}, after ${other.token}`)
+      }
+      this.wasGranted = true
+      this.token = token
+      this.change(this.asked)
+      return Effect.ensuring(
+        work,
+        Effect.sync(() => this.change({}))
+      )
+    })
+  }
+
+  /** Call this after an upgrade, and before a downgrade. */
+  change(claims: Claims): void {
+    this.held = claims
+    const rival = this.all.find((other) => other !== this && conflict(claims, other.held))
+    if (rival !== undefined) this.fail(`${rival.owner} holds ${JSON.stringify(rival.held)}`)
+    if (this.all.reduce((sum, { held }) => sum + (held.permits ?? 0), 0) > permits)
+      this.fail("Too many permits are held")
+  }
+
+  /** A status must show this holder. It also tells the order of the waiters. */
+  inspect(status: ReadonlyArray<{ readonly owner: string; readonly stamp: number; readonly state: string }>): void {
+    if (!status.some(({ owner }) => owner === this.owner)) this.fail("The status lacks it")
+    const waiters = status
+      .filter(({ state }) => state === "waits")
+      .flatMap(({ owner, stamp }) =>
+        this.all.filter((each) => each.owner === owner).map((request) => ({ request, stamp }))
+      )
+      .filter(({ request }) => !request.wasGranted)
+    for (const first of waiters)
+      for (const { request, stamp } of waiters) if (first.stamp < stamp) first.request.behind.add(request)
+  }
+
+  private fail(message: string): void {
+    if (!this.witness.mayLoseSessions) this.witness.fail(`${this.owner} for ${JSON.stringify(this.held)}: ${message}`)
+  }
+}
+
+export const withRequest = (claims: Claims, use: (request: Request) => Work): Work =>
+  witnessed((witness) => Effect.asVoid(use(new Request(witness, claims))))

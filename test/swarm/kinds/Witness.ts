@@ -1,0 +1,24 @@
+/**
+ * Sees all processes of a run at once. Rows use it for what the model can't judge, because it happens during a call or
+ * in an attempt that is discarded: who holds a lock, or when a handler gets an item.
+ */
+import { Context, Effect } from "effect"
+import { type Model, waits, type Work } from "./Kind.ts"
+
+export class Witness extends Context.Service<
+  Witness,
+  {
+    /** Fails the run. An error would vanish with its attempt. */
+    readonly fail: (message: string) => void
+    /** Whether a process may lose its session, and with it all that it holds, before it notices. */
+    readonly mayLoseSessions: boolean
+    readonly millis: () => number
+    /** Returns what all processes share. Each `make` runs once in a run. */
+    readonly shared: <A>(make: () => A) => A
+  }
+>()("swarm/Witness") {}
+
+export const witnessed = <A>(use: (witness: Witness["Service"]) => Work<A>): Work<A> => Effect.flatMap(Witness, use)
+
+/** The model of a row that waits for what only the witness knows. The audit of its kind checks that it was right to. */
+export const waitsIfUnfinished = ({ observed }: Model<unknown>) => (observed === undefined ? waits : undefined)
