@@ -173,13 +173,15 @@ export const hasEvent = ({ events }: Plan, ...names: ReadonlyArray<Event["is"]>)
 export const hasServer = ({ processes }: Plan): boolean =>
   processes.some(({ link }) => link === "raw" || link === "typed")
 
+const expires = (operation: Operation) =>
+  kinds[operation.on].timeToLive !== undefined || JSON.stringify(operation).includes("timeToLive")
+
+export const hasExpiry = ({ calls, setup }: Plan): boolean =>
+  operationsOf([...setup, ...calls.flatMap(({ steps }) => steps)]).some(expires)
+
 /** Whether expired items may outlast the run. Their writer removes them at once, but other processes only much later. */
-export const mayKeepExpired = (plan: Plan): boolean => {
-  const expires = (each: Operation) =>
-    kinds[each.on].timeToLive !== undefined || JSON.stringify(each).includes("timeToLive")
-  const losesWriters = hasOutages(plan) || hasEvent(plan, "deploy", "drop", "migrate")
-  return [...plan.setup, ...(losesWriters ? plan.calls.flatMap(({ steps }) => operationsOf(steps)) : [])].some(expires)
-}
+export const mayKeepExpired = (plan: Plan): boolean =>
+  hasOutages(plan) || hasEvent(plan, "deploy", "drop", "migrate") ? hasExpiry(plan) : plan.setup.some(expires)
 
 /** Whether a process may lose its store, its session or its life. */
 export const hasOutages = (plan: Plan): boolean =>

@@ -8,7 +8,7 @@ import { type Observation, type Results } from "../check/History.ts"
 import type { Copy, Followed, Work } from "../kinds/Kind.ts"
 import { kinds } from "../kinds/kinds.ts"
 import { numberOf, textOf, toPlain } from "../kinds/schemas.ts"
-import { mayKeepExpired, type Operation, type Steps, type Watcher } from "../plan/Plan.ts"
+import { hasExpiry, mayKeepExpired, type Operation, type Steps, type Watcher } from "../plan/Plan.ts"
 import { type Actor, reportError } from "./Actor.ts"
 import { viewName } from "./Application.ts"
 
@@ -139,6 +139,7 @@ export class Watchers {
     const values = new Map<string, unknown>()
     let from: Changes.Options["from"] = 0
     let isComplete = true
+    const mayExpire = hasExpiry(plan)
     const copy = (): Copy =>
       [...values].flatMap(([key, value]) => (value === undefined ? [] : [[JSON.parse(key), value]]))
     watched.latest = () =>
@@ -152,7 +153,8 @@ export class Watchers {
       from = { version: change.version, index: change.index, origin: change.origin }
       const key = JSON.stringify(toPlain(change.key))
       const old = "oldValue" in change ? toPlain(change.oldValue) : undefined
-      const isKnown = values.has(key) || isComplete
+      // A write that replaces an expired value is one change, and its old value counts as absent.
+      const isKnown = (values.has(key) || isComplete) && !(change._tag === "Added" && mayExpire)
       if (change._tag === "Unreadable" || (isKnown && values.get(key) !== old))
         history.fail("wrong change", `${watched.who} has ${values.get(key)}, and gets ${show(change)}`)
       values.set(key, change._tag === "Added" || change._tag === "Updated" ? toPlain(change.value) : undefined)
