@@ -7,6 +7,7 @@ import * as Coordination from "../../../src/data/coordination/Coordination.ts"
 import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
 import { type QueuedRequest, reasonNeverGranted } from "../../../src/core/locks/ModeRules.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
+import { Sim } from "../../../testing/Sim.ts"
 import * as CoordinationSuite from "../../support/CoordinationSuite.ts"
 import { provideCoordinationStore } from "../../support/internal/provideStore.ts"
 import { StoreCalls } from "../../support/internal/StoreCalls.ts"
@@ -90,4 +91,18 @@ it.live("a party that is interrupted while its arrival commits leaves nothing, e
     // Only the number of generations is left, and the reminder to remove it.
     assert.strictEqual(ranges[0]!.filter(({ key }) => key.includes("barrier")).length, 2)
   })
+})
+
+it("a party at a barrier does not arrive again in a new epoch, because its first arrival may have counted", async () => {
+  const backend = MemoryBackend.make()
+  const barrier = Coordination.barrier("b", { parties: 2 })
+  const program = Effect.gen(function* () {
+    const party = yield* Effect.forkChild(Effect.flip(barrier.await))
+    yield* Effect.sleep("1 second")
+    yield* backend.raiseEpoch!(backend.sync!.version)
+    yield* Effect.sleep("30 seconds")
+    assert.strictEqual(yield* barrier.waiting, 0)
+    assert.strictEqual((yield* Fiber.join(party)).reason._tag, "LockLost")
+  })
+  await new Sim().run(Effect.provide(program, Store.layer(Layer.succeed(Backend, backend))))
 })

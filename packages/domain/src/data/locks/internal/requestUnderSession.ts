@@ -153,7 +153,8 @@ export interface Waiting {
    * What the request does in an outage of the store:
    * - `bounded`: it fails, unless it is in its queue already. This is for a caller that has set a time limit, or does
    *   not wait.
-   * - `session`: it goes on waiting, as long as its session lasts.
+   * - `session`: it goes on waiting, as long as its session lasts. It does not queue again in a new epoch either,
+   *   because it may have had its effect.
    * - `always`: it goes on waiting. If its session ends, it queues again under a new session.
    */
   readonly patience: "bounded" | "session" | "always"
@@ -177,8 +178,8 @@ export const waitingOf = ({ deadline, ifFree, restore }: Asking): Waiting => ({
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
- * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible
- * region.
+ * session. So does a request that loses its position to a new epoch while it waits, unless its patience is `session`.
+ * Call this in an uninterruptible region.
  */
 export const requestUnderSession = <A, E, Id>(
   store: StoreKey<Id>,
@@ -216,7 +217,7 @@ export const requestUnderSession = <A, E, Id>(
         ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
         : LockError.is(error) &&
           error.reason._tag === "LockLost" &&
-          (session.isOutdated() || engine.isClosing || mustQueueAgain())
+          ((session.isOutdated() && patience !== "session") || engine.isClosing || mustQueueAgain())
     const queueAgain = () =>
       Effect.andThen(
         Sessions.renew(store, session),
