@@ -191,7 +191,7 @@ export class RunningCall {
     if (commitHooks > 1 || (isDone && finished > 0 && this.call.modifiers.includes("onCommit") && commitHooks === 0))
       this.actor.history.fail("wrong commit", `${this.who} has run its onCommit ${commitHooks} times`)
     if (Exit.isFailure(exit)) this.endWithError(exit.cause)
-    else if (this.call.form === "explain" && this.actor.remote === undefined) this.record({ ending: "refused" })
+    else if (this.call.form === "explain" && this.actor.remote === undefined) this.recordRefusal()
     else
       this.record({
         ending: exit.value,
@@ -218,14 +218,17 @@ export class RunningCall {
     const isRequeued = isInterrupted && first && rowOf(first).takes?.isUndone && !mayEndFirst
     const isRefused =
       error instanceof StoreError ? !error.reason.mayHaveTakenEffect : modifier === "timeout" || modifier === "schedule"
-    if (isRefused || isRequeued) this.record({ ending: "refused" })
+    if (isRefused || isRequeued) this.recordRefusal()
     else if (this.commitHooks > 0) this.record({ ending: "done", results: this.attempt.results })
     else this.abandon(isInterrupted || tagOf(error) === "LockLost")
   }
 
+  private recordRefusal(): void {
+    if (this.hooks.length > 0) this.actor.history.fail("wrong commit", `${this.who} has run a hook without a commit`)
+    this.record({ ending: "refused" })
+  }
+
   private record(outcome: Pick<Observation, "ending"> & Partial<Observation>): void {
-    if (outcome.ending === "refused" && this.hooks.length > 0)
-      this.actor.history.fail("wrong commit", `${this.who} has run a hook without a commit`)
     this.observation = this.actor.history.observe({
       who: this.who,
       steps: this.call.steps,
