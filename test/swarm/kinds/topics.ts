@@ -163,6 +163,7 @@ const messagesAsChanges = (h: Topic, { from }: Changes.Options) =>
   Stream.map(
     h.messages({ from: typeof from === "object" ? new Key.Stamp(from.version, from.index) : "start" }),
     ({ position: { index, version }, value }) =>
+      // The cast is right: a watcher needs no other field of a change.
       ({ _tag: "Added", key: [version, index], value, version, index }) as any
   )
 
