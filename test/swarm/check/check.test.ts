@@ -16,9 +16,9 @@ const onRef = (start: number, end: number, row: string, args: Array<unknown>, re
 })
 
 const update = (start: number, end: number, suffix: string) => onRef(start, end, "DRef.update", [suffix])
-const get = (start: number, end: number, value: string) => onRef(start, end, "DRef.get", [], value)
+const get = (start: number, end: number, value: string) => onRef(start, end, "DRef.get", [], `initial${value}`)
 const unknown: Observation = { ...update(1, 2, "a"), ending: "unknown", results: undefined }
-const expiring = onRef(1, 2, "DRef.set", ["a", { timeToLive: 10 }])
+const expiring = onRef(1, 2, "DRef.set", ["initiala", { timeToLive: 10 }])
 const newer = get(0, 3, "a")
 
 type Call = readonly [on: "map" | "counter", row: string, ...args: Array<unknown>]

@@ -19,6 +19,9 @@ interface Watched {
   latest: () => Results | undefined
 }
 
+/** How long a new stream of changes may need for its first one. */
+const maxResumeMillis = 200
+
 const consume = <A>(stream: Stream.Stream<A, unknown, any>, { lagMillis }: Watcher, handle: (item: A) => void): Work =>
   Stream.runForEachArray(stream, (items) => {
     items.forEach(handle)
@@ -139,12 +142,17 @@ export class Watchers {
     const values = new Map<string, unknown>()
     let from: Changes.Options["from"] = 0
     let isComplete = true
+    let busyUntilMillis = 0
     const mayExpire = hasExpiry(plan)
     const copy = (): Copy =>
       [...values].flatMap(([key, value]) => (value === undefined ? [] : [[JSON.parse(key), value]]))
     watched.latest = () =>
-      isComplete && contentsOf && !mayKeepExpired(plan) ? { [id]: JSON.stringify(contentsOf(copy())) } : undefined
+      isComplete && history.millis() > busyUntilMillis && contentsOf && !mayKeepExpired(plan)
+        ? { [id]: JSON.stringify(contentsOf(copy())) }
+        : undefined
     const apply = (change: Changes.Change<unknown, unknown>) => {
+      // A slow consumer may still have a backlog at the end of the run.
+      busyUntilMillis = history.millis() + watcher.lagMillis + maxResumeMillis
       if (change._tag === "Gap") {
         from = change.to
         isComplete = false
