@@ -116,9 +116,10 @@ const keepingNamesUnique = (row: Row<AnyMap, Table.Table>): typeof row => ({
     const result = row.model(m, ...args)
     const written = Object.entries(m.data).filter(([key, entry]) => entry !== before[Number(key)])
     const names = written.flatMap(([, { value }]) => namesOf(value))
-    // A new entry claims its name even if its TTL is 0.
+    const living = written.filter(([key]) => Table.has(m, Number(key))).flatMap(([, { value }]) => namesOf(value))
+    // An entry with a TTL of 0 can't have the name of an older one, but it keeps no other from having its own.
     const isTaken = (name: number) => Table.keys(m, only(name), namesOf).some((key) => m.data[key] === before[key])
-    return new Set(names).size < names.length || names.some(isTaken) ? fails("NotUnique") : result
+    return new Set(living).size < living.length || names.some(isTaken) ? fails("NotUnique") : result
   }
 })
 
