@@ -8,6 +8,7 @@ const allLimits: ReadonlyArray<Limits> = [
   { maxDeliveries: 3, redeliverAfter: 0 },
   { maxTuples: 2, redeliverAfter: 3_600_000 },
   { redeliverAfter: 50 },
+  { maxDeliveries: 1 },
   { maxWaiters: 3 },
   { maxTuples: 2 },
   { maxTuples: 20 },
