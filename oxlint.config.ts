@@ -138,7 +138,7 @@ const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
   "work/jobs/inbox/",
   "work/jobs/worker/",
   "work/jobs/threads/",
-  ["work/jobs/JobsImpl.ts", "work/jobs/DJobs.ts"],
+  ["work/jobs/JobsForClients.ts", "work/jobs/JobsImpl.ts", "work/jobs/DJobs.ts"],
   "work/workflows/",
   "admin/",
   "partitions/",

@@ -1,0 +1,68 @@
+/** The part of a job queue that only a server calls. `JobsImpl.ts` implements it. */
+import type * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { ClientItemLeases } from "../../data/leases/ClientLeases.ts"
+import type { LeaseLost } from "../../data/leases/LeaseLost.ts"
+import type { RequestId } from "../../data/sessions/ClientRequests.ts"
+import type { BulkAction, BulkStep, Criteria } from "./operations/bulkSteps.ts"
+import type { Look, Standing } from "./operations/keepDeclared.ts"
+import type { RequireQueues } from "./operations/wholeFlow.ts"
+import type { Cancellations } from "./stored/Cancellations.ts"
+import type * as JobTypes from "./types/JobTypes.ts"
+import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
+import type { ActiveJob } from "./worker/ActiveJob.ts"
+import type { ObservedRun } from "./worker/observeRun.ts"
+
+/** What a server does for the workers of its clients (`ClientLeases.ts`). */
+export interface JobsForClients<A, B> extends Pick<ClientItemLeases<ActiveJob<A>, B>, "complete" | "end"> {
+  readonly take: (
+    id: RequestId | undefined,
+    reader?: number
+  ) => Effect.Effect<
+    Option.Option<
+      Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &
+        Pick<JobTypes.Run, "idempotencyKey" | "scheduledMillis"> &
+        ObservedRun
+    >,
+    StoreError,
+    any
+  >
+  readonly acknowledge: (id: RequestId, result: B) => Effect.Effect<boolean, StoreError, any>
+  /** Calls a method of `Run` for a client's handler. Returns `None` if the job no longer belongs to that run. */
+  readonly use: <C>(
+    id: RequestId,
+    step: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, LeaseLost | StoreError, any>
+  ) => Effect.Effect<Option.Option<C>, StoreError, any>
+  /**
+   * Checks again whether a job may still start, after it has waited for the handler call of its batch
+   * (`recheckBeforeStart.ts`).
+   */
+  readonly recheck: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
+  /**
+   * Waits until a run of the client's session is cancelled, and returns the session's cancelled runs. Each cancel
+   * writes a wake key of the session. `seen` is the version of that key that the client has last seen.
+   */
+  readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
+  /**
+   * Does the work of the scheduler, such as making due jobs ready (`Scheduler.ts`), on behalf of a client's worker.
+   */
+  readonly schedule: Effect.Effect<never, StoreError, any>
+  /** Waits until the queue has work, for a client's worker that rests (`Rest.ts`). */
+  readonly rest: (isNew: boolean) => Effect.Effect<void, StoreError, any>
+  /** Waits until a declared set of schedules is replaced or challenged. */
+  readonly untilContested: (set: string, digest: string) => Effect.Effect<void, StoreError, any>
+  /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
+  readonly declare: (
+    set: string,
+    schedules: ReadonlyArray<DeclaredSchedule<A>>,
+    last: Look | undefined
+  ) => Effect.Effect<Standing, StoreError, any>
+  /** Runs one step of `retryAll`, `cancelAll` or `removeAll`. */
+  readonly bulkStep: (
+    action: BulkAction,
+    criteria: Criteria,
+    cursor: string | undefined,
+    requireQueues: RequireQueues
+  ) => Effect.Effect<BulkStep, StoreError, any>
+}
