@@ -64,6 +64,22 @@ const reasonOf = (step: Step) => Effect.map(Effect.flip(step), (error: any) => e
 const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
 const lost = { _tag: "Unavailable", code: "LeaseLost" }
 
+it(
+  "a call under a lost lease leaves its idempotency key to the next delivery",
+  onStage(function* (stage) {
+    const [worker, other] = [yield* stage.client(shop), yield* stage.healthy]
+    yield* other.run(put.item)
+    const losing = remote.item.process((_, { deliveries, lease }) =>
+      Effect.andThen(
+        other.run(Effect.when(endSessions, Effect.succeed(deliveries === 1))),
+        remote.book({ kind: "item", lease }, { idempotencyKey: "order" })
+      )
+    )
+    yield* worker.run(losing)
+    expect(yield* other.run(paid.get)).toBe(1)
+  })
+)
+
 describe.each(Object.keys(processes))("%s", (way) => {
   const isLocal = way === "locally"
   // The calls of these tests differ only in the service that they need.
