@@ -1,21 +1,19 @@
 /** A leased take skips work of a newer release, and leaves it to others: items, tuples and jobs, locally and in a client. */
 import { Effect, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DJobs, DQueue } from "@weft/domain"
+import { DJobs, DQueue, Sessions } from "@weft/domain"
 import { Collections } from "@weft/server"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { onStage, type Stage } from "./stage.ts"
 import type { Step } from "./table.ts"
 
-const release = (...targets: Array<string>) => {
-  const value = Schema.Literals(targets)
-  return {
-    item: DQueue.make("item", { value }),
-    tuple: StoreTupleSpace.make("tuple", { tuple: Schema.Tuple([value]) }),
-    job: DJobs.make("job", { value })
-  }
-}
+const releaseOf = (value: Schema.Codec<string>) => ({
+  item: DQueue.make("item", { value }),
+  tuple: StoreTupleSpace.make("tuple", { tuple: Schema.Tuple([value]) }),
+  job: DJobs.make("job", { value })
+})
+const release = (...targets: Array<string>) => releaseOf(Schema.Literals(targets))
 type Release = ReturnType<typeof release>
 type Handler = (target: string, delivery: number) => Step
 
@@ -105,6 +103,22 @@ describe.each(Object.entries(kinds))("%s", (_, kind) =>
           yield* put("wasm")
           expect(handled).toEqual(Array(count).fill("wasm 1"))
         }
+      })
+    )
+
+    it(
+      "a worker gets the work that it could not decode only for a while",
+      onStage(function* (stage) {
+        const { put, start } = yield* setUp(stage)
+        let isDown = true
+        const api = releaseOf(Schema.Literals(["js"]).check(Schema.makeFilter(() => !isDown)))
+        // With a short lease, the taker is resting when it must try again.
+        const { handled } = yield* Effect.provideService(start(api), Sessions.Lease, "3 seconds")
+        yield* put("js", "js")
+        expect(handled).toEqual([])
+        isDown = false
+        yield* Effect.sleep("61 seconds")
+        expect(handled).toEqual(["js 1", "js 1"])
       })
     )
 

@@ -2,6 +2,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
+import { retryUnreadableMillis } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../client/callTimeouts.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
@@ -10,8 +11,8 @@ import { signatureOf } from "../protocol/calls/signatures.ts"
 const warningMillis = 10_000
 
 export class Reader {
-  /** The digest of the Schema, once it has failed to decode some work. */
-  digest: number | undefined
+  private digest: number | undefined
+  private failedMillis = Number.NEGATIVE_INFINITY
   private readonly schema: Schema.Constraint
   private warnedMillis = Number.NEGATIVE_INFINITY
 
@@ -19,11 +20,16 @@ export class Reader {
     this.schema = schema
   }
 
+  /** The digest of the Schema, if it has recently failed to decode some work. */
+  readonly current: Effect.Effect<number | undefined> = Clock.clockWith((clock) =>
+    Effect.succeed(steadyMillis(clock) - this.failedMillis < retryUnreadableMillis ? this.digest : undefined)
+  )
+
   /** Warns of work that did not decode, and returns the digest. */
   noteFailure({ message }: StoreError): Effect.Effect<number> {
     return Clock.clockWith((clock) => {
       const digest = (this.digest ??= signatureOf("function", { payload: {}, success: this.schema })().digest)
-      const now = steadyMillis(clock)
+      const now = (this.failedMillis = steadyMillis(clock))
       if (now - this.warnedMillis < warningMillis) return Effect.succeed(digest)
       this.warnedMillis = now
       const warning = `This client cannot read some of its work, and leaves it for one that can. ${message}`

@@ -28,6 +28,7 @@ import {
   notAcknowledged,
   Owner,
   RemoteFailure,
+  retryUnreadableMillis,
   runWhileLeased,
   SessionLost,
   shorten,
@@ -254,6 +255,10 @@ const unreadableMillis = 1_000
 /** A take that has waited for so many leases rests (`LeaseCalls.rest`). */
 const leasesUntilRest = 3
 
+/** Ends a wait that skips the work of a `reader` when it is time to try that work again. */
+const untilRetry = <A>(reader: number | undefined, wait: Calling<Option.Option<A>>): Calling<Option.Option<A>> =>
+  reader === undefined ? wait : Effect.map(Effect.timeoutOption(wait, retryUnreadableMillis), Option.flatten)
+
 /**
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
  * end the lease.
@@ -265,7 +270,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
-      const reader = calls.reader?.digest
+      const reader = calls.reader && (yield* calls.reader.current)
       let isReleased = false
       const release = () => {
         if (!isReleased) session.requests.release(id)
@@ -313,7 +318,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         calls.rest === undefined
           ? take
           : Effect.timeoutOrElse(take, { duration: leasesUntilRest * session.leaseMillis, orElse: () => tired })
-      const taken = yield* Effect.exit(restore(orIfLost(session.run(limited), Option.none())))
+      const taken = yield* Effect.exit(restore(orIfLost(session.run(untilRetry(reader, limited)), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
         // again.
@@ -330,7 +335,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       }
       yield* end({ _tag: "Cancelled" }, refusal)
       yield* taken
-      if (mustRest) yield* restore(patiently(calls.connection, calls.rest!(reader)))
+      if (mustRest) yield* restore(untilRetry(reader, Effect.asSome(patiently(calls.connection, calls.rest!(reader)))))
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.

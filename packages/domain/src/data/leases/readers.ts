@@ -3,10 +3,10 @@
  *
  * The client finds that out only when it has leased the work. It then gives the lease up, and names itself as a *reader*:
  * the digest of its Schema. The store notes the reader with the work, and takes that name this reader skip it. So a
- * release leases such work once, whatever the number of its clients and of the servers.
+ * release need not lease all such work again, whatever the number of its clients and of the servers.
  *
- * A client names no reader until it has failed to decode something. So it skips nothing just because its Schema has the
- * digest of an older one.
+ * A client names its reader only for `retryUnreadableMillis` after it has failed to decode something. So it skips nothing
+ * just because its Schema has the digest of an older one, or because of a temporary failure long ago.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { Key } from "../../core/keys/Key.ts"

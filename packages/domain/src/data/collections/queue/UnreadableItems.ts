@@ -12,6 +12,7 @@ import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
 import { hasReader } from "../../../core/values/ValueMetadata.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import { retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { forReader } from "../../leases/readers.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { QueueCells } from "./QueueCells.ts"
@@ -20,7 +21,7 @@ import type { QueueCells } from "./QueueCells.ts"
  * After so many milliseconds, a process forgets what it has passed. It then warns again, and finds an item that a slow commit
  * has put among the passed ones.
  */
-const rememberMillis = 30_000
+const rememberMillis = retryUnreadableMillis
 
 /** Least number of due items that a take reads while it passes some. */
 const minPageItems = 128
