@@ -11,11 +11,11 @@ import type { RequireQueues } from "./operations/wholeFlow.ts"
 import type { Cancellations } from "./stored/Cancellations.ts"
 import type * as JobTypes from "./types/JobTypes.ts"
 import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
-import type { ActiveJob } from "./worker/ActiveJob.ts"
+import type { ActiveJob, HeldJob } from "./worker/ActiveJob.ts"
 import type { ObservedRun } from "./worker/observeRun.ts"
 
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
-export interface JobsForClients<A, B> extends Pick<ClientItemLeases<ActiveJob<A>, B>, "complete" | "end"> {
+export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, ActiveJob<A>, B>, "complete" | "end"> {
   readonly take: (
     id: RequestId | undefined,
     reader?: number

@@ -2,6 +2,7 @@
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
+import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
 import { Backoffs, defaultRetry } from "../../../src/work/jobs/worker/Backoffs.ts"
@@ -10,7 +11,7 @@ type Times = { readonly failures: number; readonly firstFailed: number; readonly
 
 /** In a process that has not seen the job. */
 const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, times: Times) =>
-  new Backoffs(schedule).after({ id: "job", value: 0, run: "run", error, ...times })
+  new Backoffs(schedule).after({ id: "job", value: Option.some(0), run: "run", error, ...times })
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
@@ -35,13 +36,21 @@ it("a process runs one step for each failure, and catches up on those of others 
     )
   )
   const after = (count: number, run = `run ${count}`, firstFailed = 0) =>
-    backoffs.after({ id: "job", value: 0, run, error: "no", ...failures(count), firstFailed })
+    backoffs.after({ id: "job", value: Option.some(0), run, error: "no", ...failures(count), firstFailed })
   return Effect.gen(function* () {
     expect([yield* after(1), yield* after(2), yield* after(2), yield* after(5)]).toEqual([1, 2, 2, 16])
     expect([steps, logged.flat()]).toEqual([5, [1, 2, 5]])
     // After `retry`.
     expect([yield* after(1, "again"), yield* after(3, "once more", 7)]).toEqual([1, 4])
   }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
+})
+
+it("a schedule that depends on the value gives way to the default one if the value can't be read", () => {
+  const after = (value: Option.Option<number>) =>
+    new Backoffs<number>(Schedule.spaced).after({ id: "job", value, run: "run", error: "no", ...failures(1) })
+  return Effect.gen(function* () {
+    expect([yield* after(Option.some(7)), yield* after(Option.none())]).toEqual([7, 1_000])
+  }).pipe(Effect.runPromise)
 })
 
 it("a schedule that throws is logged, and the job is retried by the default one", () => {

@@ -23,11 +23,15 @@ import type { Delivery } from "./QueueTypes.ts"
 import { UnreadableItems } from "./UnreadableItems.ts"
 
 /** An item in flight: taken, but not acknowledged. */
-export interface InFlight<A> extends LeasedItem {
-  readonly delivery: Omit<Delivery<A>, "done">
+export interface HeldItem extends LeasedItem {
   /** The cleanup action that requeues the item if the session ends. `cleanupKey` is its name in the session. */
   readonly cleanup: RequeueItem
   readonly cleanupKey: Key
+}
+
+/** The same with its value. */
+export interface InFlight<A> extends HeldItem {
+  readonly delivery: Omit<Delivery<A>, "done">
 }
 
 const labelOf = ({ index, version }: Stamp): string => `item ${version}.${index}`
@@ -98,26 +102,30 @@ const startDelivery = <A>(
 }
 
 /** Returns the item in flight that a session's cleanup action of this name requeues. */
-export const inFlightAt = <A>(
-  { base, cells }: Queue<A>,
+export const heldAt = (
+  cells: QueueCells,
   tx: TxView,
   cleanupKey: Key,
   session: Sessions.Session
-): InFlight<A> | undefined => {
+): HeldItem | undefined => {
   const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
-  if (cleanup?.kind !== "giveBack") return undefined
-  const stored = tx.get(cleanup.inFlight)
-  if (stored === undefined) return undefined
-  const stamp = cells.stampOf(cleanup.inFlight)
-  const delivery = { value: base.values.decode(tx, stored, cleanup.inFlight), deliveries: deliveriesOf(stored), stamp }
-  return { delivery, session, label: labelOf(stamp), sinceMillis: tx.nowMillis(), cleanup, cleanupKey }
+  if (cleanup?.kind !== "giveBack" || tx.get(cleanup.inFlight) === undefined) return undefined
+  return { session, label: labelOf(cells.stampOf(cleanup.inFlight)), sinceMillis: tx.nowMillis(), cleanup, cleanupKey }
+}
+
+/** Decodes an item that `heldAt` has found in this transaction. */
+export const withValue = <A>({ base, cells }: Queue<A>, tx: TxView, held: HeldItem): InFlight<A> => {
+  const key = held.cleanup.inFlight
+  const stored = tx.get(key)!
+  const value = base.values.decode(tx, stored, key)
+  return { ...held, delivery: { value, deliveries: deliveriesOf(stored), stamp: cells.stampOf(key) } }
 }
 
 /**
  * Undoes a take that was interrupted, or whose response was lost. If the take has committed, the item returns to its
  * position. No handler has seen the item, so this does not count as a delivery.
  */
-const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void => {
+export const cancel = (tx: TxView, { cleanupKey, session }: HeldItem): void => {
   const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
   if (cleanup?.kind !== "giveBack") return
   requeueCells(tx, cleanup, "cancelled")
@@ -125,7 +133,7 @@ const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void =>
 }
 
 /** Removes the item permanently. Returns `false` if the session has ended. Then the item is delivered again. */
-export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effect<boolean, StoreError, any> =>
+export const acknowledge = <A>(queue: Queue<A>, held: HeldItem): Effect.Effect<boolean, StoreError, any> =>
   queue.base.operation("process.acknowledge", (tx) => {
     const { inFlight } = held.cleanup
     if (!Sessions.exists(tx, held.session) || tx.get(inFlight) === undefined) return false
@@ -135,11 +143,7 @@ export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effec
   })
 
 /** The step of `done` (`Leasing.remove`). */
-export const remove = (
-  { cells }: Queue<any>,
-  tx: TxView,
-  { cleanup, cleanupKey, session }: InFlight<unknown>
-): boolean => {
+export const remove = ({ cells }: Queue<any>, tx: TxView, { cleanup, cleanupKey, session }: HeldItem): boolean => {
   if (Sessions.cleanupAt(tx, session, cleanupKey) === undefined) return false
   // A reset of the queue may have removed the item.
   if (tx.get(cleanup.inFlight) !== undefined) cells.removeTaken(tx, cleanup.inFlight)
@@ -157,7 +161,7 @@ export const remove = (
  */
 export const requeue = <A>(
   queue: Queue<A>,
-  held: InFlight<A>,
+  held: HeldItem,
   cause: Cause.Cause<unknown>,
   isOfWorker: boolean
 ): Effect.Effect<boolean, StoreError, any> =>

@@ -56,7 +56,7 @@ interface TakenItem<A> {
 const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
 
 /** What a server does for the acknowledged takes of its clients. */
-export type QueueForClients<A> = ClientItemLeases<Deliveries.InFlight<A>, unknown>
+export type QueueForClients<A> = ClientItemLeases<Deliveries.HeldItem, Deliveries.InFlight<A>, unknown>
 
 export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly name: string
@@ -413,7 +413,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   /** Acknowledges an item, or requeues it if its handler failed. */
   readonly #endDelivery = (
-    held: Deliveries.InFlight<A>,
+    held: Deliveries.HeldItem,
     exit: Exit.Exit<unknown, unknown>,
     isOfWorker = false
   ): Effect.Effect<boolean, StoreError, any> =>
@@ -424,7 +424,9 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       provider: Deliveries.itemProviderOf(this, this.#allotments),
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
-      heldAt: (tx, actionName, session) => Deliveries.inFlightAt(this, tx, actionName, session),
+      heldAt: (tx, actionName, session) => Deliveries.heldAt(this.cells, tx, actionName, session),
+      withValue: (tx, held) => Deliveries.withValue(this, tx, held),
+      cancel: Deliveries.cancel,
       leave: (tx, { cleanup }, reader) => noteReader(tx, cleanup.inFlight, reader),
       end: this.#endDelivery
     }))

@@ -8,6 +8,7 @@
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as References from "effect/References"
 import * as Schedule from "effect/Schedule"
 
@@ -42,7 +43,8 @@ export type Retry<A> =
 interface Failed<A> {
   readonly id: string
   readonly name?: string | undefined
-  readonly value: A
+  /** `None` in a server that can't read the value, because a migration has converted it during a client's run. */
+  readonly value: Option.Option<A>
   /** Identifies the run among all runs of its job. */
   readonly run: string
   readonly error: unknown
@@ -59,6 +61,11 @@ interface Stepped extends Pick<Failed<unknown>, "failures" | "firstFailed" | "no
   readonly backoff: number | undefined
 }
 
+const scheduleOf = <A>(retry: Retry<A>, { id, name, value }: Failed<A>): Schedule.Schedule<unknown> => {
+  if (Schedule.isSchedule(retry)) return retry
+  return Option.isSome(value) ? retry(value.value, { id, name }) : defaultRetry
+}
+
 /**
  * Advances a job's schedule to its latest failure, from the state `last` or from the beginning.
  *
@@ -68,8 +75,8 @@ interface Stepped extends Pick<Failed<unknown>, "failures" | "firstFailed" | "no
  */
 const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.Effect<Stepped> =>
   Effect.gen(function* () {
-    const { error, failures, firstFailed, id, name, now, run, value } = failed
-    const step = last?.step ?? (yield* Schedule.toStep(Schedule.isSchedule(retry) ? retry : retry(value, { id, name })))
+    const { error, failures, firstFailed, now, run } = failed
+    const step = last?.step ?? (yield* Schedule.toStep(scheduleOf(retry, failed)))
     const stepped = { run, failures, firstFailed, now, step }
     let failedMillis = last === undefined ? firstFailed : last.now + last.backoff!
     for (let left = Math.min(failures - (last?.failures ?? 0), maxSteps); ; left--) {

@@ -6,7 +6,7 @@ import * as Exit from "effect/Exit"
 import type { Collection } from "../../../data/collections/base/Collection.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isDecided } from "../stored/JobCells.ts"
-import { type ActiveJob, observedOf } from "./ActiveJob.ts"
+import { type HeldJob, observedOf } from "./ActiveJob.ts"
 import type { OnEnd } from "./observeRun.ts"
 
 type Queue = Pick<Collection<unknown>, "name" | "store">
@@ -25,12 +25,7 @@ export const countRun =
   }
 
 /** A client of a server has no store to report to. So the server counts its run, when the end of that run has committed. */
-export const countRunOfClient = (
-  queue: Queue,
-  tx: TxView,
-  job: ActiveJob<unknown>,
-  exit: Exit.Exit<unknown, unknown>
-): void => {
+export const countRunOfClient = (queue: Queue, tx: TxView, job: HeldJob, exit: Exit.Exit<unknown, unknown>): void => {
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   if (cause !== undefined && (Cause.hasInterruptsOnly(cause) || isDecided(job.metadata))) return
   const millis = tx.nowMillis() - job.started

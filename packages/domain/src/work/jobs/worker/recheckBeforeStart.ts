@@ -9,7 +9,7 @@ import { firstOf } from "../stored/limits/groups.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
+import type { HeldJob } from "./ActiveJob.ts"
 
 /**
  * The longest wait of a job under a rate limit, in milliseconds. The limit has counted the job at its take. If the job
@@ -28,7 +28,7 @@ export const recheckBeforeStart = (
   tx: TxView,
   cells: JobStates,
   limits: JobLimits,
-  job: ActiveJob<unknown>,
+  job: HeldJob,
   waitedMillis: number
 ): number | null => {
   const { group, ready, startBy = Number.MAX_VALUE } = job.metadata

@@ -20,15 +20,15 @@ import { encodeProgress } from "../stored/outputs/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
 import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 import type { Run } from "../types/JobTypes.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
+import type { HeldJob } from "./ActiveJob.ts"
 
-const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): LeaseLost => {
+const jobLost = (queue: string, { id, label }: HeldJob): LeaseLost => {
   const message = `Job queue ${JSON.stringify(queue)}: ${label} no longer belongs to this handler. It was completed, postponed, cancelled or removed, or its process lost its lease. Nothing was done`
   return new LeaseLost({ id, message })
 }
 
 /** Other systems store these keys, so the format must never change. The escapes keep the parts apart, and fit a header. */
-export const idempotencyKeyOf = (queue: string, { id, metadata: { prefix } }: ActiveJob<unknown>): string => {
+export const idempotencyKeyOf = (queue: string, { id, metadata: { prefix } }: HeldJob): string => {
   const key = `${encodeURIComponent(queue)}:${encodeURIComponent(id)}`
   return prefix === undefined ? key : `${prefix}:${key}`
 }
@@ -41,7 +41,7 @@ export const runOf = <A, B>(
   { base, cells }: JobQueue<A>,
   store: StoreShape,
   checkpoints: Outputs<any> | undefined,
-  job: ActiveJob<A>,
+  job: HeldJob,
   complete: (result: B) => Effect.Effect<boolean, StoreError, any>
 ): Run<B, any, any> => {
   const inOwnStore = <C>(call: Effect.Effect<C, StoreError, any>) =>
