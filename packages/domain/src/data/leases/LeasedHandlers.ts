@@ -19,6 +19,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { releaseAndConfirm, releaseInBackground } from "../../stm/run/eventually.ts"
 import * as Sessions from "../sessions/Sessions.ts"
+import { IsReleasing } from "../../stm/fences/writeFences.ts"
 import { onCall } from "../sessions/SessionWatch.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
@@ -374,8 +375,10 @@ export class LeasedHandlers<H extends LeasedItem> {
         // A store in a new epoch may have lost the take. Otherwise this transaction has called `done` before.
         throw session.isOutdated() ? notAcknowledged(label) : alreadyEnded(label)
       })
+      // Like any acknowledgement, it passes the fence of a migration. A transaction around it does not.
+      const release = patiently(base.store, Effect.provideService(removal, IsReleasing, true))
       // The handler may provide another store, such as a tenant's. The cast is right, because `remove` needs no service.
-      return Effect.provideService(patiently(base.store, removal), base.store, store) as Done
+      return Effect.provideService(release, base.store, store) as Done
     })
   }
 
