@@ -377,8 +377,10 @@ const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, release, session }: Leas
       })
     )
     return Effect.matchEffect(outages.retry(sent, isOutage), {
-      onFailure: (error) =>
-        unknown === undefined && hasNoSession(error) ? Effect.succeed<Outcome>("lost") : Effect.fail(unknown ?? error),
+      onFailure: (error): Effect.Effect<Outcome, StoreError> => {
+        if (hasCode(error, "Dropped")) return Effect.succeed("removed")
+        return unknown === undefined && hasNoSession(error) ? Effect.succeed("lost") : Effect.fail(unknown ?? error)
+      },
       onSuccess: (isOurs) => {
         release()
         return Effect.succeed<Outcome>(isOurs ? "acknowledged" : "removed")

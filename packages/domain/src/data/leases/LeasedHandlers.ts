@@ -11,7 +11,7 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { isNoSuchTenant } from "../../backend/errors.ts"
+import { hasCode, isNoSuchTenant } from "../../backend/errors.ts"
 import { withoutPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
@@ -20,6 +20,7 @@ import { restoreMarker } from "../../core/SystemKeys.ts"
 import { releaseAndConfirm, releaseInBackground } from "../../stm/run/eventually.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import { IsReleasing } from "../../stm/fences/writeFences.ts"
+import { isInTransaction } from "../../stm/context/currentAttempt.ts"
 import { onCall } from "../sessions/SessionWatch.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
@@ -236,6 +237,12 @@ export const takeFrom = <H extends LeasedItem>(
   return take
 }
 
+const isDropped = (error: StoreError): boolean => hasCode(error, "Dropped")
+
+/** A drop removes leased items, too. So the end of such a lease has found no item, and has not failed. */
+const unlessDropped = (end: Effect.Effect<boolean, StoreError, any>) =>
+  Effect.catchIf(end, isDropped, () => Effect.succeed(false))
+
 /** Least time between two warnings about items that this process cannot read, in milliseconds. */
 const unreadableIntervalMillis = 10_000
 
@@ -376,7 +383,12 @@ export class LeasedHandlers<H extends LeasedItem> {
         throw session.isOutdated() ? notAcknowledged(label) : alreadyEnded(label)
       })
       // Like any acknowledgement, it passes the fence of a migration. A transaction around it does not.
-      const release = patiently(base.store, Effect.provideService(removal, IsReleasing, true))
+      const release = Effect.catchIf(
+        patiently(base.store, Effect.provideService(removal, IsReleasing, true)),
+        isDropped,
+        // After a drop, nothing is left that could refuse a second call. So a transaction must not commit its work.
+        (error) => Effect.withFiber(({ context }) => (isInTransaction(context) ? Effect.fail(error) : noteDone))
+      )
       // The handler may provide another store, such as a tenant's. The cast is right, because `remove` needs no service.
       return Effect.provideService(release, base.store, store) as Done
     })
@@ -395,8 +407,9 @@ export class LeasedHandlers<H extends LeasedItem> {
     if (held.state === "done") return Effect.succeed(!(held.session.isLost() && isExplainedByLoss(exit)))
     held.state = "ended"
     if (Exit.isFailure(exit)) return this.end(held, exit, end)
-    return Effect.flatMap(releaseAndConfirm(this.provider.base.store, end(held, exit), restore), (isOurs) =>
-      isOurs ? Effect.succeed(true) : restore(this.warnOfLostItem(held))
+    return Effect.flatMap(
+      releaseAndConfirm(this.provider.base.store, unlessDropped(end(held, exit)), restore),
+      (isOurs) => (isOurs ? Effect.succeed(true) : restore(this.warnOfLostItem(held)))
     )
   }
 
@@ -450,7 +463,7 @@ export class LeasedHandlers<H extends LeasedItem> {
         !session.isLost() &&
         (yield* despiteOutages(
           base.store,
-          base.operation("process.session", (tx) => Sessions.exists(tx, session))
+          Operation.make(base.store, "process.session", (tx) => Sessions.exists(tx, session))
         ))
       ) {
         yield* Effect.logWarning(
