@@ -1,13 +1,11 @@
-/** Work commits together with its acknowledgement, once: for items, tuples and jobs, locally and in a client. */
+/** The rarer cases of work that commits with its acknowledgement. `test/leases` has the common ones. */
 import { Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Catalog, DCounter, DJobs, DQueue, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
+import { DCounter, DJobs, DQueue, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
 import { endSession, InspectProcesses } from "@weft/domain/internal"
 import { Collections, ServerFunction } from "@weft/server"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { statusOf } from "../../packages/server/src/admin/status.ts"
-import { administrator } from "../../packages/server/src/admin/Viewer.ts"
 import { away, everywhere, onStage, type Stage } from "./stage.ts"
 
 type Step = Effect.Effect<any, any, any>
@@ -61,7 +59,6 @@ const endSessions = Effect.flatMap(
 )
 
 const reasonOf = (step: Step) => Effect.map(Effect.flip(step), (error: any) => error.reason ?? error)
-const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
 const lost = { _tag: "Unavailable", code: "LeaseLost" }
 
 it(
@@ -100,16 +97,6 @@ describe.each(Object.keys(processes))("%s", (way) => {
     const process = processes[way]![kind]
 
     it(
-      "commits its work once, even if it repeats the call",
-      onStage(function* (stage) {
-        const { outcome, worker } = yield* setUp(stage, kind)
-        const second = yield* worker.run(process((commit) => Effect.andThen(commit, reasonOf(commit))))
-        expect(second._tag).toBe(isLocal && kind !== "job" ? "InvalidInput" : "LeaseLost")
-        expect(yield* outcome).toEqual({ paid: 1, next: "none" })
-      })
-    )
-
-    it(
       "gets no warning if it has acknowledged its work itself",
       onStage(function* (stage) {
         const { worker } = yield* setUp(stage, kind)
@@ -124,27 +111,6 @@ describe.each(Object.keys(processes))("%s", (way) => {
         const { outcome, worker } = yield* setUp(stage, kind)
         const failing = process((commit) => Effect.andThen(commit, Effect.fail("late")))
         expect(yield* worker.run(Effect.flip(failing))).toBe("late")
-        expect(yield* outcome).toEqual({ paid: 1, next: "none" })
-      })
-    )
-
-    it(
-      "writes nothing under a lost lease, and process takes again",
-      onStage(function* (stage) {
-        const { other, outcome, worker } = yield* setUp(stage, kind)
-        const errors: Array<unknown> = []
-        const note = (error: any) => Effect.sync(() => errors.push(error.reason ?? error))
-        const losing = process((commit, delivery) =>
-          Effect.as(
-            Effect.andThen(
-              other.run(Effect.when(endSessions, Effect.succeed(delivery === 1))),
-              Effect.tapError(commit, note)
-            ),
-            delivery
-          )
-        )
-        expect(yield* worker.run(losing)).toBe(2)
-        expect(errors).toMatchObject([isLocal && kind !== "job" ? lost : { _tag: "LeaseLost" }])
         expect(yield* outcome).toEqual({ paid: 1, next: "none" })
       })
     )
@@ -220,6 +186,20 @@ describe.each(Object.keys(processes))("%s", (way) => {
 
     if (isLocal)
       it(
+        "fails its transaction during a drop, but the handler can still succeed",
+        onStage(function* (stage) {
+          const { other, worker } = yield* setUp(stage, kind)
+          yield* other.run(Effect.replicateEffect(put[kind], 600).pipe(Tx.transact))
+          // The process of a drop that has not ended can't even open the collection.
+          const beginDrop = Effect.flip(Migrations.drop(kind, { onProgress: () => Effect.fail("stop") }))
+          const refused = processes[way]![kind]((commit) => Effect.andThen(beginDrop, reasonOf(commit)))
+          expect(yield* worker.run(refused)).toMatchObject({ code: "Dropped" })
+          expect(yield* other.run(paid.get)).toBe(0)
+        })
+      )
+
+    if (isLocal)
+      it(
         "is undone with its transaction, and refused twice in one",
         onStage(function* (stage) {
           const { outcome, worker } = yield* setUp(stage, kind)
@@ -243,34 +223,6 @@ describe.each(Object.keys(processes))("%s", (way) => {
       expect(counts).toEqual([1, 1, 1, 0])
       yield* worker.run(Effect.scoped(h.tuple.takeLeased([any])))
       expect((yield* outcome).next).toBe(2)
-    })
-  )
-
-  it(
-    "a tuple's handler that keeps failing is a problem, with its error",
-    onStage(function* (stage) {
-      const { other, worker } = yield* setUp(stage, "tuple")
-      const failing = Effect.flip(h.tuple.process([any], () => Effect.fail(new RangeError("disk full"))))
-      yield* Effect.replicateEffect(Effect.andThen(other.run(put.tuple), worker.run(failing)), 12)
-      const status = Effect.flatMap(Catalog.list, (all) => statusOf(administrator, all, [], noneLost))
-      const { problems } = yield* other.run(Effect.delay(status, "1 minute"))
-      expect(problems).toContainEqual(expect.objectContaining({ kind: "failing" }))
-      expect(JSON.stringify(problems)).toContain("disk full")
-    })
-  )
-
-  it(
-    "a tuple's handler gets its grace, and a worker that stops causes no backoff",
-    onStage(function* (stage) {
-      const { other, outcome, worker } = yield* setUp(stage, "tuple")
-      const stop = (work: Effect.Effect<void>) =>
-        Effect.flatMap(worker.fork(h.tuple.process([any], () => work, { grace: "2 seconds" })), (fiber) =>
-          Effect.delay(Fiber.interrupt(fiber), 500)
-        )
-      for (let i = 0; i < 4; i++) yield* stop(Effect.never)
-      expect(yield* other.run(Effect.delay(tuple.count([any]), 100))).toBe(1)
-      yield* stop(Effect.sleep("2 seconds"))
-      expect((yield* outcome).next).toBe("none")
     })
   )
 })
