@@ -55,6 +55,17 @@ const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.E
       })
   )
 
+/** Backs off after so many attempts have lost against other clients. Fails after `maxSwapAttempts`. */
+export const beforeAttempt = (name: string, lost: number): Effect.Effect<void, StoreError> => {
+  if (lost < attemptsWithoutBackoff) return Effect.void
+  if (lost < maxSwapAttempts)
+    return Effect.flatMap(Random.next, (share) => Effect.sleep(share * Math.min(2 ** lost, maxBackoffMillis)))
+  return overloaded(
+    `${name} changed during each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
+    { limit: "maxSwapAttempts", max: maxSwapAttempts }
+  )
+}
+
 /**
  * Reads and writes until `write` finds unchanged what was read, and returns that. `key` says which part of the collection
  * it updates.
@@ -69,14 +80,10 @@ export const retryUntilWritten = <A>(
     connection,
     [name, key],
     Effect.gen(function* () {
-      for (let i = 0; i < maxSwapAttempts; i++) {
-        if (i >= attemptsWithoutBackoff) yield* Effect.sleep((yield* Random.next) * Math.min(2 ** i, maxBackoffMillis))
+      for (let lost = 0; ; lost++) {
+        yield* beforeAttempt(name, lost)
         const seen = yield* read
         if (yield* write(seen)) return seen
       }
-      return yield* overloaded(
-        `${name} changed during each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
-        { limit: "maxSwapAttempts", max: maxSwapAttempts }
-      )
     })
   )

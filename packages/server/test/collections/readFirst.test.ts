@@ -1,11 +1,12 @@
 /** Writes that return stored values, from a client whose Schema differs from the server's. */
-import { Effect, Option, Schema, SchemaGetter, Tracer } from "effect"
-import { expect, it } from "vitest"
+import { Effect, type Exit, Option, Schema, SchemaGetter } from "effect"
+import { describe, expect, it } from "vitest"
 import { DList, DMap, DQueue } from "@weft/domain"
+import type { StoreError } from "@weft/domain/StoreError"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
-import { clientOf, oneStore } from "../support/releases.ts"
+import { clientOf, oneStore, openPage, outcomeOf } from "../support/releases.ts"
 import { run } from "../support/served.ts"
 
 const Small = Schema.Int.check(Schema.isLessThan(100))
@@ -23,37 +24,72 @@ const connect = Effect.fnUntraced(function* <A, B>(ofServer: Schema.Codec<A, any
   return { server, client: Collections.remote(api), local, use: yield* clientOf(api, yield* serve(server)) }
 })
 
-/** `Small`, which runs `hook.onRead` whenever the client decodes a value. */
-const watched = () => {
+/** A Schema that runs `hook.onRead` whenever it decodes a value. */
+const watched = (value: Schema.Codec<number> = Small) => {
   const hook: { onRead: Effect.Effect<unknown, unknown> } = { onRead: Effect.void }
-  const decode = SchemaGetter.transformEffect((value: number) => Effect.as(Effect.orDie(hook.onRead), value))
-  return { hook, schema: Small.pipe(Schema.decodeTo(Small, { decode, encode: SchemaGetter.passthrough() })) }
+  const decode = SchemaGetter.transformEffect((read: number) => Effect.as(Effect.orDie(hook.onRead), read))
+  return { hook, schema: value.pipe(Schema.decodeTo(value, { decode, encode: SchemaGetter.passthrough() })) }
 }
 
 it.each([
   ["an equal Schema", Schema.Int, [1, 1]],
   ["a Schema that reads all of the server's values", Schema.Finite, [2, 1]],
   ["a narrower Schema", Small, [2, 2]]
-])("round trips of two removals with %s", (_, schema, expected) =>
+])("round trips of two removals with %s", (_, value, expected) =>
   run(
     Effect.gen(function* () {
-      const { client, local, server, use } = yield* connect(Schema.Int, schema)
+      const { hook, schema } = watched(value)
+      const { client, local, server, use } = yield* connect(watched(Schema.Int).schema, schema)
       yield* local(server.list.appendAll([0, 1]))
-      for (const [value, count] of expected.entries()) {
-        const calls: Array<string> = []
-        const tracer = Tracer.make({
-          span: (options) => {
-            calls.push(options.name)
-            return new Tracer.NativeSpan(options)
-          }
-        })
-        const removed = use(client.list.removeFirst).pipe(Effect.withSpan("test"), Effect.withTracer(tracer))
-        expect(yield* removed).toEqual(Option.some(value))
-        expect(calls.filter((name) => name.includes("list.remove"))).toHaveLength(count)
+      for (const [first, count] of expected.entries()) {
+        let responses = 0
+        hook.onRead = Effect.sync(() => responses++)
+        expect(yield* use(client.list.removeFirst)).toEqual(Option.some(first))
+        expect(responses).toBe(count)
       }
     })
   )
 )
+
+describe.each([
+  ["wider", Schema.Finite],
+  ["narrower", Small]
+])("with a %s Schema, later writes do not overtake one that reads first", (_, schema) => {
+  it.each(["calls", "mutations"])("%s", (way) =>
+    run(
+      Effect.gen(function* () {
+        const [server, api] = [apiOf(Schema.Int), apiOf(schema)]
+        const { local, serve } = yield* oneStore()
+        const { live, on } = yield* openPage(api, yield* serve(server))
+        const { map } = Collections.remote(api)
+        const inOrder = (...writes: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>) =>
+          on(
+            Effect.forEach(writes, (write) => Effect.exit(way === "calls" ? write : live.mutate(write)), {
+              concurrency: "unbounded"
+            }) as Effect.Effect<Array<Exit.Exit<unknown, unknown>>>
+          ).pipe(Effect.map((exits) => exits.map(outcomeOf)))
+        const { some } = Option
+        // In the first round, the client does not know yet that the Schemas differ.
+        for (const key of ["first", "second"]) {
+          yield* local(server.map.set(key, 1))
+          const outcomes = yield* inOrder(
+            map.remove(key),
+            map.set(key, 2),
+            map.getAndSet(key, 3),
+            map.remove(key),
+            map.set(key, 4)
+          )
+          expect(outcomes).toEqual([some(1), undefined, some(2), some(3), undefined])
+          expect(yield* local(server.map.get(key))).toEqual(some(4))
+        }
+        if (schema !== Small) return
+        // A call that the client gives up holds nothing back.
+        yield* local(server.map.set("unreadable", 100))
+        expect(yield* inOrder(map.remove("unreadable"), map.set("next", 1))).toEqual(["Undecodable", undefined])
+      })
+    )
+  )
+})
 
 it("a value that becomes unreadable between the read and the write stays", () =>
   run(

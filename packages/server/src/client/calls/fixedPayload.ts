@@ -16,6 +16,10 @@ const brand = Symbol.for("@weft/encodedPayload")
 
 export const isEncoded = (payload: any): payload is { readonly json: Json } => payload?.[brand] === true
 
+/** Adds fields to a payload that may be encoded already. Their values must be JSON. */
+export const withFields = (payload: any, fields: object): unknown =>
+  isEncoded(payload) ? { ...payload, json: { ...(payload.json as object), ...fields } } : { ...payload, ...fields }
+
 /** The defect of a call that was not sent, because a Schema with effects has failed to encode its payload. */
 export class UnencodablePayload extends Data.TaggedError("UnencodablePayload")<{ readonly cause: unknown }> {}
 

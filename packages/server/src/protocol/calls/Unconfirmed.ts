@@ -1,7 +1,9 @@
 /** What client and server exchange for a write that returns stored values (`collections/readFirst.ts`). */
+import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type { StoreError } from "@weft/domain/StoreError"
 
-/** The call changed nothing. It would have returned `result`. */
+/** This copy of the call changed nothing. It would have returned `result`. */
 export const Unconfirmed = /* @__PURE__ */ Schema.TaggedStruct("@weft/Unconfirmed", { result: Schema.Json })
 export type Unconfirmed = typeof Unconfirmed.Type
 export const isUnconfirmed: (error: unknown) => error is Unconfirmed = /* @__PURE__ */ Schema.is(Unconfirmed)
@@ -13,3 +15,13 @@ export const readerFields = {
   confirmed: Schema.optionalKey(Schema.Json)
 }
 export type ReaderFields = Schema.Struct.Type<typeof readerFields>
+
+/** How a client confirms the results of one operation. */
+export interface Confirmation {
+  /** Whether the last call was `Unconfirmed`, so that the next one probably will be. */
+  isExpected: boolean
+  /** Returns the fields that the first copy of a call adds to its payload. */
+  readonly first: () => ReaderFields
+  /** Returns those of the copy that follows the `count`th refusal. Fails if the client can't read the result. */
+  readonly next: (name: string, refusal: Unconfirmed, count: number) => Effect.Effect<object, StoreError>
+}

@@ -9,8 +9,9 @@ import type { ServerClient } from "effect/rpc/Rpc"
 import { StoreError } from "@weft/domain/StoreError"
 import { defaultMaxCalls } from "../../protocol/calls/callLimits.ts"
 import type { Order } from "../../protocol/calls/callOrder.ts"
+import { isUnconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { isClockSkew } from "../../protocol/protocolError.ts"
-import { type AnyEffect, type Pipeline, PipelinedCall } from "./PipelinedCall.ts"
+import { type AnyEffect, type Pipeline, PipelinedCall, type Setback } from "./PipelinedCall.ts"
 
 /** Whether the client sends a call again by itself after this error (`client/calls/retry.ts`). */
 const mayComeAgain = (error: unknown): boolean => {
@@ -18,6 +19,12 @@ const mayComeAgain = (error: unknown): boolean => {
   const { reason } = error
   if (reason._tag === "Unavailable") return reason.code !== "ServerFault" && reason.code !== "Overtaken"
   return reason._tag === "CommitUnknown"
+}
+
+const setbackOf = (exit: Exit.Exit<unknown, unknown>): Setback | undefined => {
+  if (Exit.isSuccess(exit)) return undefined
+  const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+  return isUnconfirmed(error) ? "unconfirmed" : mayComeAgain(error) ? "store" : undefined
 }
 
 interface Connection {
@@ -54,25 +61,24 @@ export class Pipelines {
         arrivals: 0,
         successes: 0,
         open: new Map(),
-        owed: new Set()
+        owed: new Map()
       }
       if (pipeline.open.size === 0) pipelines.set(order.pipeline, pipeline)
       pipeline.owed.delete(order.number)
       // All earlier calls have ended in the client. Later ones may still come again.
       if (order.previous === 0)
-        for (const number of pipeline.owed) if (number < order.number) pipeline.owed.delete(number)
+        for (const number of pipeline.owed.keys()) if (number < order.number) pipeline.owed.delete(number)
       const call = new PipelinedCall(order, pipeline)
       const followers = pipeline.open.get(order.previous) ?? new Set()
       pipeline.open.set(order.previous, followers.add(call))
       return Effect.onExitPrimitive(run(call), (exit) => {
         if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
         if (Exit.isSuccess(exit)) pipeline.successes++
-        const isOwed =
-          call.isBehindFailure || (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))
+        const setback = call.behind ?? setbackOf(exit)
         // The store knows which mutations are missing.
-        if (isOwed && order.isMutation !== true) {
-          pipeline.owed.add(order.number)
-          for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure()
+        if (setback !== undefined && order.isMutation !== true) {
+          pipeline.owed.set(order.number, setback)
+          for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure(setback)
           if (++connection.failures % maxOwedCalls === 0) limitOwed(connection)
         }
         if (pipeline.open.size === 0 && pipeline.owed.size === 0) pipelines.delete(order.pipeline)

@@ -13,6 +13,7 @@ import { commitUnknown, isRefusedBy, isStoreFailure } from "@weft/domain/interna
 import { StoreError } from "@weft/domain/StoreError"
 import { type CallId, shownId } from "../../protocol/calls/callId.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
+import { isUnconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import {
   failuresOf,
   isClockSkew,
@@ -33,7 +34,7 @@ export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown
   Option.filter(Cause.hasInterrupts(cause) ? Option.none() : Cause.findErrorOption(cause), (error) =>
     StoreError.is(error)
       ? isRefusedBy(error, "maxWaiters") || !(isStoreFailure(error) || hasNoSession(error))
-      : !isClockSkew(error) && !isOutOfOrder(error)
+      : !isClockSkew(error) && !isOutOfOrder(error) && !isUnconfirmed(error)
   )
 
 /** Whether a function has reached its `retry` or its `timeout`. */
