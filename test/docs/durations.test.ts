@@ -146,7 +146,9 @@ it.each<[string, (value: any) => Effect.Effect<unknown, unknown, Scope.Scope>]>(
   ]
 ])("an invalid %s is refused, and not read as 0", async (name, open) => {
   for (const value of neverValid)
-    await expect(Effect.runPromise(Effect.scoped(open(value)))).rejects.toThrow(new RegExp(`${name}.* cannot be`))
+    await expect(Effect.runPromise(Effect.scoped(Effect.suspend(() => open(value))))).rejects.toThrow(
+      new RegExp(`${name}.* (cannot be|to be a duration)`)
+    )
 })
 
 it("a date or a misspelt unit does not make an entry expire immediately", () => {

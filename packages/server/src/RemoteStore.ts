@@ -74,7 +74,9 @@ export interface Options extends RemoteBackend.Options {
  * ```
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> => {
-  checkOptions("RemoteStore.layer", options, {
+  // As with each backend, an invalid duration fails the layer with a typed error, because it may come from a setting.
+  const checked: typeof options = { ...options, timeout: undefined }
+  checkOptions("RemoteStore.layer", checked, {
     ...connectionOptionNames,
     url: true,
     retry: true,

@@ -216,10 +216,11 @@ it("tuples move into no space outside the API", () =>
     Effect.gen(function* () {
       const { at, local } = yield* serve()
       const vault = spaceOf("vault")
-      const into = Collections.remote({ vault }).vault
+      const claimed = { ...offered, vault }
+      const { board, vault: into } = Collections.remote(claimed)
       yield* local(Effect.andThen(offered.board.out(["a"]), vault.out(["b"])))
-      for (const move of [remote.board.collect, remote.board.copyCollect]) {
-        const error = yield* Effect.flip(Effect.provide(move(["a"], into), Client.layer(offered, `ws://${at}`)))
+      for (const move of [board.collect, board.copyCollect]) {
+        const error = yield* Effect.flip(Effect.provide(move(["a"], into), Client.layer(claimed, `ws://${at}`)))
         expect(error.message).toContain('has no space "vault"')
       }
       expect(yield* local(vault.count(["a"]))).toBe(0)

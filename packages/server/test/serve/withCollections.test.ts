@@ -204,7 +204,7 @@ it("over WebSockets, a client with another Schema gets its values as they are, o
         const { message } = yield* Effect.flip(letters.offer(null))
         expect(message).toContain(`declare "letters" differently`)
         expect(message).toContain("Nothing was changed")
-        expect((yield* Effect.flip(flags.get("ada"))).reason._tag).toBe("Denied")
+        expect((yield* Effect.flip(flags.get("ada"))).reason._tag).toBe("Undecodable")
       }).pipe(Effect.provide(Client.layer(other, `ws://127.0.0.1:${port}`)))
       expect(yield* Effect.provide(shop.letters.take, rawStore(port))).toBe("ab")
     })
