@@ -5,9 +5,9 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
-import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { electionTree, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
-import { clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
+import { type CleanupAction, clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
 import { endSession as end, InspectCollections, InspectProcesses } from "@weft/domain/internal"
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
@@ -72,6 +72,10 @@ export const processNames: Read<NameOf> = Effect.map(InspectProcesses.sessions, 
 
 const userOfSession = (session: string) => userOf(session) ?? clientUserOf(session)
 
+/** A take that waits for a tuple and a party at a barrier have tickets, too, but ask for no lock. */
+const isLockRequest = (action: CleanupAction): boolean =>
+  action.kind === "unlock" || (action.kind === "ticket" && action.prefix.startsWith(modesRoot))
+
 const clientOf = ({ leaseMillis, name, session }: InspectProcesses.Process): Read<Client> =>
   Effect.map(InspectProcesses.holdingsOf(session, maxRows), (held) => ({
     name: name ?? shortId(session),
@@ -79,7 +83,7 @@ const clientOf = ({ leaseMillis, name, session }: InspectProcesses.Process): Rea
     session,
     leaseMillis,
     queues: held.flatMap((action) => (action.kind === "jobs" ? [action.name] : [])),
-    locks: held.filter(({ kind }) => kind === "unlock" || kind === "ticket").length,
+    locks: held.filter(isLockRequest).length,
     items: held.filter(({ kind }) => kind === "giveBack" || kind === "restore").length
   }))
 

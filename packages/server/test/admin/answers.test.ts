@@ -12,6 +12,8 @@ import { InspectJobs, InspectProcesses } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
+import { until } from "@weft/domain/test/until"
+import { StoreTupleSpace } from "@weft/tuplespace"
 import type { RpcClientError } from "effect/rpc/RpcClientError"
 import { TestClock } from "effect/testing"
 import { diskProblem } from "../../src/admin/disk.ts"
@@ -241,6 +243,10 @@ it.live("processes have names, and locks a holder and an age", () =>
       Lock.write("/reports/2026").scoped,
       Coordination.semaphore("bank", { permits: 2 }).take(1).scoped
     ])
+    // A take that waits is no lock.
+    const space = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String]) })
+    yield* Effect.forkScoped(space.take(["never"]))
+    yield* until(Effect.map(space.interests, ({ length }) => length === 1))
     const { requests } = yield* admin["Admin.locks"]()
     assert.deepStrictEqual(
       requests.map(({ owner, path }) => [path.join("/"), owner.split(" fiber")[0]]),
