@@ -13,7 +13,7 @@ import { type By, pageRows, type Row, type Rows } from "../protocol/operators/Ad
 import { cut, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
-import { holdersOf, leasedOf, type Listed, type Work, workOfQueue } from "./work.ts"
+import { holdersOf, type Listed, withHolders, type Work, workOfQueue } from "./work.ts"
 
 export interface Query {
   /** `next` of the page before. */
@@ -166,7 +166,11 @@ const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): Re
     { name: "delayed", rows: () => Effect.map(work.delayed(limit + 1), (found) => firstOf(found.map(rowBy(fields)))) },
     {
       name: "leased",
-      rows: () => Effect.map(leasedOf(work, limit + 1, holders), (found) => firstOf(found.map(rowBy(fields))))
+      rows: () =>
+        work.inFlight(limit + 1).pipe(
+          Effect.flatMap((found) => withHolders(found, holders)),
+          Effect.map((found) => firstOf(found.map(rowBy(fields))))
+        )
     },
     {
       name: "dead",

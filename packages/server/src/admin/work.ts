@@ -25,19 +25,21 @@ export type Listed = DeadLetter<unknown> & {
   readonly holder?: string | undefined
 }
 
+export type InFlight = DeadLetter<unknown> & { readonly key: Key }
+
 type Tuples = Schema.Codec<ReadonlyArray<unknown>, unknown>
 
 export interface Work extends Pick<Catalog.Entry, "toJson"> {
   readonly handle: Pick<TupleSpace<any, {}, Store>, "deadLetters" | "retryDeadLetters" | "removeDeadLetters">
-  /** The first items or tuples in flight, each with the key of its cell. */
-  readonly inFlight: (limit: number) => Read<ReadonlyArray<DeadLetter<unknown> & { readonly key: Key }>>
+  /** The first items or tuples in flight, or the next ones `after` a key. Each has the key of its cell. */
+  readonly inFlight: (limit: number, after?: Key) => Read<ReadonlyArray<InFlight>>
   /** The first that wait for their next delivery, earliest first. */
   readonly delayed: (limit: number) => Read<ReadonlyArray<Listed>>
 }
 
 export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQueue">): Work => {
   const { base, queueCells } = Description.of(handle)!
-  const inFlight = (limit: number) => InspectItems.listed(base, queueCells!.inFlight, limit)
+  const inFlight = (limit: number, after?: Key) => InspectItems.listed(base, queueCells!.inFlight, limit, after)
   return { handle, toJson, inFlight, delayed: (limit) => handle.delayed({ limit }) }
 }
 
@@ -53,7 +55,7 @@ export const workOfSpace = Effect.fnUntraced(function* (
   return {
     handle: space,
     toJson,
-    inFlight: (limit) => InspectItems.listed(base, keys.inFlight, limit),
+    inFlight: (limit, after) => InspectItems.listed(base, keys.inFlight, limit, after),
     delayed: (limit) =>
       Effect.map(InspectItems.listed(base, keys.delayed, limit), (found) =>
         found.map((each) => ({ ...each, dueMillis: InspectItems.dueMillisOf(each.key, keys.delayed) }))
@@ -74,9 +76,11 @@ export const holdersOf = (keys: ReadonlyArray<Key>): Read<ReadonlyMap<Key, strin
         (holders, nameOf) => new Map(holders.map(({ key, session }) => [key, nameOf(session)]))
       ).pipe(Effect.catchReason("StoreError", "Denied", () => Effect.succeed(new Map())))
 
-/** Returns the first leased items or tuples, each with its holder if `holders` knows it. */
-export const leasedOf = Effect.fnUntraced(function* (work: Work, limit: number, holders: typeof holdersOf = holdersOf) {
-  const found = yield* work.inFlight(limit)
+/** Adds its holder to each leased item or tuple, if `holders` knows it. */
+export const withHolders = Effect.fnUntraced(function* (
+  found: ReadonlyArray<InFlight>,
+  holders: typeof holdersOf = holdersOf
+) {
   const names = yield* holders(found.map(({ key }) => key))
   return found.map((each) => ({ ...each, holder: names.get(each.key) }))
 })

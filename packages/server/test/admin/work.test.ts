@@ -1,13 +1,18 @@
 /** An operator sees and mends queues and tuple spaces in the same way, on the dashboard and on the command line. */
 import { Effect, Fiber, Layer, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DQueue, Sessions } from "@weft/domain"
+import { DQueue, Sessions, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { maxNameLength } from "@weft/domain/core/sessions/SessionCells"
+import { Value } from "@weft/domain/core/values/Value"
+import { withoutMetadata } from "@weft/domain/core/values/ValueMetadata"
 import type { StoreError } from "@weft/domain/StoreError"
 import { withLongLease } from "@weft/domain/test/patience"
 import { until } from "@weft/domain/test/until"
+import { Operation } from "@weft/domain/unstable"
 import { StoreTupleSpace } from "@weft/tuplespace"
+import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { permissions } from "../../src/auth/Permissions.ts"
 import * as Client from "../../src/Client.ts"
@@ -126,6 +131,8 @@ describe.each(Object.entries(kinds))("%s", (collection, { add, command, lease, l
       expect(yield* rows("reader", list, "--leased")).toEqual([held])
       expect((yield* weft("root", command, list, collection, "--leased")).printed).toContain("worker-1 \\u001b[2Jx")
       if (command === "tuple") {
+        expect(yield* rows("root", "remove-dead", "b", "hunter2")).toEqual([{ removed: 0 }])
+        expect((yield* weft("root", command, "remove-dead", collection, "_", '{"$weft":"redacted"}')).exitCode).toBe(1)
         expect(yield* rows("root", list, "b", "_", "--dead")).toMatchObject([{ value: valueOf("b") }])
         expect(yield* rows("root", list, "b", "--dead")).toEqual([])
       }
@@ -136,6 +143,42 @@ describe.each(Object.entries(kinds))("%s", (collection, { add, command, lease, l
     })
   )
 })
+
+it("the limit of a command counts only the tuples that match its fields", () =>
+  run(
+    Effect.gen(function* () {
+      const space = StoreTupleSpace.make("many", { tuple: Schema.Tuple([Schema.String, Schema.Int]), maxDeliveries: 1 })
+      const lease = (n: number) => Effect.andThen(space.out([n % 2 ? "odd" : "even", n]), space.takeLeased([any, n]))
+      for (let n = 0; n < 8; n++) yield* Effect.scoped(lease(n))
+      yield* withLongLease(Effect.forEach([300, 301, 302], lease))
+      const { port } = yield* serveApi(api, yield* Backend, { token })
+      const weft = runWeft({ WEFT_STORE: `weft://127.0.0.1:${port}`, WEFT_TOKEN: "root" })
+      const rows = (word: string, ...args: ReadonlyArray<string>) =>
+        Effect.map(
+          Effect.promise(() => weft("tuple", word, "many", ...args, "--json")),
+          ({ printed }) => printed.split("\n").flatMap((line) => (line ? [JSON.parse(line)] : []))
+        )
+      expect(yield* rows("read", "_", "7", "--dead", "--limit", "1")).toMatchObject([{ value: ["odd", 7] }])
+      for (const n of [300, 301, 302])
+        expect(yield* rows("read", "_", `${n}`, "--leased", "--limit", "1")).toMatchObject([
+          { value: [expect.any(String), n] }
+        ])
+      expect(yield* rows("remove-dead", "odd", "7")).toEqual([{ removed: 1 }])
+      expect(yield* rows("remove-dead", "odd", "7")).toEqual([{ removed: 0 }])
+      expect(yield* rows("retry", "odd", "_", "--limit", "2")).toEqual([{ retried: 2 }])
+      expect((yield* space.readAll([any, any])).map(([, n]) => n)).toEqual([1, 3])
+      expect(yield* space.deadLetters()).toHaveLength(5)
+      // An unreadable tuple may match or not. So it is listed, but fields don't remove it.
+      const { dead } = SpaceStatus.keysOf("many")
+      yield* Operation.make(Store, "damage", (tx) => {
+        for (const { key, value } of tx.range({ start: dead, end: prefixEnd(dead), limit: 1 }))
+          tx.set(key, new Value(withoutMetadata(value.bytes).slice(0, -2)))
+      })
+      expect(yield* rows("read", "none", "_", "--dead")).toMatchObject([{ unreadable: expect.any(String) }])
+      expect(yield* rows("remove-dead", "_", "_")).toEqual([{ removed: 4 }])
+      expect(yield* rows("remove-dead")).toEqual([{ removed: 1 }])
+    }).pipe(Effect.scoped, Effect.provide(served({ token })))
+  ))
 
 it("a tuple that the dashboard retries without the application's transformations wakes a taker by its index", () =>
   run(

@@ -100,9 +100,10 @@ export const ofSpace = (keys: Readonly<Record<"tuples" | "delayed" | "inFlight" 
     })
   )
 
-/** Decodes the first items or tuples whose keys begin with `prefix`. */
-export const listed = <A>(base: Collection<A>, prefix: Key, limit: number) =>
+/** Decodes the first items or tuples whose keys begin with `prefix`, or the next ones `after` a key. */
+export const listed = <A>(base: Collection<A>, prefix: Key, limit: number, after?: Key) =>
   base.operation("inspect", (tx) => {
-    const items = tx.peek(first(prefix, checkLimit(limit)))
+    const start = after === undefined ? prefix : prefixEnd(after)
+    const items = tx.peek({ start, end: prefixEnd(prefix), limit: checkLimit(limit) })
     return toUndelivered(base, tx, items, stampOf).map((each, i) => ({ ...each, key: items[i]!.key }))
   })

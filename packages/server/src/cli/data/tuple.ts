@@ -12,9 +12,9 @@ import { any } from "@weft/tuplespace/TupleSpace"
 import { workOfSpace } from "../../admin/work.ts"
 import { fromText, name, parse, readable, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
-import { noteLimit, reveal, toggle } from "../flags.ts"
-import { printLine, printRows } from "../output.ts"
-import { deadLetterCommands, listFlags, undeliveredRows } from "./work.ts"
+import { printPage, reveal, toggle } from "../flags.ts"
+import { printLine } from "../output.ts"
+import { deadLetterCommands, type Filter, listFlags, undeliveredRows } from "./work.ts"
 
 const allSpaces = Effect.map(readable, (entries) =>
   entries.flatMap((entry) => (entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []))
@@ -75,12 +75,14 @@ const take = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it with its secrets"))
 
-/** Whether the JSON of a tuple matches the fields of a command line. No fields match all, and so does an unreadable tuple. */
-const matches = (template: ReadonlyArray<string>, json: unknown): boolean =>
-  template.length === 0 ||
-  !Array.isArray(json) ||
-  (json.length === template.length &&
-    template.every((field, i) => field === "_" || Equal.equals(parse(field), json[i])))
+/** Returns the filter for the fields of a command line, if there are any. Refuses the same fields as a take does. */
+const filterOf = (template: ReadonlyArray<string>) => {
+  const matches: Filter = (json) =>
+    Array.isArray(json) &&
+    json.length === template.length &&
+    template.every((field, i) => field === "_" || Equal.equals(parse(field), json[i]))
+  return Effect.as(templateOf(template), template.length === 0 ? undefined : matches)
+}
 
 const read = Command.make(
   "read",
@@ -89,17 +91,13 @@ const read = Command.make(
     name,
     template: fields(`${templateHelp}. Optional with --dead and --leased`, 0),
     ...listFlags,
-    limit: Flag.withDescription(listFlags.limit, "Most tuples to search with --dead or --leased"),
+    limit: Flag.withDescription(listFlags.limit, "Most tuples to print with --dead or --leased"),
     reveal
   },
   Effect.fnUntraced(function* ({ json, name, reveal, template, ...which }) {
     if (which.dead || which.leased) {
-      const rows = yield* undeliveredRows(yield* openWork(name), which)
-      yield* printRows(
-        json,
-        rows.filter(({ value }) => matches(template, value))
-      )
-      return yield* noteLimit(which.limit, rows.length)
+      const rows = yield* undeliveredRows(yield* openWork(name), which, yield* filterOf(template))
+      return yield* printPage(json, rows, which.limit)
     }
     if (template.length === 0) return yield* refuse("Give a value or _ for each field of the tuples.")
     const { redact, space, tuple } = yield* open(name)
@@ -110,7 +108,9 @@ const read = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Prints all tuples that match, oldest first"))
 
+const deadFilter = Argument.mapEffect(fields(`${templateHelp}. Without fields, all match`, 0), filterOf)
+
 export const tuple = Command.make("tuple").pipe(
   Command.withDescription("Puts, takes and reads the tuples of a space"),
-  Command.withSubcommands([out, take, read, ...deadLetterCommands(openWork)])
+  Command.withSubcommands([out, take, read, ...deadLetterCommands(openWork, deadFilter)])
 )

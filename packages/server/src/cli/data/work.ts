@@ -1,14 +1,16 @@
 /** What `weft queue` and `weft tuple` share: the lists of leased work and of dead letters, and the commands for those. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import type * as Argument from "effect/cli/Argument"
 import type * as CliError from "effect/cli/CliError"
 import * as Command from "effect/cli/Command"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { leasedOf, type Listed, type Work } from "../../admin/work.ts"
+import type { Read } from "../../admin/Viewer.ts"
+import { type InFlight, type Listed, withHolders, type Work } from "../../admin/work.ts"
 import { name } from "../collections.ts"
 import { onStore, refuse, showStoreError, target } from "../common.ts"
-import { limit, noteLimit, toggle } from "../flags.ts"
+import { limit, noteLimit, reveal, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
 
 export const listFlags = {
@@ -17,13 +19,44 @@ export const listFlags = {
   limit
 }
 
-/** Returns the rows for `--dead` or `--leased`. */
+type Letters = Pick<Work, "handle" | "toJson">
+
+/** Selects items or tuples by the JSON that the command line prints for them. */
+export type Filter = (json: unknown) => boolean
+
+/** How many items or tuples a search reads at once, after its first page. */
+const pageSize = 256
+
+/** Reads pages until it has `limit` that are wanted, or has seen all. The first page checks the limit. */
+const search = Effect.fnUntraced(function* <A>(
+  pageOf: (limit: number, last: A | undefined) => Read<ReadonlyArray<A>>,
+  isWanted: (each: A) => boolean,
+  limit: number
+) {
+  const found: Array<A> = []
+  let last: A | undefined
+  for (let size = limit; ; size = pageSize) {
+    const page = yield* pageOf(size, last)
+    found.push(...page.filter(isWanted))
+    if (found.length >= limit || page.length < size) return found.slice(0, limit)
+    last = page.at(-1)
+  }
+})
+
+const searchDead = ({ handle }: Letters, isWanted: (each: Listed) => boolean, limit: number) =>
+  search<Listed>((limit, last) => handle.deadLetters({ limit, after: last?.stamp }), isWanted, limit)
+
+/** Returns the rows for `--dead` or `--leased`. Includes unreadable values, because they may match. */
 export const undeliveredRows = Effect.fnUntraced(function* (
   work: Work,
-  { dead, leased, limit }: { readonly dead: boolean; readonly leased: boolean; readonly limit: number }
+  { dead, leased, limit }: { readonly dead: boolean; readonly leased: boolean; readonly limit: number },
+  filter: Filter = () => true
 ) {
   if (dead && leased) return yield* refuse("Give --dead or --leased, not both.")
-  const found: ReadonlyArray<Listed> = dead ? yield* work.handle.deadLetters({ limit }) : yield* leasedOf(work, limit)
+  const mayMatch = ({ value }: Listed) => Option.isNone(value) || filter(work.toJson(value.value))
+  const found: ReadonlyArray<Listed> = dead
+    ? yield* searchDead(work, mayMatch, limit)
+    : yield* withHolders(yield* search<InFlight>((limit, last) => work.inFlight(limit, last?.key), mayMatch, limit))
   return found.map(({ deliveries, failure, holder, unreadable, value }) => ({
     holder,
     deliveries,
@@ -33,16 +66,26 @@ export const undeliveredRows = Effect.fnUntraced(function* (
   }))
 })
 
-/** Makes the commands `retry` and `remove-dead`. */
+/** Returns the argument for a change of dead letters. A filter leaves unreadable values alone, since they may not match. */
+const selectDead = Effect.fnUntraced(function* (work: Letters, limit: number, filter: Filter | undefined) {
+  if (filter === undefined) return limit
+  const found = yield* searchDead(work, ({ value }) => Option.isSome(value) && filter(work.toJson(value.value)), limit)
+  return found.map(({ stamp }) => stamp)
+})
+
+/** Makes the commands `retry` and `remove-dead`. With `filter`, they have an argument that selects dead letters. */
 export const deadLetterCommands = (
-  open: (name: string) => Effect.Effect<Pick<Work, "handle">, CliError.UserError | StoreError, Store>
+  open: (name: string) => Effect.Effect<Letters, CliError.UserError | StoreError, Store>,
+  filter?: Argument.Argument<Filter | undefined>
 ) => {
   const command = (word: string, method: "retryDeadLetters" | "removeDeadLetters", result: string, help: string) =>
     Command.make(
       word,
-      { ...target, name, limit },
-      Effect.fnUntraced(function* ({ json, limit, name, ...options }) {
-        const write = Effect.flatMap(open(name), ({ handle }) => handle[method](limit))
+      { ...target, name, limit, ...(filter && { filter, reveal }) },
+      Effect.fnUntraced(function* ({ filter, json, limit, name, ...options }) {
+        const write = Effect.flatMap(open(name), (work) =>
+          Effect.flatMap(selectDead(work, limit, filter), (which) => work.handle[method](which))
+        )
         const count = yield* onStore(options, write)
         yield* printRows(json, [{ [result]: count }])
         yield* noteLimit(limit, count)
