@@ -1,16 +1,35 @@
 /**
- * A queue whose handlers fail. The model knows only which items were offered. The witness checks each delivery: its
- * number, that it is due, and that no other handler has the item. At the end, each item must be in exactly one place.
+ * A queue and a tuple space whose handlers fail. The model knows only which items were offered. The witness checks each
+ * delivery: its number, that it is due, and that no other handler has the item. At the end, each item must be in exactly
+ * one place.
  */
-import { Effect, Exit } from "effect"
+import { Effect, Exit, Option } from "effect"
 import { DQueue } from "@weft/domain"
-import { oneOf, value } from "./arguments.ts"
+import { any, type Leased } from "@weft/tuplespace/TupleSpace"
+import { type Argument, field, oneOf, value } from "./arguments.ts"
 import { checksum } from "./details.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
 import { textOf, toPlain, type Value } from "./schemas.ts"
+import { declareSpace, everything, type Tuple } from "./tuples.ts"
 import { waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
 
-type Queue = DQueue.DQueue<Value>
+interface Delivered {
+  readonly value: Value
+  readonly deliveries: number
+}
+
+type Handler = (delivered: Delivered) => Work
+
+/** What a queue and a space have in common. `process` and `takeLeased` remove the item if the handler succeeds. */
+interface Queue {
+  readonly is: "queue" | "space"
+  readonly offer: (value: Value, delay: number) => Work
+  readonly process: (handle: Handler) => Work
+  readonly takeLeased: (handle: Handler) => Work
+  readonly values: Work<ReadonlyArray<Value>>
+  readonly size: Work<number>
+  readonly deadLetters: Work<ReadonlyArray<{ readonly value: Option.Option<Value>; readonly deliveries: number }>>
+}
 
 interface Progress {
   /** A lower bound, by the witness's clock. */
@@ -30,11 +49,12 @@ const clockErrorMillis = 20
 const failuresOf = (text: string) => checksum(text) % (maxDeliveries + 1)
 
 const makeLedger = () => ({ items: new Map<string, Progress>(), idleConsumers: 0 })
+const makeLedgers = () => ({ queue: makeLedger(), space: makeLedger() })
 
 const offer = (h: Queue, value: Value, delay: number) =>
   witnessed(({ millis, shared }) => {
-    shared(makeLedger).items.set(textOf(value), { dueMillis: millis() + delay, failures: 0, state: "queued" })
-    return Effect.asVoid(h.offer(value, { delay }))
+    shared(makeLedgers)[h.is].items.set(textOf(value), { dueMillis: millis() + delay, failures: 0, state: "queued" })
+    return Effect.asVoid(h.offer(value, delay))
   })
 
 const checkDelivery = ({ fail, mayLoseSessions, millis }: Witness["Service"], item: Progress, deliveries: number) => {
@@ -49,9 +69,9 @@ const checkDelivery = ({ fail, mayLoseSessions, millis }: Witness["Service"], it
 
 const consume = Effect.fnUntraced(function* (h: Queue, how: "process" | "takeLeased") {
   const witness = yield* Witness
-  const ledger = witness.shared(makeLedger)
+  const ledger = witness.shared(makeLedgers)[h.is]
   let item: Progress | undefined
-  const handle = Effect.fnUntraced(function* ({ deliveries, value }: DQueue.Delivery<Value>) {
+  const handle = Effect.fnUntraced(function* ({ deliveries, value }: Delivered) {
     if (item === undefined) ledger.idleConsumers--
     const own = (item = ledger.items.get(textOf(value))!)
     checkDelivery(witness, own, deliveries)
@@ -65,17 +85,13 @@ const consume = Effect.fnUntraced(function* (h: Queue, how: "process" | "takeLea
     })
     return yield* Effect.fail(failure)
   })
-  const work: Work =
-    how === "process"
-      ? h.process((_, delivery) => handle(delivery))
-      : Effect.scoped(Effect.flatMap(h.takeLeased, handle))
   const note = (exit: Exit.Exit<unknown, unknown>) => {
     if (item === undefined) ledger.idleConsumers--
     else if (Exit.isSuccess(exit)) item.state = "acknowledged"
     else if (Exit.hasInterrupts(exit)) item.isInDoubt = true
   }
   ledger.idleConsumers++
-  yield* Effect.onExit(work, (exit) => Effect.sync(() => note(exit))).pipe(
+  yield* Effect.onExit(h[how](handle), (exit) => Effect.sync(() => note(exit))).pipe(
     Effect.catchIf(
       (error) => error === failure,
       () => Effect.void
@@ -86,9 +102,9 @@ const consume = Effect.fnUntraced(function* (h: Queue, how: "process" | "takeLea
 /** Returns the items that are in the queue, or whose handler has succeeded. */
 const audit = Effect.fnUntraced(function* (h: Queue) {
   const { fail, mayLoseSessions, shared } = yield* Witness
-  const { idleConsumers, items } = shared(makeLedger)
-  const available = (yield* h.values()).map(textOf)
-  const letters = yield* h.deadLetters()
+  const { idleConsumers, items } = shared(makeLedgers)[h.is]
+  const available = (yield* h.values).map(textOf)
+  const letters = yield* h.deadLetters
   const stored = [...available, ...letters.map(({ value }) => toPlain(value) as string)]
   const size = yield* h.size
   if (size !== available.length) fail(`The size is ${size}, but ${available.length} items are available`)
@@ -103,23 +119,72 @@ const audit = Effect.fnUntraced(function* (h: Queue) {
 
 const { read, write } = rowsFor<Queue, Array<string>>()
 
+const contents = read([], audit, ({ data }) => data, { runsOnly: "inAudit" })
+
+const offerRow = (item: Argument<string, Value>, ...delays: Array<number>) =>
+  write([item, oneOf(...delays)], offer, (m, value) => void (m.data = [...m.data, value].sort()), { needsStore: true })
+
+const consumerRow = (how: "process" | "takeLeased") =>
+  read([], (h) => consume(h, how), waitsIfUnfinished, { runsOnly: "alone", mayWait: true })
+
 export const failingQueue = kind<Queue, Array<string>>({
-  declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, maxDeliveries, redeliverAfter })),
+  declare: ({ name, use, values }) => {
+    const queue = use(DQueue.make(name, { ...values, maxDeliveries, redeliverAfter }))
+    return {
+      is: "queue",
+      offer: (value, delay) => queue.offer(value, { delay }),
+      process: (handle) => queue.process((_, delivery) => handle(delivery)),
+      takeLeased: (handle) => Effect.scoped(Effect.flatMap(queue.takeLeased, handle)),
+      values: queue.values(),
+      size: queue.size,
+      deadLetters: queue.deadLetters()
+    }
+  },
   empty: [],
   staples: ["DQueue.offer", "DQueue.process", "DQueue.takeLeased"],
   isPermanent: true,
   rows: {
-    contents: read([], audit, ({ data }) => data, { runsOnly: "inAudit" }),
-    "DQueue.offer": write(
-      [value, oneOf(0, 0, 60, 300)],
-      offer,
-      (m, value) => void (m.data = [...m.data, value].sort()),
-      { needsStore: true }
-    ),
-    "DQueue.process": read([], (h) => consume(h, "process"), waitsIfUnfinished, { runsOnly: "alone", mayWait: true }),
-    "DQueue.takeLeased": read([], (h) => consume(h, "takeLeased"), waitsIfUnfinished, {
-      runsOnly: "alone",
-      mayWait: true
-    })
+    contents,
+    "DQueue.offer": offerRow(value, 0, 0, 60, 300),
+    "DQueue.process": consumerRow("process"),
+    "DQueue.takeLeased": consumerRow("takeLeased")
+  }
+})
+
+const valueOf = (tuple: Tuple<Value>) => tuple[2]
+const delivered = ({ returns, tuple }: Leased<Tuple<Value>>): Delivered => ({
+  value: valueOf(tuple),
+  deliveries: returns + 1
+})
+
+/** Each template matches all tuples, but through another index. A tuple must return to each of them. */
+export const failingSpace = kind<Queue, Array<string>>({
+  declare: (declaration) => {
+    const space = declareSpace(declaration, maxDeliveries, redeliverAfter)
+    return {
+      is: "space",
+      offer: (value) => space.out([0, 1, value]),
+      process: (handle) => space.process([0, any, any], (_, leased) => handle(delivered(leased))),
+      takeLeased: (handle) =>
+        Effect.scoped(
+          Effect.flatMap(space.takeLeased([any, 1, any]), (leased) =>
+            Effect.andThen(handle(delivered(leased)), leased.done)
+          )
+        ),
+      values: Effect.map(space.readAll(everything), (tuples) => tuples.map(valueOf)),
+      size: space.count([0, 1, any]),
+      deadLetters: Effect.map(space.deadLetters(), (letters) =>
+        letters.map((letter) => ({ ...letter, value: Option.map(letter.value, valueOf) }))
+      )
+    }
+  },
+  empty: [],
+  staples: ["TupleSpace.out", "TupleSpace.process", "TupleSpace.takeLeased"],
+  isPermanent: true,
+  rows: {
+    contents,
+    "TupleSpace.out": offerRow(field, 0),
+    "TupleSpace.process": consumerRow("process"),
+    "TupleSpace.takeLeased": consumerRow("takeLeased")
   }
 })

@@ -3,7 +3,7 @@ import { bytes } from "./bytes.ts"
 import { consumedJobs, consumedQueue, consumedSpace } from "./consumers.ts"
 import { barrier, coordination, latch, locks } from "./coordination.ts"
 import { counter, counters, expiringCounters } from "./counters.ts"
-import { failingQueue } from "./deliveries.ts"
+import { failingQueue, failingSpace } from "./deliveries.ts"
 import { document } from "./documents.ts"
 import { tasks } from "./fields.ts"
 import { indexedMap, summedMap, uniqueMap } from "./indexes.ts"
@@ -61,6 +61,7 @@ export const kinds = {
   streamedTopic,
   expiringTopic,
   spaces,
+  failingSpace,
   jobs,
   consumedQueue,
   consumedSpace,

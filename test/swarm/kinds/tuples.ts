@@ -34,7 +34,7 @@ const backoffMillis = 30
 export const declareSpace = (
   { field, name, use }: Declaration,
   maxDeliveries: number,
-  redeliverAfter = backoffMillis
+  redeliverAfter: number | ((deliveries: number) => number) = backoffMillis
 ): Space =>
   use(
     StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.Int, Schema.Int, field]), maxDeliveries, redeliverAfter })
