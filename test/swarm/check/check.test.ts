@@ -1,5 +1,6 @@
 /** The checker accepts right histories, and rejects wrong ones. */
 import { expect, it } from "vitest"
+import type { CommitRecord } from "../../../packages/domain/src/core/commits/Commit.ts"
 import { drawPlan } from "../plan/drawPlan.ts"
 import { check } from "./check.ts"
 import { History, type Observation } from "./History.ts"
@@ -37,8 +38,9 @@ const returningAfter = (...calls: Array<Call>): Array<Observation> => [
 ]
 const takeFirst: Call = ["map", "DMap.takeFirst", {}]
 
-const verdictOf = (observations: Array<Observation>) => {
+const verdictOf = (observations: Array<Observation>, commits: History["commits"] = []) => {
   const history = new History(() => 0)
+  history.commits.push(...commits)
   history.observations.push(...observations)
   return check(drawPlan(1), history, 0)?.kind
 }
@@ -72,3 +74,23 @@ it.each(
     "a late expiry": [expiring, get(13, 14, "a")]
   })
 )("rejects %s", (_, observations) => expect(verdictOf(observations)).toBe("no order"))
+
+/** The log of one key, which gets the same value and is deleted by turns, at these times. */
+const logAt = (...times: Array<number>): History["commits"] =>
+  times.map((millis, version) => {
+    const after = version % 2 === 0 ? { value: { bytes: Buffer.from("<100>") } } : undefined
+    // The checker reads no other fields.
+    return { millis, record: { version, changes: [{ key: "k", after }] } as unknown as CommitRecord }
+  })
+
+it.each([
+  { verdict: undefined, when: "after an interrupted take", times: [1, 4, 5] },
+  { verdict: "wrong commit", when: "after a removal before that take", times: [1, 2, 5] },
+  { verdict: "wrong commit", when: "twice after one take", times: [1, 4, 5, 6, 7] }
+])("the verdict is $verdict if only the log shows that an entry has returned $when", ({ times, verdict }) => {
+  const observations: Array<Observation> = [
+    transaction(0, [["map", "DMap.set", 1, "<100>", {}]]),
+    { ...transaction(3, [takeFirst]), ending: "unknown", results: undefined, isInterrupted: true }
+  ]
+  expect(verdictOf(observations, logAt(...times))).toBe(verdict)
+})

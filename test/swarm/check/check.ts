@@ -66,29 +66,40 @@ const withLog = (history: History, arePrompt = false): Array<Candidate> => {
 }
 
 /**
- * Fails if the log shows that an entry of a map has returned, although each take of that map has reached its caller.
+ * Fails if the log shows that an entry of a map has returned, and no take that has missed its caller can have removed it.
  * The search notices a reversed removal only if a call has read the key between the two commits.
  */
 const checkReturns = (history: History): void => {
-  const undelivered = history.observations.filter(({ ending }) => ending === "unknown" || ending === "refused")
-  const takes = undelivered.flatMap(({ steps }) => operationsOf(steps)).filter(isTake)
   const ofMaps = history.observations
     .flatMap(({ steps }) => operationsOf(steps))
-    .filter(({ on }) => "DMap.takeFirst" in kinds[on].rows && !takes.some((take) => take.on === on))
-  const values = new Set(valuesIn(JSON.stringify(ofMaps)))
+    .filter(({ on }) => "DMap.takeFirst" in kinds[on].rows)
+  const maps = new Map(ofMaps.flatMap(({ args, on }) => valuesIn(JSON.stringify(args)).map((value) => [value, on])))
+  const takes = history.observations
+    .filter(({ ending }) => ending === "unknown" || ending === "refused")
+    .flatMap(({ start, steps }) =>
+      operationsOf(steps)
+        .filter(isTake)
+        .map(({ on }) => ({ on, millis: start.millis }))
+    )
+    .sort((a, b) => a.millis - b.millis)
   const last = new Map<string, string>()
-  const removed = new Set<string>()
-  for (const { record } of history.commits)
+  const removedMillis = new Map<string, number>()
+  for (const { millis, record } of history.commits)
     for (const { after, key } of record.changes) {
       if (after === undefined) {
-        removed.add(key + last.get(key))
+        removedMillis.set(key + last.get(key), millis)
         continue
       }
       const text = Buffer.from(after.value.bytes).toString("latin1")
-      const value = valuesIn(text).find((each) => values.has(each))
-      if (value !== undefined && !isSystemKey(key) && removed.has(key + text))
-        history.fail("wrong commit", `commit ${record.version} has brought back ${value}, which no take had removed`)
       last.set(key, text)
+      const value = valuesIn(text).find((each) => maps.has(each))
+      const removal = removedMillis.get(key + text)
+      if (value === undefined || removal === undefined || isSystemKey(key)) continue
+      removedMillis.delete(key + text)
+      // A take explains one return. The latest one leaves the most for other returns.
+      const take = takes.findLastIndex(({ millis, on }) => on === maps.get(value) && millis <= removal)
+      if (take >= 0) takes.splice(take, 1)
+      else history.fail("wrong commit", `commit ${record.version} has brought back ${value}, which no take had removed`)
     }
 }
 

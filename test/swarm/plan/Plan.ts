@@ -46,6 +46,8 @@ export const modifiers = [
   "timeout",
   "schedule",
   "interrupt",
+  // With `interrupt`: the store's next commit ends the call, too. If that is its own, the response is still on its way.
+  "atCommit",
   "underLock",
   "tripled"
 ] as const

@@ -13,6 +13,7 @@ import {
   type Event,
   type Link,
   mayWait,
+  mayWrite,
   type Operation,
   type Plan,
   type Process,
@@ -55,7 +56,13 @@ const drawProcesses = (dice: Dice, names: ReadonlyArray<KindName>): Array<Proces
 }
 
 /** Returns a function that draws calls. The shares of their forms are the same for the whole plan. */
-const callsOf = (dice: Dice, programs: Programs, paceMillis: number, names: ReadonlyArray<KindName>) => {
+const callsOf = (
+  dice: Dice,
+  programs: Programs,
+  paceMillis: number,
+  names: ReadonlyArray<KindName>,
+  interruptChance = 0.3
+) => {
   // Consumers and locks run only outside transactions.
   const runsMostlyAlone = names.some((on) => kinds[on].staples.some((row) => !joins(rowOf({ on, row }))))
   const aloneShare = dice.pick(runsMostlyAlone ? [0.7, 0.9] : [0.05, 0.3, 0.6, 0.9])
@@ -63,7 +70,11 @@ const callsOf = (dice: Dice, programs: Programs, paceMillis: number, names: Read
   const explainShare = dice.pick([0, 0, 0.05])
   const awaitShare = dice.pick([0, 0, 0.2])
   const maxSteps = dice.pick([2, 3, 4, 6])
-  const general = [...dice.subset(["tripled"]), ...dice.subset(["interrupt"], 0.3), ...dice.subset(["underLock"], 0.15)]
+  const general = [
+    ...dice.subset(["tripled"]),
+    ...dice.subset(["interrupt"], interruptChance),
+    ...dice.subset(["underLock"], 0.15)
+  ]
   const options = dice.subset(["timeout", "schedule", "noEscalation"], 0.35)
   const drawBody = (isReader: boolean): Pick<Call, "form" | "modifiers" | "steps"> => {
     if (dice.chance(aloneShare)) {
@@ -90,7 +101,11 @@ const callsOf = (dice: Dice, programs: Programs, paceMillis: number, names: Read
     // Only several waiters of one process form groups and wait queues.
     if (form === "alone" && mayWait(steps) && !more.includes("tripled")) more.push(...dice.subset(["tripled"]))
     const times = { delayMillis: dice.below(paceMillis + 1), limitMillis: dice.pick([1, 2, 4, 9, 30]) }
-    return { process, fiber, ...times, form, modifiers: [...modifiers, ...more], steps }
+    const call = { process, fiber, ...times, form, modifiers: [...modifiers, ...more], steps }
+    // A time limit alone seldom falls between a commit and its response.
+    return more.includes("interrupt") && mayWrite(steps) && dice.chance(0.7)
+      ? { ...call, limitMillis: 30, modifiers: [...call.modifiers, "atCommit"] }
+      : call
   }
 }
 
@@ -163,8 +178,9 @@ const drawSchemas = (dice: Dice): Plan["schemas"] => ({
  * little, and find what is wrong even without a race.
  */
 const drawSolo = (dice: Dice, programs: Programs, names: ReadonlyArray<KindName>, plan: Plan): Plan => {
-  const drawCall = callsOf(dice, programs, dice.pick([0, 4, 10]), names)
-  const link = dice.pick(["memory", "memory", "memory", "file", "cached"] as const)
+  const link = dice.pick(["memory", "memory", "memory", "file", "file", "cached"] as const)
+  // Only a commit that takes time can be interrupted.
+  const drawCall = callsOf(dice, programs, dice.pick([0, 4, 10]), names, link === "memory" ? 0.2 : 0.9)
   return {
     ...plan,
     faults: [],

@@ -2,7 +2,7 @@
 import { Cause, Effect, Exit, Schedule } from "effect"
 import { Store, StoreError, Tx } from "@weft/domain"
 import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
-import { type Ending, type Instant, type Observation, type Results } from "../check/History.ts"
+import { type Ending, type History, type Instant, type Observation, type Results } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
 import { type Call, hasEvent, hasOutages, mayWait, mayWrite, operationsOf, rowOf, type Steps } from "../plan/Plan.ts"
 import { type Actor, reportError } from "./Actor.ts"
@@ -31,6 +31,13 @@ const modifiersByError: Readonly<Record<string, Call["modifiers"][number]>> = {
  * short TTL that makes thousands of equal attempts, which would use up the steps of the search.
  */
 const maxCheckedAttempts = 100
+
+/** This polls, because a callback of the store would run the fibers of a paused process. */
+const failAtNextCommit = Effect.fnUntraced(function* ({ commits }: History) {
+  const { length } = commits
+  while (commits.length === length) yield* Effect.sleep(0.5)
+  return yield* new Cause.TimeoutError()
+})
 
 export class RunningCall {
   readonly who: string
@@ -65,7 +72,10 @@ export class RunningCall {
     let work = Effect.suspend(() => this.inForm())
     if (modifiers.includes("underLock"))
       work = application.locks[mayWrite(steps) ? "write" : "read"]("/calls").withLock(work)
-    if (modifiers.includes("interrupt")) work = Effect.timeout(work, limitMillis)
+    if (modifiers.includes("interrupt")) {
+      if (modifiers.includes("atCommit")) work = Effect.raceFirst(work, failAtNextCommit(history))
+      work = Effect.timeout(work, limitMillis)
+    }
     return Effect.exit(Effect.onExit(work, (exit) => Effect.sync(() => this.end(exit))))
   }
 
