@@ -123,6 +123,22 @@ test("a defect in an effect of onCommit is logged, and neither fails the transac
   assert.strictEqual(yield* Cells.get("a"), 1)
 })
 
+test("`Tx.versioned` of a body without reads runs no hook if it can't learn a version", function* () {
+  const server = MemoryBackend.make()
+  const outage = storeError(new StoreError.Unavailable({ message: "The store is down." }))
+  let isDown = false
+  const read: typeof server.read = (request) => (isDown ? Effect.fail(outage) : server.read(request))
+  const { run } = yield* openProcess(remote({ ...server, read }))
+  let hooks = 0
+  const call = run(Tx.versioned(Tx.onCommit(Effect.sync(() => hooks++))))
+  isDown = true
+  assert.strictEqual((yield* Effect.flip(call)).reason._tag, "Unavailable")
+  assert.strictEqual(hooks, 0)
+  isDown = false
+  assert.isAtLeast((yield* call).version, 0)
+  assert.strictEqual(hooks, 1)
+})
+
 test("an operation that needs a transaction of its own dies inside another one", function* () {
   const read = Cells.get("a")
   const all: ReadonlyArray<Effect.Effect<unknown, unknown, Store>> = [
