@@ -15,6 +15,9 @@ export const runsAlone: Test = ({ runsOnly }) => runsOnly === undefined || runsO
 export const joins: Test = ({ runsOnly }) => runsOnly === undefined || runsOnly === "inTransaction"
 export const isQuery: Test = (row) => joins(row) && !row.isWrite && row.mayWait !== true
 
+const possibleRows = ({ hasNulls }: Dice, on: KindName): Array<string> =>
+  Object.keys(kinds[on].rows).filter((row) => !(hasNulls && rowOf({ on, row }).needsUniqueValues))
+
 export class Programs {
   private readonly dice: Dice
   /** A row that occurs several times is drawn more often. */
@@ -30,7 +33,7 @@ export class Programs {
     this.dice = dice
     this.rowsByKind = names.map((on) => {
       const { staples, rows } = kinds[on]
-      const possible = Object.keys(rows).filter((row) => !(dice.hasNulls && rows[row]!.needsUniqueValues))
+      const possible = possibleRows(dice, on)
       const chosen = dice.subset(possible, isBroad ? 1 : dice.pick([0.3, 0.6, 1]))
       const moreStaples = dice.times(chosen.length >> 3, chosen.length >> 1, () => dice.pick(staples))
       // One write is much more common than the others. If it removes data, the collection is often empty.
@@ -66,9 +69,9 @@ export class Programs {
   /** Reads one collection in all ways that need no argument: its contents, its size, its indexes and so on. */
   survey(): Steps {
     const { on } = this.dice.pick(this.rowsByKind)[0]!
-    return Object.entries(kinds[on].rows)
-      .filter(([, row]) => isQuery(row) && row.args.length === 0)
-      .map(([row]) => this.operationOf(on, row))
+    return possibleRows(this.dice, on)
+      .filter((row) => isQuery(rowOf({ on, row })) && rowOf({ on, row }).args.length === 0)
+      .map((row) => this.operationOf(on, row))
   }
 
   steps(test: Test, min: number, max: number, depth = 0): Steps {
