@@ -48,6 +48,8 @@ export class RunningCall {
   private readonly actor: Actor
   /** All calls that the process has begun. */
   private readonly siblings: ReadonlyArray<RunningCall>
+  /** When the call has got its lock, if it needs one. It can't take effect earlier. */
+  private admitted: Instant
   private attempt: Attempt
   private mayHaveCommitted = false
   private version: number | undefined
@@ -62,6 +64,7 @@ export class RunningCall {
     this.call = call
     this.siblings = siblings
     this.start = actor.history.now()
+    this.admitted = this.start
     this.attempt = { start: this.start, results: {}, finished: 0, hasWrites: false }
   }
 
@@ -70,8 +73,10 @@ export class RunningCall {
     const { form, limitMillis, modifiers, steps } = this.call
     for (const each of [form, ...modifiers]) history.situations.add(`form ${each}`)
     let work = Effect.suspend(() => this.inForm())
-    if (modifiers.includes("underLock"))
-      work = application.locks[mayWrite(steps) ? "write" : "read"]("/calls").withLock(work)
+    if (modifiers.includes("underLock")) {
+      const admit = Effect.sync(() => (this.admitted = history.now()))
+      work = application.locks[mayWrite(steps) ? "write" : "read"]("/calls").withLock(Effect.andThen(admit, work))
+    }
     if (modifiers.includes("interrupt")) {
       if (modifiers.includes("atCommit")) work = Effect.raceFirst(work, failAtNextCommit(history))
       work = Effect.timeout(work, limitMillis)
@@ -209,7 +214,7 @@ export class RunningCall {
         hooks: this.actor.remote === undefined ? this.hooks : undefined,
         version,
         isReader,
-        start: hasWrites ? start : { ...this.start, millis: start.millis }
+        start: hasWrites ? start : { ...this.admitted, millis: Math.max(start.millis, this.admitted.millis) }
       })
   }
 
@@ -242,7 +247,7 @@ export class RunningCall {
     this.observation = this.actor.history.observe({
       who: this.who,
       steps: this.call.steps,
-      start: this.start,
+      start: this.admitted,
       ...outcome
     })
   }
