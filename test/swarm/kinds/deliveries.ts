@@ -6,6 +6,8 @@
 import { Effect, Exit, Option } from "effect"
 import { DQueue } from "@weft/domain"
 import { any, type Leased } from "@weft/tuplespace/TupleSpace"
+import { storeMillis } from "../../../packages/domain/src/backend/time/storeTime.ts"
+import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
 import { type Argument, field, oneOf, value } from "./arguments.ts"
 import { checksum } from "./details.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
@@ -51,10 +53,20 @@ const failuresOf = (text: string) => checksum(text) % (maxDeliveries + 1)
 const makeLedger = () => ({ items: new Map<string, Progress>(), idleConsumers: 0 })
 const makeLedgers = () => ({ queue: makeLedger(), space: makeLedger() })
 
+/** A transaction has one time, from which all its delays count. Returns how long ago that was, after a delayed offer. */
+const ageOfTransaction = Effect.withFiber((fiber) => {
+  const attempt = attemptOf(fiber)
+  if (attempt === undefined) return Effect.succeed(0)
+  const { engine, transaction } = attempt
+  return Effect.succeed(storeMillis(engine.backend.capabilities, transaction.clock()) - attempt.nowMillis())
+})
+
 const offer = (h: Queue, value: Value, delay: number) =>
   witnessed(({ millis, shared }) => {
-    shared(makeLedgers)[h.is].items.set(textOf(value), { dueMillis: millis() + delay, failures: 0, state: "queued" })
-    return Effect.asVoid(h.offer(value, delay))
+    const item: Progress = { dueMillis: millis() + delay, failures: 0, state: "queued" }
+    shared(makeLedgers)[h.is].items.set(textOf(value), item)
+    const age = delay === 0 ? Effect.succeed(0) : ageOfTransaction
+    return Effect.map(Effect.andThen(h.offer(value, delay), age), (ageMillis) => void (item.dueMillis -= ageMillis))
   })
 
 const checkDelivery = ({ fail, mayLoseSessions, millis }: Witness["Service"], item: Progress, deliveries: number) => {
