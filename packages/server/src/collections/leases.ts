@@ -213,7 +213,7 @@ export interface LeaseCalls<A, B> {
   readonly isTyped?: ((error: unknown) => boolean) | undefined
 }
 
-export interface Lease<A, B> {
+export interface HeldLease<A, B> {
   readonly item: A
   readonly id: CallId
   readonly session: ClientSession
@@ -263,7 +263,7 @@ const untilRetry = <A>(reader: number | undefined, wait: Calling<Option.Option<A
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
  * end the lease.
  */
-export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
+export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<HeldLease<A, B>> =>
   Effect.gen(function* () {
     const remote = yield* calls.connection
     const worker = yield* Owner
@@ -349,7 +349,7 @@ interface HandleOptions<A, B> {
    * Returns `false` if the lease has ended in the store already, as for a postponed job. The handler's result is then
    * not acknowledged.
    */
-  readonly needsResult?: (lease: Lease<A, B>) => boolean
+  readonly needsResult?: (lease: HeldLease<A, B>) => boolean
 }
 
 export interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
@@ -365,7 +365,11 @@ type Outcome = "acknowledged" | "removed" | "lost"
  * Acknowledges an item, and waits until a server tells the outcome. Fails with `CommitUnknown` if a copy may have taken
  * effect, and no server can tell that any more.
  */
-const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, release, session }: Lease<A, B>, result: B): Calling<Outcome> =>
+const confirm = <A, B>(
+  calls: HandlerCalls<A, B>,
+  { id, release, session }: HeldLease<A, B>,
+  result: B
+): Calling<Outcome> =>
   Effect.flatMap(calls.connection, ({ outages }) => {
     if (session.isLost()) return Effect.succeed("lost")
     let unknown: StoreError | undefined
@@ -389,7 +393,7 @@ const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, release, session }: Leas
   })
 
 /** Returns what the handler of an item or a tuple gets besides it: `done`, and the name of the lease. */
-export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: Lease<A, unknown>) => {
+export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: HeldLease<A, unknown>) => {
   const { id, item, remote, session } = lease
   const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
     if (lease.state !== undefined) return Effect.fail(alreadyEnded(calls.labelOf(item)))
@@ -417,7 +421,12 @@ const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boole
  * Tells a server how the handler has ended, and warns if the item was no longer ours. Returns `false` if the lease was
  * lost and the handler has not failed by itself, in which case the caller takes another item.
  */
-const finish = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker = false) =>
+const finish = <A, B>(
+  calls: HandlerCalls<A, B>,
+  lease: HeldLease<A, B>,
+  exit: Exit.Exit<B, unknown>,
+  isOfWorker = false
+) =>
   Effect.gen(function* () {
     const { item, session } = lease
     const how = toEnd(exit, yield* Owner, calls.isTyped)
@@ -431,7 +440,7 @@ const finish = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, exit: Exit.
  * Acknowledges an item, and returns `false` if the lease was lost. If the wait for the outcome fails or is interrupted,
  * it falls back to `lease.end`, so that the item is not held for ever.
  */
-const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: Lease<A, B>, result: B, restore: Restore) =>
+const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, result: B, restore: Restore) =>
   restore(confirm(calls, lease, result)).pipe(
     Effect.onError(() => lease.end({ _tag: "Succeeded", result })),
     Effect.tap((outcome) =>
@@ -453,7 +462,7 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
    * lease was lost, takes the next item.
    */
   const handle = <C extends B, E, R>(
-    handler: (lease: Lease<A, B>) => Effect.Effect<C, E, R>,
+    handler: (lease: HeldLease<A, B>) => Effect.Effect<C, E, R>,
     { graceMillis, needsResult = () => true }: HandleOptions<A, B>
   ): Effect.Effect<C, E | StoreError, R | Remote> =>
     Effect.uninterruptibleMask(
@@ -480,7 +489,7 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
    * that has begun. `running` has the fibers of all handlers.
    */
   const handleNext = <E, R>(
-    handler: (lease: Lease<A, B>) => Effect.Effect<B, E, R>,
+    handler: (lease: HeldLease<A, B>) => Effect.Effect<B, E, R>,
     running: Set<Fiber.Fiber<unknown, unknown>>
   ): Effect.Effect<void, StoreError, R | Remote> =>
     Effect.uninterruptibleMask(

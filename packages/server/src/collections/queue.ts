@@ -30,7 +30,7 @@ import {
   Dropped,
   endCall,
   type HandlerCalls,
-  type Lease,
+  type HeldLease,
   leasing,
   leaseFields,
   remoteHandlers,
@@ -150,7 +150,7 @@ const leasedTakesOf = <A>(
     labelOf: ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
   }
   const { handle, scoped } = remoteHandlers(calls)
-  const delivery = (lease: Lease<Item, unknown>) => ({ ...lease.item, ...deliveryOf(calls, lease) })
+  const delivery = (lease: HeldLease<Item, unknown>) => ({ ...lease.item, ...deliveryOf(calls, lease) })
   return {
     process: (handler, options) =>
       withGraceOf(options, (graceMillis) =>

@@ -35,7 +35,7 @@ import {
   Dropped,
   endCall,
   type HandlerCalls,
-  type Lease,
+  type HeldLease,
   leasing,
   readerField,
   remoteHandlers,
@@ -231,14 +231,14 @@ const waitingTakes = (
         }
       })
     )
-  const leased = (calls: Calls, lease: Lease<LeasedTuple<any>, unknown>) => {
+  const leased = (calls: Calls, lease: HeldLease<LeasedTuple<any>, unknown>) => {
     const { returns, tuple } = lease.item
     return { tuple, returns, ...deliveryOf(calls, lease) }
   }
   const process: RemoteSpace["process"] = (template, handler, options) =>
     Effect.flatMap(method(Effect.succeed)(template), (p: WithTemplate) => {
       const calls = leases(p)
-      const run = (lease: Lease<LeasedTuple<any>, unknown>) =>
+      const run = (lease: HeldLease<LeasedTuple<any>, unknown>) =>
         withoutPromise("handler", handler(lease.item.tuple, leased(calls, lease)))
       return withGraceOf(options, (graceMillis) => remoteHandlers(calls).handle(run, { graceMillis }))
     })
