@@ -95,7 +95,8 @@ for (const wrap of [false, true]) {
         Effect.gen(function* () {
           const cipher = yield* Cipher
           yield* secrets.set("a", "x")
-          expect(cipher.calls).toBe(1)
+          // One call encodes. The other decodes, to see that the stored form passes the check of the length.
+          expect(cipher.calls).toBe(2)
           yield* Effect.provideService(secrets.get("a"), Cipher, { shift: 0, calls: 0 }).pipe(
             Effect.map((value) => expect(value).toEqual(Option.some("y")))
           )
