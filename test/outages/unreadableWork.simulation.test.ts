@@ -1,5 +1,5 @@
 /** A leased take skips work of a newer release, and leaves it to others: items, tuples and jobs, locally and in a client. */
-import { Effect, Schema } from "effect"
+import { Effect, Schema, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, Sessions } from "@weft/domain"
 import { Collections } from "@weft/server"
@@ -14,6 +14,15 @@ const releaseOf = (value: Schema.Codec<string>) => ({
   job: DJobs.make("job", { value })
 })
 const release = (...targets: Array<string>) => releaseOf(Schema.Literals(targets))
+/** Like a Schema that decrypts, that of this release throws for a value whose key it lacks. */
+const lacking = (unknown: string) => {
+  const decode = SchemaGetter.transformEffect((target: string) =>
+    Effect.flatMap(Effect.yieldNow, () =>
+      target === unknown ? Effect.die(new Error("unknown key")) : Effect.succeed(target)
+    )
+  )
+  return releaseOf(Schema.String.pipe(Schema.decode({ decode, encode: SchemaGetter.passthrough() })))
+}
 type Release = ReturnType<typeof release>
 type Handler = (target: string, delivery: number) => Step
 
@@ -41,8 +50,7 @@ const kinds: Record<
 
 describe.each(Object.entries(kinds))("%s", (_, kind) =>
   describe.each(["locally", "over RPC"])("%s", (way) => {
-    const setUp = Effect.fnUntraced(function* (stage: Stage) {
-      const newest = release("js", "ts", "wasm")
+    const setUp = Effect.fnUntraced(function* (stage: Stage, newest = release("js", "ts", "wasm")) {
       const producer = yield* stage.healthy
       const connect = yield* stage.server(newest)
       /** Starts workers of a release. `handled` gets the target and the number of each delivery. */
@@ -103,6 +111,17 @@ describe.each(Object.entries(kinds))("%s", (_, kind) =>
           yield* put("wasm")
           expect(handled).toEqual(Array(count).fill("wasm 1"))
         }
+      })
+    )
+
+    it(
+      "a worker skips work for which its decoder throws",
+      onStage(function* (stage) {
+        const { newest, put, start } = yield* setUp(stage, lacking(""))
+        const old = yield* start(lacking("wasm"))
+        yield* put("wasm", "js")
+        expect(old.handled).toEqual(["js 1"])
+        expect((yield* start(newest)).handled).toEqual(["wasm 1"])
       })
     )
 

@@ -14,6 +14,7 @@ import { docChildOf, noSuchDocChild } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
 import { unreadableValue } from "../protocol/protocolError.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -100,7 +101,8 @@ class PartCodec {
     if (value === undefined) return Effect.undefined
     // A change may be of a part that only the server's Schema has.
     const codec = this.codec(keys) ?? Schema.Never
-    return Effect.mapError(Schema.decodeUnknownEffect(codec)(value), (why) => unreadableValue(name, why))
+    const decoded = catchDecoderDefect(Schema.decodeUnknownEffect(codec)(value), Effect.fail)
+    return Effect.mapError(decoded, (why) => unreadableValue(name, why))
   }
 
   /** Converts the values of a change. */

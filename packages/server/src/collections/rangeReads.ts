@@ -9,6 +9,7 @@ import type { MapIndex, RangeReads } from "@weft/domain/DMap"
 import { undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import { defectAsIssue } from "../protocol/decoderDefects.ts"
 import { omittable, rangeOf, type Wire } from "../protocol/Wire.ts"
 import { feed, rpc, type Stub } from "./Kind.ts"
 
@@ -20,12 +21,17 @@ export const rangeReadsTable = <I, K, V>(h: Reads<I, K, V, any>, i: Wire<I>, k: 
   const entry = Schema.Tuple([k, v])
   // A value that only the client can't decode is a failure in its place, too.
   const result = Schema.Result(v, StoreError).pipe(
-    Schema.catchDecoding((issue) =>
-      Effect.succeedSome(
-        Result.fail(
-          undecodable(`The value does not decode with this client's Schema: ${new Schema.SchemaError(issue).message}`, {
-            key: ""
-          })
+    Schema.middlewareDecoding((decoding) =>
+      Effect.catchEager(defectAsIssue(decoding), (issue) =>
+        Effect.succeedSome(
+          Result.fail(
+            undecodable(
+              `The value does not decode with this client's Schema: ${new Schema.SchemaError(issue).message}`,
+              {
+                key: ""
+              }
+            )
+          )
         )
       )
     )

@@ -14,6 +14,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import { fieldsOf } from "../protocol/calls/payloads.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
 import { type ReaderFields, readerFields, Unconfirmed } from "../protocol/calls/Unconfirmed.ts"
+import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
 import { unreadableValue } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
@@ -26,7 +27,8 @@ import { beforeAttempt } from "./retryUntilWritten.ts"
 export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => object): Call<P, A, never> => {
   const { success } = call
   const signature = signatureOf("function", { payload: {}, success })
-  const decode = (result: Schema.Json) => Schema.decodeEffect(JsonCodec.of(wire<A>(success)))(result)
+  const decode = (result: Schema.Json) =>
+    catchDecoderDefect(Schema.decodeEffect(JsonCodec.of(wire<A>(success)))(result), Effect.fail)
   let differs = false
   return {
     ...call,

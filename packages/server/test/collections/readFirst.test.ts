@@ -155,3 +155,27 @@ it("if only the code of a check differs, a take is still requeued", () =>
       expect(yield* local(server.queue.values())).toEqual([100])
     })
   ))
+
+/** Like a Schema that decrypts, this throws for a value whose key it lacks. */
+const withKeysBelow = (max: number) => {
+  const decode = SchemaGetter.transform((value: number) => {
+    if (value >= max) throw new Error("unknown key")
+    return value
+  })
+  return Schema.Int.pipe(Schema.decode({ decode, encode: SchemaGetter.passthrough() }))
+}
+
+it("if only the client's decoder throws, a take is requeued, and a removal says that it took effect", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local, server, use } = yield* connect(withKeysBelow(1_000), withKeysBelow(100))
+      yield* local(Effect.all([server.queue.offer(100), server.map.set("a", 100)]))
+      const [take, removal] = [
+        yield* use(Effect.flip(client.queue.take)),
+        yield* use(Effect.flip(client.map.remove("a")))
+      ]
+      expect([take.reason._tag, take.mayHaveTakenEffect]).toEqual(["Undecodable", false])
+      expect(yield* local(server.queue.values())).toEqual([100])
+      expect(removal.reason).toMatchObject({ _tag: "Undecodable", code: "ResultOfWrite" })
+    })
+  ))

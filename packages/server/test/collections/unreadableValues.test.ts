@@ -2,7 +2,7 @@
  * Runs each operation of each handle, local and remote, against a value that only a newer release can read. An operation
  * without a row fails the test of its handle.
  */
-import { Deferred, Effect, Exit, Option, Result, Schema, type Scope, Stream } from "effect"
+import { Deferred, Effect, Exit, Option, Result, Schema, SchemaGetter, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { Changes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DTopic } from "@weft/domain"
 import { Store, StoreError } from "@weft/domain"
@@ -16,6 +16,25 @@ import { run } from "../support/served.ts"
 
 type Run = Effect.Effect<unknown, any, any>
 const [Old, New] = [Schema.Literals(["js", "ts"]), Schema.Literals(["js", "ts", "wasm"])]
+
+/** Like a Schema that decrypts, this throws for a value whose key it lacks. */
+const lacking = (unknown: string, stored = Schema.String) => {
+  const decrypt = (target: string) => {
+    if (target === unknown) throw new Error("unknown key")
+    return target
+  }
+  // Keys are stored decoded, so only a check can throw for them.
+  const checked = Schema.String.check(Schema.makeFilter((target: string) => decrypt(target) === target))
+  return stored.pipe(
+    Schema.decodeTo(checked, { decode: SchemaGetter.transform(decrypt), encode: SchemaGetter.passthrough() })
+  )
+}
+
+/** The Schemas of the older and the newer release. The check shows a server that they differ. */
+const releases = {
+  fails: [Old, New],
+  throws: [lacking("wasm", Schema.String.check(Schema.isMaxLength(4))), lacking("")]
+} as const
 
 /** `write` adds or sets an unreadable value. */
 type Call = (handle: any, write: Run) => Run
@@ -361,10 +380,15 @@ describe.each(Object.entries(kinds))("%s", (_, kind) => {
   const apiOf = (value: Schema.Codec<string>) =>
     Object.fromEntries(Object.keys(calls).map((name) => [name, make(name, value)]))
 
-  it.each(["local", "remote"])("%s", (side) =>
+  it.each([
+    ["local", "fails"],
+    ["remote", "fails"],
+    ["local", "throws"],
+    ["remote", "throws"]
+  ] as const)("%s, with a decoder that %s", (side, how) =>
     run(
       Effect.gen(function* () {
-        const [older, newer] = [apiOf(Old), apiOf(New)]
+        const [older, newer] = [apiOf(releases[how][0]), apiOf(releases[how][1])]
         const { local, serve } = yield* oneStore()
         const on = side === "local" ? local : yield* clientOf(older, yield* serve(newer))
         const handles: Record<string, any> = side === "local" ? older : Collections.remote(older as {})

@@ -14,6 +14,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import { type CallId, shownId } from "../../protocol/calls/callId.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import { isUnconfirmed } from "../../protocol/calls/Unconfirmed.ts"
+import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
 import {
   failuresOf,
   isClockSkew,
@@ -77,7 +78,8 @@ export const outcomeCodec = <A>(success: Schema.Constraint, error: Schema.Constr
       const outcome: Effect.Effect<Outcome<A>, Schema.SchemaError> = text.startsWith(failed)
         ? Effect.map(failures().decode(text.slice(1)), Exit.fail)
         : Effect.map(results.decode(text), Exit.succeed)
-      return Effect.mapError(outcome, ({ message }) => unreadable(id, text, message))
+      const decoded = catchDecoderDefect(outcome, () => Effect.fail({ message: "its decoder has thrown" }))
+      return Effect.mapError(decoded, ({ message }) => unreadable(id, text, message))
     }
   }
 }
