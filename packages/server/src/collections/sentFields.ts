@@ -2,17 +2,20 @@
  * Keeps an older server from losing fields that only its client knows. Decoding drops them, so the server would store the
  * value without them, and report success. So it refuses such a call. `KnownFields.ts` has the opposite case.
  */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
+import * as SchemaIssue from "effect/SchemaIssue"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isEncoded, UnencodablePayload } from "../client/calls/fixedPayload.ts"
 import { outdated } from "../protocol/calls/signatures.ts"
 import { argumentsOf, fieldsOf, type Payload } from "../protocol/calls/payloads.ts"
+import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
 const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
@@ -27,6 +30,19 @@ const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
   return undefined
 }
 
+/** Like any defect on the server, that of a decoder goes only to the log. It may tell of keys or of decrypted data. */
+const refuseAfterDefect = (defect: unknown) => {
+  const message =
+    "the server's decoder has thrown, perhaps because it lacks the client's key. The server's log has the details"
+  return Effect.andThen(
+    Effect.logWarning(
+      "A call was refused, because a Schema has thrown while it decoded what the client sent",
+      Cause.die(defect)
+    ),
+    Effect.fail(new Schema.SchemaError(new SchemaIssue.InvalidValue({ message })))
+  )
+}
+
 /**
  * Decodes JSON, and also returns the path of a field that decoding has dropped, if there is one. `matters` selects the
  * part of the JSON in which to look for dropped fields. If there are no unknown fields, this costs no more than
@@ -37,15 +53,18 @@ export const decodeNoticing = <A, R>(
   json: unknown,
   matters: (json: unknown) => unknown = (all) => all
 ): Effect.Effect<{ readonly value: A; readonly dropped?: string | undefined }, Schema.SchemaError, R> =>
-  Effect.catchEager(
-    Effect.mapEager(Schema.decodeUnknownEffect(codec)(json, { onExcessProperty: "error" }), (value) => ({ value })),
-    // Strict decoding has failed, but that proves no loss: a transformation of the application may drop fields on
-    // purpose, and restore them when it encodes. So decode leniently, encode again, and compare.
-    () =>
-      Effect.gen(function* () {
-        const value = yield* Schema.decodeUnknownEffect(codec)(json)
-        return { value, dropped: firstDropped(matters(json), yield* Schema.encodeEffect(codec)(value)) }
-      })
+  catchDecoderDefect(
+    Effect.catchEager(
+      Effect.mapEager(Schema.decodeUnknownEffect(codec)(json, { onExcessProperty: "error" }), (value) => ({ value })),
+      // Strict decoding has failed, but that proves no loss: a transformation of the application may drop fields on
+      // purpose, and restore them when it encodes. So decode leniently, encode again, and compare.
+      () =>
+        Effect.gen(function* () {
+          const value = yield* Schema.decodeUnknownEffect(codec)(json)
+          return { value, dropped: firstDropped(matters(json), yield* Schema.encodeEffect(codec)(value)) }
+        })
+    ),
+    refuseAfterDefect
   )
 
 /**

@@ -5,6 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DDoc, DJobs, DList, DMap, DQueue, DRef, DTopic, Migrations, Store } from "@weft/domain"
@@ -15,6 +16,7 @@ import type { Remote } from "../../src/client/Remote.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { clientOf, oneStore, outcomeOf } from "../support/releases.ts"
 import { run } from "../support/served.ts"
 
 const { Int, NullOr, optional, optionalKey, String, Struct, Union } = Schema
@@ -224,5 +226,40 @@ it("the clients of a server that drop has fenced off can't write", () =>
       yield* inClient(Effect.all(writes))
       yield* inOther(Effect.forEach(Object.keys(api), (name) => Migrations.drop(name)))
       for (const write of writes) expect((yield* inClient(Effect.flip(write))).message).toMatch(/was dropped/)
+    })
+  ))
+
+const decodedBy = (decode: SchemaGetter.Getter<string, string>) =>
+  String.pipe(Schema.decode({ decode, encode: SchemaGetter.passthrough() }))
+
+const throwing = decodedBy(
+  SchemaGetter.transform(() => {
+    throw new Error("a secret detail")
+  })
+)
+
+/** Writes `value` to a map and to a document, which the server decodes in different places. Returns the errors. */
+const refusalsOf = Effect.fnUntraced(function* <A>(
+  ofServer: Schema.Codec<A, any>,
+  ofClient: Schema.Codec<A, any>,
+  value: A
+) {
+  const apiOf = (part: Schema.Codec<A, any>) => ({
+    map: DMap.make("map", { key: String, value: part }),
+    doc: DDoc.make("doc", { value: Struct({ part: optionalKey(part) }), initial: {} })
+  })
+  const [theirs, ours] = [apiOf(ofServer), apiOf(ofClient)]
+  const use = yield* clientOf(ours, yield* (yield* oneStore()).serve(theirs))
+  const { doc, map } = Collections.remote(ours)
+  const exits = yield* use(Effect.forEach([map.set("k", value), doc.set({ part: value })], Effect.exit))
+  expect(yield* use(Effect.all([map.size, doc.get]))).toEqual([0, {}])
+  return exits
+})
+
+it("a server whose decoder throws refuses the payload, and keeps the defect to itself", () =>
+  run(
+    Effect.map(refusalsOf(throwing, decodedBy(SchemaGetter.passthrough()), "x"), (exits) => {
+      expect(exits.map(outcomeOf)).toEqual(["Outdated", "InvalidInput"])
+      expect(exits.join()).not.toContain("secret")
     })
   ))
