@@ -10,6 +10,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaIssue from "effect/SchemaIssue"
 import { JsonCodec } from "@weft/domain/internal"
+import { unlessWriteOnly } from "@weft/domain/internal/client"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isEncoded, UnencodablePayload } from "../client/calls/fixedPayload.ts"
@@ -113,8 +114,10 @@ export const checkedPayload = (declared: Payload, areArguments: boolean): Schema
       Effect.catchDefect((cause) => Effect.die(new UnencodablePayload({ cause })))
     )
   }
+  const readBack = (payload: object) =>
+    unlessWriteOnly(Effect.flatMap(Effect.orDie(encode(payload)), Schema.decodeUnknownEffect(codec())))
   return Schema.Json.pipe(
-    Schema.decodeTo(Schema.declare(Predicate.isObjectKeyword, { encodePayload: encode }), {
+    Schema.decodeTo(Schema.declare(Predicate.isObjectKeyword, { encodePayload: encode, readBack }), {
       decode: SchemaGetter.transformEffect(decode),
       encode: SchemaGetter.transformEffect(encodeToSend)
     })

@@ -1,4 +1,5 @@
 /** A client whose Schemas differ from the server's gets the right value or an error, never another value. */
+import * as BigDecimal from "effect/BigDecimal"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -6,6 +7,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
+import * as SchemaIssue from "effect/SchemaIssue"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DDoc, DJobs, DList, DMap, DQueue, DRef, DTopic, Migrations, Store } from "@weft/domain"
@@ -263,3 +265,23 @@ it("a server whose decoder throws refuses the payload, and keeps the defect to i
       expect(exits.join()).not.toContain("secret")
     })
   ))
+
+it("a value that fails its own check once it is encoded is invalid input, and no sign of another release", () => {
+  const Cents = Schema.BigDecimal.check(Schema.makeFilter(({ scale }) => scale === 2))
+  return run(
+    Effect.map(refusalsOf(Cents, Cents, BigDecimal.fromStringUnsafe("100.00")), (exits) =>
+      expect(exits.map(outcomeOf)).toEqual(["InvalidInput", "InvalidInput"])
+    )
+  )
+})
+
+it.each([
+  ["throws", throwing],
+  ["is forbidden", decodedBy(SchemaGetter.transformEffect(() => Effect.fail(new SchemaIssue.Forbidden({}))))]
+])("a client whose decoder %s can only write, so it passes on the server's refusal", (_, ofClient) =>
+  run(
+    Effect.map(refusalsOf(String.check(Schema.isMinLength(2)), ofClient, "x"), ([set]) =>
+      expect(outcomeOf(set!)).toBe("Outdated")
+    )
+  )
+)

@@ -25,11 +25,11 @@ import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
-import type * as SchemaIssue from "effect/SchemaIssue"
 import * as Shape from "../../core/values/Shape.ts"
 import { Layouts } from "../../core/values/ShapeLayout.ts"
 import { rewriteAll } from "./astCopies.ts"
 import { isStamp, typeIdOf } from "./keyParts.ts"
+import { unlessWriteOnly } from "./writeOnly.ts"
 
 /** A part of a value that reads back as something else. */
 export interface RoundTripDiff {
@@ -148,27 +148,6 @@ const checksChangedForm = (node: SchemaAST.AST): boolean => {
 
 /** Whether a valid value may be stored in a form that does not decode. Then each value must be decoded on trial. */
 export const mayFailOnRead: (ast: SchemaAST.AST) => boolean = memoize((ast) => hasNode(ast, checksChangedForm))
-
-const isForbidden = (issue: SchemaIssue.Issue): boolean =>
-  issue._tag === "Forbidden" ||
-  ("issue" in issue && isForbidden(issue.issue)) ||
-  ("issues" in issue && issue.issues.some(isForbidden))
-
-/**
- * Whether a trial has failed because this process can't decode at all, which says nothing about the value. A writer may
- * have the key that encrypts a field, and lack the service or the setting that decrypts it.
- */
-const isWriteOnly = (cause: Cause.Cause<unknown>): boolean =>
-  cause.reasons.every(
-    (reason) =>
-      Cause.isDieReason(reason) ||
-      (Cause.isFailReason(reason) && Schema.isSchemaError(reason.error) && isForbidden(reason.error.issue))
-  )
-
-/** Makes a trial of `mayFailOnRead` succeed in a process that can only write. */
-export const unlessWriteOnly = <E, R>(trial: Effect.Effect<unknown, E, R>): Effect.Effect<unknown, E, R> =>
-  // A result that is known stays an `Exit`, so that `Codec` need not run it.
-  Exit.isExit(trial) && Exit.isSuccess(trial) ? trial : Effect.catchCauseIf(trial, isWriteOnly, () => Effect.void)
 
 /** Like `Schema.encodeUnknownEffect(codec)`, but fails for a value that would not decode. `codec` stores `schema`. */
 export const readableEncoder = <E, RD, RE>(schema: Schema.Constraint, codec: Schema.Codec<unknown, E, RD, RE>) => {
