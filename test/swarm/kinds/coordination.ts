@@ -1,10 +1,10 @@
 /** Locks of all sorts, a latch and a barrier. Only the latch has data, so the witness checks the others. */
-import { Effect, Equal, Option } from "effect"
-import { Coordination, Lock } from "@weft/domain"
+import { Effect, Equal, Option, Record } from "effect"
+import { Coordination, LocalLock, Lock } from "@weft/domain"
 import { between, oneOf, plain } from "./arguments.ts"
 import { type Claims, permits, type Request, withRequest } from "./Holders.ts"
 import { kind, rowsFor, type Traits, waits, type Work } from "./Kind.ts"
-import { waitsIfUnfinished, Witness } from "./Witness.ts"
+import { waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
 
 const alone: Traits = { runsOnly: "alone", needsLock: true }
 const inAudit: Traits = { runsOnly: "inAudit" }
@@ -125,6 +125,23 @@ const treeRows = {
 const anyTree = { empty: null, staples: ["lock"], isPermanent: true, rows: treeRows }
 
 export const locks = kind<Tree, null>({ ...anyTree, declare: ({ name, use }) => use(Lock.make(`${name}Tree`)) })
+
+/** Each process has its own tree, so its holders have their own witness. No outage can take such a lock away. */
+export const localLocks = kind<{ readonly tree: Tree; holders?: any }, null>({
+  ...anyTree,
+  declare: ({ name }) => ({ tree: LocalLock.make(name) }),
+  rows: Record.map(treeRows, (row) => ({
+    ...row,
+    call: (h, ...args) =>
+      witnessed((witness) =>
+        Effect.provideService(row.call(h.tree, ...args), Witness, {
+          ...witness,
+          mayLoseSessions: false,
+          shared: (make) => (h.holders ??= make())
+        })
+      )
+  }))
+})
 
 const ofTools = rowsFor<Tools, null>()
 

@@ -1,5 +1,6 @@
 /** A counter, and counters by key. */
-import { DCounter } from "@weft/domain"
+import { Effect } from "effect"
+import { DCounter, Tx } from "@weft/domain"
 import { key, type Lifetime, lifetime, plain, rangeOf } from "./arguments.ts"
 import { fails, kind, type Model, rowsFor } from "./Kind.ts"
 import type { Key } from "./schemas.ts"
@@ -35,6 +36,12 @@ export const counter = kind<DCounter.DCounter, number>({
       (h) => h.add(0.5),
       () => fails("InvalidInput"),
       { needsStore: true }
+    ),
+    "DCounter.addAndGet too much": single.write(
+      [],
+      (h) => Tx.transact(Effect.andThen(h.set(Number.MAX_SAFE_INTEGER), h.addAndGet(1))),
+      () => fails("InvalidInput"),
+      { runsOnly: "inTransaction" }
     ),
     "DCounter.addAndGet": single.write(
       [amount],
@@ -95,6 +102,12 @@ const byKey = (timeToLive?: number) => {
         (m, ...args) => void add(m, ...args)
       ),
       "ByKey.addAndGet": write([key, amount, lifetime], (h, ...args) => h.addAndGet(...args), add),
+      "ByKey.addAndGet too much": write(
+        [key],
+        (h, key) => Tx.transact(Effect.all([h.reset(key), h.add(key, -1), h.addAndGet(key, Number.MIN_SAFE_INTEGER)])),
+        () => fails("InvalidInput"),
+        { runsOnly: "inTransaction" }
+      ),
       "ByKey.reset": write(
         [key],
         (h, key) => h.reset(key),

@@ -2,7 +2,7 @@
 import { Record, Schema } from "effect"
 import { DDoc } from "@weft/domain"
 import { type Argument, field, oneOf, suffix } from "./arguments.ts"
-import { fails, kind, rowsFor } from "./Kind.ts"
+import { fails, kind, type Model, rowsFor } from "./Kind.ts"
 import type { Value } from "./schemas.ts"
 
 type Tree<Leaf> = Record<string, Record<string, Leaf>>
@@ -20,6 +20,9 @@ const fieldSuffix: typeof suffix = {
   ...suffix,
   pass: (text, schemas) => suffix.pass(text, { ...schemas, makeValue: schemas.makeField })
 }
+
+const removeLeaf = ({ data }: Model<Tree<string>>, part: string, leaf: string) =>
+  data[part] === undefined ? fails("InvalidInput") : void delete data[part][leaf]
 
 export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
   declare: ({ field, makeField, name, use }) => {
@@ -65,10 +68,31 @@ export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
       ({ data }, part, leaf, value) =>
         data[part] === undefined ? fails("InvalidInput") : void (data[part][leaf] = value)
     ),
-    "DDoc.set no leaf": write(
+    "DDoc.set no leaf": write([name, name], (h, part, leaf) => h.at(part).at(leaf).set(undefined), removeLeaf),
+    "DDoc.update to no part": write(
+      [name],
+      (h, part) => h.at(part).update(() => undefined),
+      ({ data }, part) => void delete data[part]
+    ),
+    "DDoc.update a leaf": write(
+      [name, name, fieldSuffix],
+      (h, part, leaf, append) => h.at(part).at(leaf).update(append),
+      ({ data }, part, leaf, suffix) =>
+        data[part] === undefined ? fails("InvalidInput") : void (data[part][leaf] = (data[part][leaf] ?? "") + suffix)
+    ),
+    "DDoc.update to no leaf": write(
       [name, name],
-      (h, part, leaf) => h.at(part).at(leaf).set(undefined),
-      ({ data }, part, leaf) => (data[part] === undefined ? fails("InvalidInput") : void delete data[part][leaf])
+      (h, part, leaf) =>
+        h
+          .at(part)
+          .at(leaf)
+          .update(() => undefined),
+      removeLeaf
+    ),
+    "DDoc.update a part to fewer leaves": write(
+      [name, name],
+      (h, part, leaf) => h.at(part).update((old) => old && Record.remove(old, leaf)),
+      ({ data }, part, leaf) => void delete data[part]?.[leaf]
     ),
     "DDoc.update the whole": write(
       [name, name],

@@ -1,7 +1,7 @@
 /** All kinds of collection. A plan has at most one collection of each, under this name. */
 import { bytes } from "./bytes.ts"
 import { consumedJobs, consumedQueue, consumedSpace } from "./consumers.ts"
-import { barrier, coordination, latch, locks } from "./coordination.ts"
+import { barrier, coordination, latch, localLocks, locks } from "./coordination.ts"
 import { counter, counters, expiringCounters } from "./counters.ts"
 import { failingQueue, failingSpace } from "./deliveries.ts"
 import { document } from "./documents.ts"
@@ -36,6 +36,7 @@ export const kinds = {
   twins,
   lockedMap,
   locks,
+  localLocks,
   coordination,
   latch,
   barrier,

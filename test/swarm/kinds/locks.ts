@@ -1,15 +1,20 @@
 /** A map whose updates are a read and a write in two transactions. Only a lock and its fence make them atomic. */
 import { Effect, Option, Record, Schema } from "effect"
-import { Coordination, DMap, Lock } from "@weft/domain"
-import { oneOf, suffix } from "./arguments.ts"
+import { Coordination, DMap, Lock, Store, Tx } from "@weft/domain"
+import { runAction } from "../../../packages/domain/src/data/sessions/cleanup.ts"
+import { type Fence, Fences } from "../../../packages/domain/src/stm/fences/LockFences.ts"
+import * as Operation from "../../../packages/domain/src/stm/operations/Operation.ts"
+import { oneOf, suffix, value } from "./arguments.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
-import type { Value } from "./schemas.ts"
+import { textOf, type Value } from "./schemas.ts"
 import * as Table from "./Table.ts"
 
 interface Guarded {
   readonly map: DMap.DMap<number, Value>
   readonly locks: ReturnType<typeof Lock.make>
   readonly semaphore: Coordination.Semaphore<any>
+  /** Has permits for all, so nobody waits for one that is revoked. */
+  readonly revocable: Coordination.Semaphore<any>
   readonly election: Coordination.Election<any>
 }
 
@@ -40,11 +45,44 @@ const guards = {
   election: [3, ({ election }, work) => election.lead(() => work)]
 } satisfies Record<string, readonly [key: number, (h: Guarded, work: Work) => Work]>
 
+/** Releases a lock behind its holder's back, as the cleanup after a lost session does. Other locks of the session stay. */
+const revoke = ({ actionKey }: Fence): Work =>
+  Operation.make(Store, "revoke", (tx) => {
+    const action = tx.get(actionKey)
+    if (action !== undefined) runAction(tx, actionKey, action, Infinity)
+  }).pipe(Effect.provideService(Fences, []), Tx.outside)
+
+const ofLostLocks = 4
+
+/** When a write loses its lock. */
+const moments = {
+  before: (lose, set) => Effect.andThen(lose, set),
+  beforeTransaction: (lose, set) => Effect.andThen(lose, Tx.transact(set)),
+  inTransaction: (lose, set) => Tx.transact(Effect.andThen(lose, set)),
+  beforeCommit: (lose, set) => Tx.transact(Effect.andThen(set, lose))
+} satisfies Record<string, (lose: Work, set: Work) => Work>
+
+/** Holds a lock on a path and a permit, loses one of them, and tries to write. Nothing may commit. */
+const setUnderLostLock = (h: Guarded, value: Value, moment: keyof typeof moments, lost: "path" | "permit") => {
+  const work = Effect.flatMap(Fences, (fences) => {
+    const fence = fences.at(lost === "path" ? -2 : -1)
+    // The fences of a typed client are in its server.
+    return fence === undefined ? Effect.void : moments[moment](revoke(fence), h.map.set(ofLostLocks, value))
+  })
+  const path = h.locks.write(`/lost/${textOf(value)}`)
+  return Effect.catchIf(
+    path.withLock(h.revocable.take(1).withLock(work)),
+    (error) => Lock.LockError.is(error) && error.reason._tag === "LockLost",
+    () => Effect.void
+  )
+}
+
 export const lockedMap = kind<Guarded, Table.Table>({
   declare: ({ name, use, values }) => ({
     map: use(DMap.make(name, { key: Schema.Int, ...values })),
     locks: use(Lock.make(`${name}Locks`)),
     semaphore: use(Coordination.semaphore(`${name}Permits`, { permits: 3 })),
+    revocable: use(Coordination.semaphore(`${name}Revocable`, { permits: 1_000 })),
     election: use(Coordination.election(`${name}Leader`))
   }),
   empty: {},
@@ -57,6 +95,12 @@ export const lockedMap = kind<Guarded, Table.Table>({
       ({ locks, map }, millis) =>
         locks.read("/map").withLock(Effect.all([map.get(0), Effect.delay(map.get(1), millis)])),
       (m) => [Table.get(m, 0), Table.get(m, 1)],
+      alone
+    ),
+    setUnderLostLock: write(
+      [value, oneOf(...Record.keys(moments)), oneOf("path", "permit")],
+      setUnderLostLock,
+      () => undefined,
       alone
     ),
     updateUnderLock: write(

@@ -2,8 +2,8 @@
  * Invariants that each attempt checks by itself. The model can't judge an attempt that may have read writes of its
  * process that were never committed, but even such an attempt must see one state.
  */
-import { Effect, Schema } from "effect"
-import { DMap } from "@weft/domain"
+import { Array, Effect, Schema } from "effect"
+import { DMap, Tx } from "@weft/domain"
 import { oneOf, small, value } from "./arguments.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
 import { toPlain, type Value } from "./schemas.ts"
@@ -27,11 +27,31 @@ const way = oneOf("key", "range")
 const getBy = (h: Twins, way: "key" | "range", key: number): Work =>
   way === "key" ? h.get(key) : Effect.map(h.values({ from: key, until: key + 1 }), ([value]) => value)
 
+const getHalf = (h: Twins, way: "key" | "range", from: number): Work =>
+  way === "key"
+    ? Effect.map(h.getMany([0, 1, 2, 3].map((key) => from + key)), Array.getSomes)
+    : h.values({ from, until: from + twinOffset })
+
+/**
+ * A retry fetches ahead what the attempt before it has read. Here, each second attempt first reads something new, so
+ * that its snapshot may move before it uses what it has fetched.
+ */
+const getAllAfterRetry = Effect.fnUntraced(function* (
+  h: Twins,
+  early: "key" | "range",
+  late: "key" | "range",
+  millis: number
+) {
+  if ((yield* Tx.attempt).number % 2 === 1) return yield* Effect.tap(getHalf(h, early, 0), Effect.sleep(millis))
+  yield* h.get(2 * twinOffset)
+  return yield* agree(Effect.delay(getHalf(h, late, twinOffset), millis), getHalf(h, early, 0))
+})
+
 /** A map that has each value under two keys. */
 export const twins = kind<Twins, Table.Table>({
   declare: ({ name, use, values }) => use(DMap.make(name, { key: Schema.Int, ...values })),
   empty: {},
-  staples: ["setBoth", "getBoth"],
+  staples: ["setBoth", "getBoth", "getAllAfterRetry"],
   rows: {
     contents: read([], (h) => h.entries({ until: twinOffset }), Table.entries),
     getOne: read([small, way], (h, key, way) => getBy(h, way, key + twinOffset), Table.get),
@@ -40,6 +60,12 @@ export const twins = kind<Twins, Table.Table>({
       (h, key, first, second, millis) =>
         agree(getBy(h, first, key), Effect.delay(getBy(h, second, key + twinOffset), millis)),
       Table.get,
+      { runsOnly: "inTransaction" }
+    ),
+    getAllAfterRetry: read(
+      [way, way, oneOf(2, 8)],
+      getAllAfterRetry,
+      (m) => Table.entries(m).map(([, value]) => value),
       { runsOnly: "inTransaction" }
     ),
     setBoth: write(

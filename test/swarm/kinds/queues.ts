@@ -1,22 +1,24 @@
 /** Queues whose takes are parts of transactions. `consumers.ts` has the takes that run alone. */
-import { Effect } from "effect"
+import { Deferred, Effect } from "effect"
 import { type Changes, DPriorityQueue, DQueue } from "@weft/domain"
 import { someOf } from "../../ownWrites/subject.ts"
 import {
   type Argument,
   between,
   dayMillis,
+  type Dice,
   invalid,
   type Lifetime,
   lifetime,
   oneOf,
+  pair,
   plain,
   several,
   small,
   value,
   valueOrNull
 } from "./arguments.ts"
-import { type Expiry, fails, kind, type Model, rowsFor, waits } from "./Kind.ts"
+import { type Expiry, fails, kind, type Model, rowsFor, waits, type Work } from "./Kind.ts"
 import { toPlain, type Value } from "./schemas.ts"
 
 interface Item {
@@ -43,8 +45,9 @@ const waiting = (data: Items) => stored(data).filter(({ state }) => state !== "d
 
 const find = ({ data, isAlive }: Model<Items>, state: Item["state"], limit = Infinity): Array<Item> => {
   const found: Array<Item> = []
-  for (const item of stored(data))
-    if (found.length < limit && item.state === state && isAlive(item.value, item.expiry)) found.push(item)
+  // Dead letters are listed by age, whatever their priorities.
+  for (const item of state === "dead" ? data : stored(data))
+    if (found.length < limit && item?.state === state && isAlive(item.value, item.expiry)) found.push(item)
   return found
 }
 
@@ -197,7 +200,7 @@ const revive = (letters: Array<Item>) => {
 const lastStampTwice = (h: Queue) =>
   Effect.map(h.deadLetters(), (letters) => letters.slice(-1).flatMap(({ stamp }) => [stamp, stamp]))
 
-const undeliveredRows = {
+const failureRow = {
   failDeliveries: write(
     [several(value, 8)],
     (h, values) =>
@@ -207,7 +210,76 @@ const undeliveredRows = {
       return values
     },
     { runsOnly: "inSetup" }
-  ),
+  )
+}
+
+const maxDeliveries = 3
+
+/** A priority queue also backs off, because there an item that is due has its old position. */
+const withBackoff = { maxDeliveries, redeliverAfter: (deliveries: number) => (deliveries === 1 ? 0 : 5) }
+
+type Ending = "fails" | "isInterrupted" | "succeeds"
+
+/** A fourth interruption would delay its item. */
+const endings: Array<Ending> = ["fails", "fails", "fails", "fails", "isInterrupted", "isInterrupted", "succeeds"]
+
+const leases = plain((dice) =>
+  dice
+    .shuffle(endings)
+    .slice(dice.below(4))
+    .map((ending) => [ending, dice.pick(["process", "takeLeased"] as const)] as const)
+)
+
+/** Leases the next item. Returns its value and the number of its delivery. */
+const deliver = Effect.fnUntraced(function* (h: Queue, ending: Ending, how: "process" | "takeLeased") {
+  const seen = yield* Deferred.make<readonly [Value, number]>()
+  const handle = ({ deliveries, value }: DQueue.Delivery<Value>) =>
+    Effect.andThen(
+      Deferred.succeed(seen, [value, deliveries]),
+      { fails: Effect.fail(ending), isInterrupted: Effect.never, succeeds: Effect.void }[ending]
+    )
+  const lease: Work =
+    how === "process"
+      ? h.process((_, delivery) => handle(delivery))
+      : Effect.scoped(Effect.flatMap(h.takeLeased, handle))
+  if (ending === "isInterrupted") yield* Effect.raceFirst(lease, Effect.delay(Deferred.await(seen), 1))
+  else yield* ending === "fails" ? Effect.flip(lease) : lease
+  return yield* Effect.delay(Deferred.await(seen), 50)
+})
+
+/**
+ * A lease takes two commits, which the model can follow only in the setup. The calls after that show whether each item
+ * has kept its position and its share of the capacity.
+ */
+const leaseRow = (options: Argument<Offer>) => {
+  const item = pair(value, options)
+  return {
+    endLeases: write(
+      // At most two items leave, so each lease finds one.
+      [{ ...several(item), draw: (dice: Dice) => dice.times(3, 6, () => item.draw(dice)) }, leases],
+      (h, items, leases) =>
+        Effect.andThen(
+          Effect.forEach(items, (item) => h.offer(...item)),
+          Effect.forEach(leases, ([ending, how]) => deliver(h, ending, how))
+        ),
+      (m, items, leases) => {
+        m.data = items.map(([value, { priority = 0 }]) => ({ value, priority, state: "available" }))
+        const failures = new Map<Item, number>()
+        return leases.map(([ending]) => {
+          const item = find(m, "available", 1)[0]!
+          const deliveries = (failures.get(item) ?? 0) + 1
+          if (ending === "succeeds") remove(m, [item])
+          if (ending === "fails") failures.set(item, deliveries)
+          if (failures.get(item) === maxDeliveries) item.state = "dead"
+          return [item.value, deliveries]
+        })
+      },
+      { runsOnly: "inSetup" }
+    )
+  }
+}
+
+const undeliveredRows = {
   // The order depends on when each offer has read the clock. A transaction can't list its own offers.
   "DQueue.delayed": read(
     [],
@@ -266,14 +338,14 @@ const withAll = plain((dice): Offer => ({ ...lifetime.draw(dice), ...withPriorit
 export const queue = kind<Queue, Items>({
   ...anyQueue,
   declare: ({ name, use, values }) => use(DQueue.make(name, { ...values, maxDeliveries: 1 })),
-  rows: { ...offerRows("DQueue", withDelay), ...takeRows(), ...sizeRow, ...undeliveredRows }
+  rows: { ...offerRows("DQueue", withDelay), ...takeRows(), ...sizeRow, ...failureRow, ...undeliveredRows }
 })
 
 export const priorityQueue = kind<Queue, Items>({
   ...anyQueue,
-  declare: ({ name, use, values }) => use(DPriorityQueue.make(name, values)),
+  declare: ({ name, use, values }) => use(DPriorityQueue.make(name, { ...values, ...withBackoff })),
   staples: ["DPriorityQueue.offer", "DQueue.poll"],
-  rows: { ...offerRows("DPriorityQueue", withAll), ...takeRows() }
+  rows: { ...offerRows("DPriorityQueue", withAll), ...takeRows(), ...leaseRow(withPriority), ...undeliveredRows }
 })
 
 const reversed: Argument<Offer> = { ...withPriority, pass: ({ priority }) => (priority ? { priority: -priority } : {}) }
@@ -283,9 +355,15 @@ const ofHighestFirst = { capacity: 20, strategy: "dropping" } as const
 export const highestFirstQueue = kind<Queue, Items>({
   ...priorityQueue,
   declare: ({ name, use, values }) =>
-    use(DPriorityQueue.make(name, { ...values, ...ofHighestFirst, first: "highest" })),
+    use(DPriorityQueue.make(name, { ...values, ...ofHighestFirst, ...withBackoff, first: "highest" })),
   staples: ["DPriorityQueue.offerAll", "DQueue.poll"],
-  rows: { ...offerRows("DPriorityQueue", reversed, ofHighestFirst), ...takeRows(ofHighestFirst.capacity), ...sizeRow }
+  rows: {
+    ...offerRows("DPriorityQueue", reversed, ofHighestFirst),
+    ...takeRows(ofHighestFirst.capacity),
+    ...sizeRow,
+    ...leaseRow(reversed),
+    ...undeliveredRows
+  }
 })
 
 export const expiringQueue = kind<Queue, Items>({

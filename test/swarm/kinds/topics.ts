@@ -1,9 +1,10 @@
 /** Topics: one with two subscriptions, one that is streamed, and one whose messages expire. */
-import { Effect, Stream } from "effect"
+import { Effect, Record, Stream } from "effect"
 import { type Changes, DTopic, Key, Tx } from "@weft/domain"
-import { between, invalid, oneOf, several, small, value } from "./arguments.ts"
+import { between, invalid, oneOf, plain, several, small, value } from "./arguments.ts"
 import { type Expiry, fails, kind, type Model, rowsFor, waits, type Work } from "./Kind.ts"
-import type { Value } from "./schemas.ts"
+import { textOf, type Value } from "./schemas.ts"
+import { Witness } from "./Witness.ts"
 
 interface Log {
   /** Includes the trimmed ones. */
@@ -167,6 +168,41 @@ const messagesAsChanges = (h: Topic, { from }: Changes.Options) =>
       ({ _tag: "Added", key: [version, index], value, version, index }) as any
   )
 
+type Subscription = DTopic.Subscription<Value>
+
+const processNext = ({ process }: Subscription) => process(({ value }) => Effect.succeed(textOf(value)))
+
+const failure = "the handler has failed"
+
+/** What a handler of the second message does, and the index of the message that must come next. */
+type Handler = readonly [handle: (subscription: Subscription) => Work, next: number | undefined]
+
+const handlers = {
+  succeeds: [() => Effect.void, 2],
+  fails: [() => Effect.fail(failure), 1],
+  seeksBack: [({ seek }) => seek("start"), 0],
+  isOvertaken: [(subscription) => Effect.andThen(processNext(subscription), processNext(subscription)), 3],
+  unsubscribes: [({ remove }) => remove, undefined]
+} satisfies Record<string, Handler>
+
+/** `process` takes two commits, which the model can't follow. So this has its own subscription, and checks that itself. */
+const processAlone = Effect.fnUntraced(function* (h: Topic, name: string, handler: keyof typeof handlers) {
+  const messages = (yield* h.values({ limit: 4 })).map(textOf)
+  if (messages.length < 4) return
+  const [handle, index]: Handler = handlers[handler]
+  const subscription = yield* h.subscribe(name, { from: "start" })
+  yield* processNext(subscription)
+  yield* Effect.catchIf(
+    subscription.process(() => Effect.asVoid(handle(subscription))),
+    (error) => error === failure,
+    () => Effect.void
+  )
+  const isLeft = index !== undefined || (yield* h.subscriptions).includes(name)
+  const found = isLeft ? yield* processNext(subscription) : undefined
+  if (found !== (index === undefined ? undefined : messages[index]))
+    (yield* Witness).fail(`After a handler that ${handler}, the next of ${messages} is ${found}`)
+})
+
 const ofStream = rowsFor<Topic, Array<string>>()
 
 /** Nothing is removed from this topic, so a stream must get each message once, and in order. */
@@ -182,6 +218,12 @@ export const streamedTopic = kind<Topic, Array<string>>({
       [],
       (h) => h.values({ limit: 10_000 }),
       ({ data }) => data
+    ),
+    "Subscription.process alone": ofStream.read(
+      [plain(value.draw), oneOf(...Record.keys(handlers))],
+      processAlone,
+      () => undefined,
+      { runsOnly: "alone", isPatient: true }
     ),
     "DTopic.publishAll": ofStream.write(
       [several(value, 2)],

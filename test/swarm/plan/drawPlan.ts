@@ -30,6 +30,7 @@ const favourites: ReadonlyArray<KindName> = [
   "uniqueMap",
   "summedMap",
   "summedMap",
+  "twins",
   "jobs",
   "locks",
   "consumedQueue"
@@ -157,7 +158,7 @@ const drawSetup = (dice: Dice, programs: Programs, on: KindName): Array<Operatio
   const filling = dice
     .times(0, dice.pick([0, 3, 6]), () => dice.pick(staples))
     .filter((row) => runsAlone(rowOf({ on, row })) && rowOf({ on, row }).mayWait !== true)
-  return [...dice.subset(special), ...filling].map((row) => programs.operationOf(on, row))
+  return [...dice.subset(special, 0.75), ...filling].map((row) => programs.operationOf(on, row))
 }
 
 /** The limits of indexes matter mostly while one is deployed, so such a plan lowers most of them. */
