@@ -1,5 +1,5 @@
 /** A document with two levels. Its names are digits, so that JSON has them in the same order on both sides. */
-import { Record, Schema } from "effect"
+import { Effect, Record, Schema } from "effect"
 import { DDoc } from "@weft/domain"
 import { type Argument, field, oneOf, suffix } from "./arguments.ts"
 import { fails, kind, type Model, rowsFor } from "./Kind.ts"
@@ -23,6 +23,14 @@ const fieldSuffix: typeof suffix = {
 
 const removeLeaf = ({ data }: Model<Tree<string>>, part: string, leaf: string) =>
   data[part] === undefined ? fails("InvalidInput") : void delete data[part][leaf]
+
+/** Removes the leaves of a part one by one, and returns what is left. */
+const emptyPart = Effect.fnUntraced(function* (h: DDoc.DDoc<Tree<Value>>, name: string, how: "set" | "update") {
+  const part = h.at(name)
+  for (const leaf of Object.keys((yield* part.get) ?? {}))
+    yield* how === "set" ? part.at(leaf).set(undefined) : part.at(leaf).update(() => undefined)
+  return yield* part.get
+})
 
 export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
   declare: ({ field, makeField, name, use }) => {
@@ -94,6 +102,9 @@ export const document = kind<DDoc.DDoc<Tree<Value>>, Tree<string>>({
       (h, part, leaf) => h.at(part).update((old) => old && Record.remove(old, leaf)),
       ({ data }, part, leaf) => void delete data[part]?.[leaf]
     ),
+    emptyPart: write([name, oneOf("set", "update")], emptyPart, ({ data }, part) => data[part] && (data[part] = {}), {
+      runsOnly: "inTransaction"
+    }),
     "DDoc.update the whole": write(
       [name, name],
       (h, from, to) =>

@@ -3,7 +3,8 @@
  * process that were never committed, but even such an attempt must see one state.
  */
 import { Array, Effect, Schema } from "effect"
-import { DMap, Tx } from "@weft/domain"
+import { DMap, Store, Tx } from "@weft/domain"
+import * as Operation from "../../../packages/domain/src/stm/operations/Operation.ts"
 import { oneOf, small, value } from "./arguments.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
 import { toPlain, type Value } from "./schemas.ts"
@@ -32,9 +33,11 @@ const getHalf = (h: Twins, way: "key" | "range", from: number): Work =>
     ? Effect.map(h.getMany([0, 1, 2, 3].map((key) => from + key)), Array.getSomes)
     : h.values({ from, until: from + twinOffset })
 
+const restart = Operation.make(Store, "restart", (tx) => tx.restart("the simulation needs a second attempt"))
+
 /**
- * A retry fetches ahead what the attempt before it has read. Here, each second attempt first reads something new, so
- * that its snapshot may move before it uses what it has fetched.
+ * A retry fetches ahead what the attempt before it has read. This one first reads something new, so that its snapshot
+ * may move before it uses what it has fetched.
  */
 const getAllAfterRetry = Effect.fnUntraced(function* (
   h: Twins,
@@ -42,7 +45,7 @@ const getAllAfterRetry = Effect.fnUntraced(function* (
   late: "key" | "range",
   millis: number
 ) {
-  if ((yield* Tx.attempt).number % 2 === 1) return yield* Effect.tap(getHalf(h, early, 0), Effect.sleep(millis))
+  if ((yield* Tx.attempt).number === 1) return yield* Effect.andThen(getHalf(h, early, 0), restart)
   yield* h.get(2 * twinOffset)
   return yield* agree(Effect.delay(getHalf(h, late, twinOffset), millis), getHalf(h, early, 0))
 })
@@ -63,10 +66,16 @@ export const twins = kind<Twins, Table.Table>({
       { runsOnly: "inTransaction" }
     ),
     getAllAfterRetry: read(
-      [way, way, oneOf(2, 8)],
+      [oneOf("key", "range", "range"), way, oneOf(3, 12)],
       getAllAfterRetry,
       (m) => Table.entries(m).map(([, value]) => value),
       { runsOnly: "inTransaction" }
+    ),
+    snapshot: read(
+      [],
+      (h) => Effect.map(Store.snapshot({ twins: h }), ({ twins }) => twins),
+      (m) => [0, twinOffset].flatMap((offset) => Table.entries(m).map(([key, value]) => [key + offset, value])),
+      { needsStore: true }
     ),
     setBoth: write(
       [small, value],
