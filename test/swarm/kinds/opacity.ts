@@ -2,7 +2,7 @@
  * Invariants that each attempt checks by itself. The model can't judge an attempt that may have read writes of its
  * process that were never committed, but even such an attempt must see one state.
  */
-import { Array, Effect, Schema } from "effect"
+import { Array, Effect, Request, RequestResolver, Schema } from "effect"
 import { DMap, Store, Tx } from "@weft/domain"
 import * as Operation from "../../../packages/domain/src/stm/operations/Operation.ts"
 import { oneOf, small, value } from "./arguments.ts"
@@ -50,6 +50,22 @@ const getAllAfterRetry = Effect.fnUntraced(function* (
   return yield* agree(Effect.delay(getHalf(h, late, twinOffset), millis), getHalf(h, early, 0))
 })
 
+class GetTwin extends Request.Class<{ readonly key: number }, unknown, unknown, any> {}
+
+/** One for each process, so that the requests of its transactions meet in a batch. */
+const resolvers = new WeakMap<Twins, RequestResolver.RequestResolver<GetTwin>>()
+
+const getByResolver = (h: Twins, key: number): Work => {
+  const resolve = (entry: Request.Entry<GetTwin>) =>
+    Request.completeEffect(entry, h.get(entry.request.key + twinOffset)) as Effect.Effect<void>
+  if (!resolvers.has(h))
+    resolvers.set(
+      h,
+      Tx.resolver(RequestResolver.make<GetTwin>((entries) => Effect.forEach(entries, resolve, { discard: true })))
+    )
+  return Effect.request(new GetTwin({ key }), resolvers.get(h)!)
+}
+
 /** A map that has each value under two keys. */
 export const twins = kind<Twins, Table.Table>({
   declare: ({ name, use, values }) => use(DMap.make(name, { key: Schema.Int, ...values })),
@@ -58,6 +74,7 @@ export const twins = kind<Twins, Table.Table>({
   rows: {
     contents: read([], (h) => h.entries({ until: twinOffset }), Table.entries),
     getOne: read([small, way], (h, key, way) => getBy(h, way, key + twinOffset), Table.get),
+    getByResolver: read([small], getByResolver, Table.get, { needsStore: true }),
     getBoth: read(
       [small, way, way, small],
       (h, key, first, second, millis) =>
