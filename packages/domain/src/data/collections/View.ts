@@ -199,6 +199,7 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * - The store is in memory, where reading is just as fast.
  * - The view has read a value of a newer Schema, and sees only some of its fields. The attempt must read that value
  *   itself, so that the engine can keep it from overwriting the other fields.
+ * - The view was computed after the attempt's time, and so may lack what has expired since.
  * - The view has skipped an expired entry. If the attempt writes, it must remove that entry.
  *
  * Returns whether the attempt uses the copy.
@@ -210,6 +211,7 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   const { speculativeReads } = engineIn(attempt).groupCommit!
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
+  if (attempt.nowMillis() < computed.attempt.clockMillis) return false
   // The snapshot gets the present position, so no later move compares it with the commits that are known by now.
   const copied = { version: computed.version, position: -1 }
   if (speculativeReads.findOverwritten(computed.attempt.journal, copied) !== undefined) return false

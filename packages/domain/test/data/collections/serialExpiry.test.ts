@@ -5,7 +5,7 @@ import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Limits } from "../../../src/core/commits/Limits.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
-import { DMap, DQueue, DRef, type Store, Tx } from "../../../src/index.ts"
+import { DMap, DQueue, DRef, DTopic, type Store, Tx } from "../../../src/index.ts"
 import * as View from "../../../src/data/collections/View.ts"
 import { asReader } from "../../../src/stm/operations/asReader.ts"
 import { openProcess } from "../../support/FarStore.ts"
@@ -71,6 +71,17 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       const view = yield* run(View.make(holds.has(1)))
       yield* run(Tx.transact(Effect.andThen(view.get, others.set(0, 1))))
       expect(storedHolds()).toBe(0)
+    }))
+
+  it("a view shows a transaction the messages of its own time", () =>
+    simulate(function* () {
+      const news = DTopic.make("news", { value: Schema.Int, timeToLive: 500 })
+      const { run } = yield* makeStore(where).open
+      yield* run(news.publish(1))
+      const view = yield* run(View.make(news.values()))
+      yield* Effect.sleep(400)
+      const seen = yield* run(Tx.transact(Effect.all([news.values(), Effect.delay(view.get, 150)])))
+      expect(seen[1]).toEqual(seen[0])
     }))
 
   it("a writer may count more expired entries than fit into its commit", () =>
