@@ -77,10 +77,11 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
     simulate(function* () {
       const news = DTopic.make("news", { value: Schema.Int, timeToLive: 500 })
       const { run } = yield* makeStore(where).open
+      const messages = news.values({ limit: 10 })
       yield* run(news.publish(1))
-      const view = yield* run(View.make(news.values()))
+      const view = yield* run(View.make(messages))
       yield* Effect.sleep(400)
-      const seen = yield* run(Tx.transact(Effect.all([news.values(), Effect.delay(view.get, 150)])))
+      const seen = yield* run(Tx.transact(Effect.all([messages, Effect.delay(view.get, 150)])))
       expect(seen[1]).toEqual(seen[0])
     }))
 
