@@ -5,7 +5,7 @@ import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Limits } from "../../../src/core/commits/Limits.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
-import { DMap, DQueue, DRef, DTopic, type Store, Tx } from "../../../src/index.ts"
+import { DMap, DQueue, DRef, DTopic, Store, Tx } from "../../../src/index.ts"
 import * as View from "../../../src/data/collections/View.ts"
 import { asReader } from "../../../src/stm/operations/asReader.ts"
 import { openProcess } from "../../support/FarStore.ts"
@@ -81,7 +81,8 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       yield* run(news.publish(1))
       const view = yield* run(View.make(messages))
       yield* Effect.sleep(400)
-      const seen = yield* run(Tx.transact(Effect.all([messages, Effect.delay(view.get, 150)])))
+      // The lock keeps the cleanup from removing the message, which would give the view another version.
+      const seen = yield* run(Store.runLocked(Effect.all([messages, Effect.delay(view.get, 150)])))
       expect(seen[1]).toEqual(seen[0])
     }))
 
