@@ -202,7 +202,7 @@ test("a tenant's store has the settings of its backend's Layer, and not those of
   class Orgs extends Tenants.Service<Orgs>()("Orgs", { backend }) {}
   const orgs = yield* Layer.build(Layer.provide(Orgs.layer, set("all")))
   const inTenant = (name: string) =>
-    writeAndRead.pipe(Effect.provide(Orgs.get(name)), Effect.provide(set("caller")), Effect.provideContext(orgs))
+    Effect.provide(writeAndRead, Layer.provideMerge(Orgs.get(name), set("caller"))).pipe(Effect.provideContext(orgs))
   expect(yield* inTenant("own")).toEqual(Option.some("x written by own read by own"))
   expect(yield* inTenant("other")).toEqual(Option.some("x written by all read by all"))
 })
@@ -210,10 +210,10 @@ test("a tenant's store has the settings of its backend's Layer, and not those of
 test("a partition's store has the settings of the Layer of all partitions", function* () {
   class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => InprocBackend.layer() }) {}
   const map = DMap.indexed("map", { key: int, value: Traced, indexes, partitionBy: (key) => key })
-  const read = Effect.andThen(map.set(1, "x"), map.get(1)).pipe(
-    Effect.provide(Shards.get(1)),
-    Effect.provide(set("caller")),
-    Effect.provide(Layer.provide(Shards.layer, set("all")))
+  const shard = Shards.get(1).pipe(
+    Layer.provideMerge(set("caller")),
+    Layer.provide(Layer.provide(Shards.layer, set("all")))
   )
+  const read = Effect.provide(Effect.andThen(map.set(1, "x"), map.get(1)), shard)
   expect(yield* read).toEqual(Option.some("x written by all read by all"))
 })

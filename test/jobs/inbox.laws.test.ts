@@ -75,7 +75,8 @@ onPostgres("the inbox", ({ url }) => {
     /** Whether a worker has found neither a job nor a row, and waits for changes of its queue. */
     const isResting = (queue: string) =>
       followed.has(encodePart(queue)) && relayed.has(InboxCells.rangeOf(queue, "waiting").start)
-    const gets = Effect.fnUntraced(function* <R>(jobs: DJobs.DJobs<string, unknown, R>, queue: string) {
+    type Jobs<R> = Pick<DJobs.DJobs<string, unknown, R>, "counts" | "remove" | "worker">
+    const gets = Effect.fnUntraced(function* <R>(jobs: Jobs<R>, queue: string) {
       const id = Object((yield* add("served", queue, '"early"'))[0]).add_job
       assert.deepStrictEqual([(yield* jobs.counts).waiting, yield* jobs.remove(id)], [1, true])
       relayed.clear()

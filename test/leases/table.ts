@@ -325,7 +325,7 @@ const operators: Record<string, Row> = {
   "handlers that keep failing are a problem, with their error": {
     *play(site) {
       yield* site.put(...Array(12).fill("a"))
-      const failure = ({ handle }: Worker) => Effect.exit(handle(() => Effect.fail(new RangeError("disk full"))))
+      const failure = ({ handle }: Worker) => Effect.exit(handle(() => Effect.fail("disk full")))
       site.start((own) => Effect.andThen(Effect.replicateEffect(failure(own), 12), Effect.never))
       yield* Effect.sleep("12 seconds")
       const found = yield* problems(site)

@@ -157,7 +157,7 @@ describe("a user of typed RPCs", () => {
         const open = (name: string) =>
           direct(
             Effect.provideService(
-              sessionsIn(Store, Headers.empty).open(name, 60_000) as Effect.Effect<unknown, unknown>,
+              sessionsIn(Store, Headers.empty).open(name, 60_000, undefined) as Effect.Effect<unknown, unknown>,
               Caller,
               userNamed("ada")
             )
