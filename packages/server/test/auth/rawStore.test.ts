@@ -89,12 +89,13 @@ it("this file knows all groups of RPCs", () => {
   const groups = fs
     .globSync("**/*.ts", { cwd: sources })
     .filter((file) => fs.readFileSync(path.join(sources, file), "utf8").includes("RpcGroup.make("))
-  // `plan.ts` makes the group of an API. Only the page serves `AdminRpcs`.
+  // `plan.ts` makes the group of an API, and `decoderDefects.ts` a client's copy. Only the page serves `AdminRpcs`.
   expect(groups.map((file) => path.basename(file, ".ts")).toSorted()).toEqual([
     "AdminRpcs",
     "CatalogRpcs",
     "MemberRpcs",
     "StoreRpcs",
+    "decoderDefects",
     "plan"
   ])
 })
