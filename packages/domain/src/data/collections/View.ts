@@ -199,6 +199,7 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * - The store is in memory, where reading is just as fast.
  * - The view has read a value of a newer Schema, and sees only some of its fields. The attempt must read that value
  *   itself, so that the engine can keep it from overwriting the other fields.
+ * - The view has read nothing, and so has no version for the attempt's snapshot.
  * - The view was computed after the attempt's time, and so may lack what has expired since.
  * - The view has skipped an expired entry. If the attempt writes, it must remove that entry.
  *
@@ -209,6 +210,7 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   const { journal, snapshot } = attempt
   if (journal.hasWrites || snapshot.fetch !== undefined) return false
   const { speculativeReads } = engineIn(attempt).groupCommit!
+  if (computed.version < 0) return false
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
   if (attempt.nowMillis() < computed.attempt.clockMillis) return false

@@ -86,6 +86,26 @@ describe.each(["in memory", "on a network", "with a cache"])("%s", (where) => {
       expect(seen[1]).toEqual(seen[0])
     }))
 
+  it("a view that reads nothing leaves the version to the next one", () =>
+    simulate(function* () {
+      const { open } = makeStore(where)
+      const [reader, writer] = [yield* open, yield* open]
+      const views = yield* reader.run(Effect.all([View.make(Effect.succeed(false)), View.make(others.has(1))]))
+      const both = Effect.all([views[0].get, Effect.tap(views[1].get, Effect.sleep(500))])
+      const write = (effect: Effect.Effect<unknown, unknown, Store>) => writer.run(Tx.versioned(effect))
+      // The entry comes and goes. For some delay, it goes just before the reads are validated.
+      for (const millis of Array.range(470, 520)) {
+        const reading = yield* Effect.forkChild(reader.run(Tx.versioned(both)))
+        const [added, removed] = yield* Effect.all(
+          [Effect.delay(write(others.set(1, 1)), 100), Effect.delay(write(others.remove(1)), millis)],
+          { concurrency: 2 }
+        )
+        const { value, version } = yield* Fiber.join(reading)
+        expect(value[1]).toBe(added.version <= version && version < removed.version)
+        yield* Effect.sleep(500)
+      }
+    }))
+
   it("a writer may count more expired entries than fit into its commit", () =>
     simulate(function* () {
       const { leave, open, storedHolds } = makeStore(where, { requestWrites: 40 })
