@@ -5,6 +5,8 @@
  * A waiting take may get a younger tuple, if an older one became free while its commit was on its way. So the audit
  * allows one position for each tuple that became free since the ticket was added. To prevent that, each requeue would
  * have to conflict with all takes in flight, and would still be too late for those that have committed.
+ *
+ * A tuple is visible from the end of its backoff, which the log does not show. So each delayed one may count or not.
  */
 import { Collection } from "@weft/domain/unstable"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
@@ -19,6 +21,10 @@ class Line {
     let at = this.stamps.length
     while (at > 0 && this.stamps[at - 1]! > stamp) at--
     this.stamps.splice(at, 0, stamp)
+  }
+
+  countOlder(stamp: Key): number {
+    return this.stamps.filter((each) => each < stamp).length
   }
 
   /** Whether it was there. */
@@ -45,6 +51,7 @@ export class Audit {
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
   private readonly keys: SpaceKeys
   private readonly tuples = new Line()
+  private readonly delayed = new Line()
   private readonly tickets = new Line()
   private readonly inFlight = new Set<Key>()
   private readonly seen = new Set<Key>()
@@ -55,13 +62,14 @@ export class Audit {
 
   constructor(name: string) {
     this.keys = new SpaceKeys(new Collection({ name, kind: "TupleSpace" }))
-    const prefixes = [this.keys.tuples, this.keys.tickets, this.keys.inFlight]
+    const prefixes = [this.keys.tuples, this.keys.delayed, this.keys.tickets, this.keys.inFlight]
     this.ranges = prefixes.map((start) => ({ start, end: prefixEnd(start) }))
   }
 
   /** Tuples kept, handed out and not received, and takes in line. */
   get present(): { readonly tuples: number; readonly inFlight: number; readonly tickets: number } {
-    return { tuples: this.tuples.stamps.length, inFlight: this.inFlight.size, tickets: this.tickets.stamps.length }
+    const tuples = this.tuples.stamps.length + this.delayed.stamps.length
+    return { tuples, inFlight: this.inFlight.size, tickets: this.tickets.stamps.length }
   }
 
   see({ changes, version }: CommitRecord): void {
@@ -71,21 +79,27 @@ export class Audit {
     const given: Array<Key> = []
     const asked: Array<Key> = []
     const left: Array<Key> = []
+    const delayed: Array<Key> = []
+    const due: Array<Key> = []
     for (const { after, before, key } of changes) {
       const isIn = (prefix: Key): boolean => key.startsWith(prefix)
       if (isIn(keys.tuples)) {
         if (before === undefined) put.push(stampOf(key))
         else if (after === undefined) given.push(stampOf(key))
       } else if (isIn(keys.tickets)) (after === undefined ? left : asked).push(stampOf(key))
+      else if (isIn(keys.delayed)) (after === undefined ? due : delayed).push(stampOf(key))
       else if (isIn(keys.inFlight)) {
         if (after === undefined) this.inFlight.delete(stampOf(key))
         else this.inFlight.add(stampOf(key))
       }
     }
+    given.push(...due.filter((stamp) => !put.includes(stamp)))
     const isServed = given.length > 0 && left.length > 0
     if (isServed) this.serve(version, left, given)
     else if (given.length > 0) this.takeAtOnce(version, given)
     this.move(put, given, asked, left, isServed ? 1 : 0)
+    for (const stamp of due) this.delayed.remove(stamp)
+    for (const stamp of delayed) this.delayed.add(stamp)
   }
 
   private move(put: Array<Key>, given: Array<Key>, asked: Array<Key>, left: Array<Key>, served: number): void {
@@ -111,8 +125,8 @@ export class Audit {
   private serve(version: number, left: ReadonlyArray<Key>, given: ReadonlyArray<Key>): void {
     this.counts.handedOver++
     if (left.length !== 1 || given.length !== 1) this.say(version, `${left.length} tickets got ${given.length} tuples`)
-    const passed = this.tuples.stamps.indexOf(given[0]!) - this.tickets.stamps.indexOf(left[0]!)
-    if (passed < 0) this.say(version, "a taker got the tuple of an earlier one")
+    const passed = this.tuples.countOlder(given[0]!) - this.tickets.stamps.indexOf(left[0]!)
+    if (passed + this.delayed.countOlder(given[0]!) < 0) this.say(version, "a taker got the tuple of an earlier one")
     if (passed > this.freed - this.freedBefore.get(left[0]!)!) this.say(version, "an older tuple was passed over")
     if (passed > 0) this.freed++
   }
@@ -120,7 +134,8 @@ export class Audit {
   private takeAtOnce(version: number, given: ReadonlyArray<Key>): void {
     this.counts.takenAtOnce += given.length
     given.toSorted().forEach((tuple, i) => {
-      if (this.tuples.stamps[this.tickets.stamps.length + i] !== tuple)
+      const missing = this.tickets.stamps.length + i - this.tuples.countOlder(tuple)
+      if (missing < 0 || missing > this.delayed.countOlder(tuple))
         this.say(version, "a take at once did not get the oldest tuple that no taker is due")
     })
   }
