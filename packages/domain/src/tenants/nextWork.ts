@@ -22,6 +22,7 @@ import { Store } from "../stm/store/Store.ts"
 import { storedSchedules } from "../work/jobs/operations/repeat.ts"
 import type { JobMetadata } from "../work/jobs/stored/JobValue.ts"
 import { JobStates } from "../work/jobs/stored/states/JobStates.ts"
+import { isBusy } from "../work/jobs/stored/states/schedules.ts"
 import { controlsKey, controlsOf } from "../work/jobs/stored/limits/controls.ts"
 import { hasWrongTime } from "../work/jobs/worker/ClockRepair.ts"
 import { localWork } from "../work/jobs/worker/LocalWork.ts"
@@ -91,10 +92,13 @@ const firstJobs = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> => {
   ]
 }
 
-/** Schedules add jobs during a pause, too. Returns the next times, except those that would be skipped. */
+/**
+ * Schedules add jobs during a pause, too. Returns the next times, except those that would be skipped. A job with a
+ * deadline may have expired by then, and skips nothing.
+ */
 const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
   storedSchedules(tx, cells, maxPausedSchedules)
-    .filter((schedule) => !cells.isBusy(tx, schedule))
+    .filter((each) => each.metadata.schedule!.startWithin !== undefined || !isBusy(tx, cells, each))
     .map(({ id, metadata: { ready } }) => [id + ready, Math.floor(ready)])
 
 /**

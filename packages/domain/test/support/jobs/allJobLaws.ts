@@ -6,6 +6,7 @@ import { checkpointLaws } from "./checkpointLaws.ts"
 import { deadlineLaws } from "./deadlineLaws.ts"
 import { deathLaws } from "./deathLaws.ts"
 import { eventLaws } from "./eventLaws.ts"
+import { expiredJobLaws } from "./expiredJobLaws.ts"
 import { failureLaws } from "./failureLaws.ts"
 import { filterLaws } from "./filterLaws.ts"
 import { finishedLaws } from "./finishedLaws.ts"
@@ -30,6 +31,7 @@ export const allJobLaws: ReadonlyArray<Law> = [
   ...deadlineLaws,
   ...deathLaws,
   ...eventLaws,
+  ...expiredJobLaws,
   ...failureLaws,
   ...filterLaws,
   ...finishedLaws,

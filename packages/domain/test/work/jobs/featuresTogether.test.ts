@@ -62,9 +62,9 @@ simulate("a debounced job that has waited for `maxWait` keeps its place while it
 })
 
 simulate("the deadline of a value that replaces an overdue debounced job counts from now", function* () {
-  const options = { id: "d", onDuplicate: "debounce", delay: 1_000, maxWait: 2_000, startWithin: 5_000 } as const
+  const options = { id: "d", onDuplicate: "debounce", delay: 1_000, maxWait: 2_000 } as const
   yield* jobs.add("old", options)
-  yield* Effect.delay(jobs.add("new", options), "1 minute")
+  yield* Effect.delay(jobs.add("new", { ...options, startWithin: 5_000 }), "1 minute")
   const log = yield* work()
   yield* Effect.sleep("1 second")
   expect(log).toEqual(["new"])

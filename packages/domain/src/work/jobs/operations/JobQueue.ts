@@ -69,6 +69,15 @@ export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJ
   return cells.getJob(tx, id)
 }
 
+/**
+ * Like `findJob`, for a caller that wants the id for a new job or schedule. A job that can no longer start by its
+ * deadline must not stand in the way, so this makes it dead first. Its next job may have expired, too.
+ */
+export const findRival = (queue: JobIds, tx: TxView, id: string): StoredJob | undefined => {
+  const job = findJob(queue, tx, id)
+  return job !== undefined && queue.cells.endIfExpired(tx, job) ? findRival(queue, tx, id) : job
+}
+
 /** Like `findJob`, for an id whose job may still be in the inbox. */
 export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined =>
   queue.catchUp.observe(tx, () => findJob(queue, tx, id), { id })

@@ -201,14 +201,20 @@ export class JobCells extends JobKeys {
     return locator && (jsonOf(locator) as Place)[0]
   }
 
-  /**
-   * Returns the *serial* of a job, the number that tells the jobs of one id apart, without adding its entry to the read
-   * set. Returns `undefined` if the job has no locator, or is active.
-   */
-  peekSerial(tx: TxView, id: string): number | undefined {
+  /** Returns a job without adding its entry to the read set. Returns `undefined` if it has no locator, or is active. */
+  peekJob(tx: TxView, id: string): StoredJob | undefined {
     const key = this.located(tx, this.jobs, id)
-    const [entry] = key === undefined ? [] : tx.peek({ start: key, end: successor(key), limit: 1 })
-    return entry && (this.jobAt(entry).metadata.serial ?? 0)
+    if (key === undefined) return undefined
+    // `peek` ignores this transaction's own writes.
+    if (tx.hasWritten(key)) return this.jobWithKey(tx, key)
+    const [entry] = tx.peek({ start: key, end: successor(key), limit: 1 })
+    return entry && this.jobAt(entry)
+  }
+
+  /** Like `peekJob`, for the job's *serial*: the number that tells the jobs of one id apart. */
+  peekSerial(tx: TxView, id: string): number | undefined {
+    const job = this.peekJob(tx, id)
+    return job && (job.metadata.serial ?? 0)
   }
 
   /** Reads the locator of a blocked job, and returns the other keys that `getJob` will read, for a prefetch. */

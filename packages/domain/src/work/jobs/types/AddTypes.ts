@@ -73,7 +73,8 @@ export interface JobOptions {
   /**
    * A deadline for starting, counted from when the job is first due: when it was added, when its `delay` is over, or
    * the time of its schedule. If an attempt would start later, the job is dead instead. `retry` lifts this deadline,
-   * and so does saving a checkpoint. Default: none.
+   * and so does saving a checkpoint. A job that can no longer start in time absorbs no duplicate, and makes its
+   * schedule skip no time. Default: none.
    */
   readonly startWithin?: Duration.Input | undefined
 }
@@ -98,7 +99,7 @@ export interface AddOptions extends JobOptions {
   readonly maxWait?: Duration.Input | undefined
   /**
    * How long `add` ignores this id from now on, even if the job runs or is done. `Duration.infinity` means forever.
-   * It needs an `id`. Default: 0.
+   * It needs an `id`, and wins over `onDuplicate`. Default: 0.
    */
   readonly uniqueFor?: Duration.Input | undefined
   /** Starts the job after this delay. */

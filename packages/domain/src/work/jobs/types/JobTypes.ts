@@ -168,8 +168,8 @@ type NoRun = { readonly attempts?: never }
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
   /**
    * The key by which another system, such as a payment provider, can recognize a repeated call. It is the same in each
-   * attempt, and for a job that is added again under its id. Unlike `id`, it differs between queues, tenants and
-   * partitions. It is ASCII, and contains the queue's name and the id.
+   * attempt, and for a job that is added again under its id, even with another value. Unlike `id`, it differs between
+   * queues, tenants and partitions. It is ASCII, and contains the queue's name and the id.
    */
   readonly idempotencyKey: string
   /** As `Job.name`. */
@@ -222,7 +222,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    * start again as soon as the handler has ended. If you call `postpone` again, the last call wins.
    *
    * **When the handler has ended**, or its process has died, the job is delayed. If its time has passed already, it
-   * is `waiting` immediately. It keeps its permit in its group.
+   * is `waiting` immediately. It keeps its permit in its group. If it would miss its `startWithin`, it is dead.
    *
    * **If the job is cancelled or removed**, that wins. `postpone` fails with `LeaseLost` afterwards, and an earlier
    * `postpone` has no effect.

@@ -25,6 +25,7 @@ import type { JobCells } from "../JobCells.ts"
 import { keysAfter, type StoredJob } from "../JobKeys.ts"
 import type { Group, JobMetadata } from "../JobValue.ts"
 import { startMillis } from "../newJob.ts"
+import { missesDeadline } from "../times/deadlines.ts"
 import * as Gates from "./gates.ts"
 
 /** Most jobs of the first read of a wait queue, when several permits may be free. */
@@ -110,9 +111,14 @@ export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMet
   return { ...metadata, state: "blocked", position }
 }
 
-/** Gives a permit to a job of the wait queue. */
+/**
+ * Gives a permit to a job of the wait queue. A job that has missed its deadline keeps its time, so that a worker soon
+ * ends it. At the end of the waiting list, each such job would hold up its group for a whole round.
+ */
 const admit = (tx: TxView, cells: JobCells, job: StoredJob, permit: number): void => {
-  const metadata = { ...job.metadata, since: job.metadata.ready, ready: startMillis(tx), position: undefined, permit }
+  const since = job.metadata.ready
+  const ready = missesDeadline(job.metadata, tx.nowMillis()) ? since : startMillis(tx)
+  const metadata = { ...job.metadata, since, ready, position: undefined, permit }
   const isNext = metadata.follows !== undefined
   cells.replace(tx, job, {
     ...job,

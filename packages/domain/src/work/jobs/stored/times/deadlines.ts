@@ -2,11 +2,25 @@
  * Computes and checks the two times by which a job should start. `startBy` is its deadline, from the option
  * `startWithin`. `dueBy` is the time beyond which no debounce delays it, from the option `maxWait`.
  */
+import { isDone } from "../JobCells.ts"
 import type { JobMetadata } from "../JobValue.ts"
 
 /** Whether a job may not start at this time. A job with a checkpoint has begun in time, and goes on. */
 export const missesDeadline = ({ checkpoint, startBy }: JobMetadata, millis: number): boolean =>
   startBy !== undefined && Math.floor(millis) > startBy && checkpoint === undefined
+
+/**
+ * Whether a job has *expired*: it has yet to start, and can no longer do so by its deadline. A job that was set aside
+ * can be recalled at any time, so its delay does not count.
+ */
+export const isExpired = (metadata: JobMetadata, nowMillis: number): boolean => {
+  const { ready, setAside, state } = metadata
+  if (state === "active" || isDone(metadata)) return false
+  return missesDeadline(
+    metadata,
+    state === "delayed" && setAside === undefined ? Math.max(nowMillis, ready) : nowMillis
+  )
+}
 
 /** Returns the `failure` of a job that has missed its deadline. */
 export const missedDeadline = ({ failure, startBy }: JobMetadata): string =>

@@ -1,0 +1,123 @@
+/** Adds the jobs of schedules, for `JobStates.ts`. A schedule is stored as a delayed job, whose time is its next one. */
+import type { TxView } from "../../../../stm/kernel/TxView.ts"
+import { isDone, type JobCells } from "../JobCells.ts"
+import type { Given, StoredJob } from "../JobKeys.ts"
+import type { JobMetadata } from "../JobValue.ts"
+import { scheduledMetadata } from "../newJob.ts"
+import { scheduledId, timeAfter, unlessEnded } from "../times/StoredSchedule.ts"
+import * as Flows from "./flows.ts"
+
+/** What this needs of `JobStates`. */
+interface States extends JobCells {
+  put(tx: TxView, before: StoredJob | undefined, job: Given, children?: Flows.Children): void
+  putNext(tx: TxView, first: StoredJob, given: Given): void
+  move(tx: TxView, job: StoredJob, metadata: JobMetadata): void
+  delete(tx: TxView, job: StoredJob): void
+  endIfExpired(tx: TxView, job: StoredJob): boolean
+}
+
+/**
+ * A schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
+ * milliseconds. All older missed times together give one job.
+ */
+const maxLateMillis = 60_000
+
+/**
+ * Handles a schedule that is due. Adds its job, or skips this time if its previous job is not done or the new job
+ * would miss its deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns
+ * whether it has changed the previous job, by ending it or by giving it a last attempt.
+ */
+export const runSchedule = (tx: TxView, cells: States, job: StoredJob): boolean => {
+  const { ready } = job.metadata
+  const before = job.metadata.schedule!
+  const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
+  const hasEndedLast = endExpiredLast(tx, cells, job)
+  const mustWait = ready >= oldest && isBusy(tx, cells, job)
+  const failing = mustWait ? giveLastAttempt(tx, cells, lastOf(job)!) : undefined
+  const isSkipped = ready < oldest || (mustWait && failing === undefined)
+  if (!isSkipped) addScheduled(tx, cells, job, ready, failing)
+  const schedule = isSkipped
+    ? { ...before, skipped: (before.skipped ?? 0) + 1 }
+    : { ...before, last: ready, skipped: undefined }
+  const caughtUp = Math.max(ready, tx.nowMillis() - (schedule.overlap === "skip" ? 0 : maxLateMillis))
+  // If this time was too long ago, a later one that was missed may still be within its deadline.
+  const after = ready < oldest ? Math.ceil(oldest) - 1 : caughtUp
+  const next = unlessEnded(schedule, timeAfter(schedule, after))
+  if (next === undefined) cells.delete(tx, job)
+  else cells.move(tx, job, { ...job.metadata, ready: next, schedule })
+  return hasEndedLast || failing !== undefined
+}
+
+/** Ends the last job of a schedule if it has expired, so that it skips no time. Returns whether it has done so. */
+const endExpiredLast = (tx: TxView, cells: States, schedule: StoredJob): boolean =>
+  isBusy(tx, cells, schedule) && endExpired(tx, cells, lastOf(schedule)!)
+
+/**
+ * A job may wait for the last attempt of the one before it (`giveLastAttempt`). If it ended first, the schedule's new job
+ * could run beside that attempt. So this begins with the earlier job. Returns whether it has ended any.
+ */
+const endExpired = (tx: TxView, cells: States, id: string): boolean => {
+  const job = cells.peekJob(tx, id)
+  if (job === undefined) return false
+  const [earlier] = job.metadata.children === undefined ? [] : Flows.list(tx, { queue: cells.name, id })
+  if (earlier?.child.state !== "pending") return cells.endIfExpired(tx, job)
+  if (!endExpired(tx, cells, earlier.child.id)) return false
+  endExpired(tx, cells, id)
+  return true
+}
+
+/**
+ * A job that keeps failing would make its schedule skip times for as long as it is retried. So when the schedule is
+ * due again, such a job gets one last attempt, without its backoff. Returns it as a child, so that the schedule's new
+ * job waits for it. Returns `undefined` if the job has never failed.
+ */
+const giveLastAttempt = (tx: TxView, cells: States, id: string): Flows.Children | undefined => {
+  // Read the job's entry only if it has a first failure. A worker may be rewriting that entry all the time, so the
+  // read is likely to conflict.
+  const last = tx.get(cells.failures.keyOf(id, 1)) && cells.getJob(tx, id, false)
+  if (last === undefined || (last.metadata.parents?.length ?? 0) >= Flows.maxParents) return undefined
+  const metadata = { ...last.metadata, isLastAttempt: true }
+  if (metadata.state === "delayed") cells.move(tx, last, { ...metadata, state: "waiting", ready: tx.nowMillis() })
+  else cells.replace(tx, last, { ...last, metadata })
+  return { jobs: [{ queue: cells.name, id }], onFailure: "continue" }
+}
+
+/** Returns the id of a schedule's last job, if that job must be done before the schedule adds another. */
+export const lastOf = ({ id, metadata: { schedule } }: StoredJob): string | undefined => {
+  if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
+  return scheduledId(id, schedule.last)
+}
+
+/**
+ * Whether a schedule must skip its time, because its last job is not done. Reads only that job's *locator*, the cell
+ * under its id that says where it is. Reading its entry, too, would conflict with the worker that takes the job.
+ */
+export const isBusy = (tx: TxView, cells: JobCells, schedule: StoredJob): boolean => {
+  const last = lastOf(schedule)
+  const state = last === undefined ? undefined : cells.locatedState(tx, last)
+  return state !== undefined && !isDone({ state })
+}
+
+/** Adds the job for a time of a schedule. It starts `after` the last job, if that is given. */
+const addScheduled = (tx: TxView, cells: States, schedule: StoredJob, ready: number, after?: Flows.Children): void => {
+  const id = scheduledId(schedule.id, ready)
+  const metadata = scheduledMetadata(tx, schedule.metadata, ready)
+  const value = cells.getValue(tx, schedule)
+  // Only an incomplete import leaves a schedule without a value.
+  if (value === undefined) return
+  const job = { id, metadata, value }
+  const before = cells.getJob(tx, id)
+  // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
+  // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
+  if (before?.metadata.state === "active") cells.putNext(tx, before, job)
+  else if (before === undefined || isDone(before.metadata)) cells.put(tx, before, job, after)
+}
+
+/** Implements `retry` of a schedule: adds a job for the time `ready`. The schedule's next time stays as it is. */
+export const runNow = (tx: TxView, cells: States, job: StoredJob, ready: number): void => {
+  endExpiredLast(tx, cells, job)
+  const wasBusy = isBusy(tx, cells, job)
+  addScheduled(tx, cells, job, ready)
+  const schedule = { ...job.metadata.schedule!, last: ready, skipped: undefined }
+  if (!wasBusy) cells.move(tx, job, { ...job.metadata, schedule })
+}
