@@ -486,16 +486,16 @@ export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
 
   /**
    * Takes and handles one item, for a worker that calls this in a loop. Interrupting it does not interrupt a handler
-   * that has begun. `running` has the fibers of all handlers.
+   * that has begun. `onFork` gets the fiber of the handler.
    */
   const handleNext = <E, R>(
     handler: (lease: HeldLease<A, B>) => Effect.Effect<B, E, R>,
-    running: Set<Fiber.Fiber<unknown, unknown>>
+    onFork: (fiber: Fiber.Fiber<unknown, unknown>, lease: HeldLease<A, B>) => void
   ): Effect.Effect<void, StoreError, R | Remote> =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
         const lease = yield* takeForWorker(restore)
-        const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
+        const exit = yield* Effect.exit(runWhileLeased(lease, handler, onFork))
         // Don't wait for the end to be confirmed, so that it is sent together with the next take. It runs in an
         // uninterruptible child fiber, so the worker still waits for it before it ends.
         const finished = finish(calls, lease, yield* failIfInterruptedByItself(lease, exit, restore), true)

@@ -1,5 +1,5 @@
 /** Each rule of a job queue holds for each way to run a job, beside the store and in a client. In simulated time. */
-import { Array, Effect, Exit, Layer, Logger, Redacted, Schema } from "effect"
+import { Array, Effect, Exit, Fiber, Layer, Logger, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -136,3 +136,47 @@ describe.each(["process", "client"].flatMap((where) => Object.keys(ways).map((wa
     })
   }
 )
+
+it.each(["process", "client"])("a worker in a %s names the jobs that hold up its stop", (where) => {
+  const [sim, logs] = [new Sim({ seed: 1 }), [] as Array<string>]
+  const program = Effect.gen(function* () {
+    const store = MemoryBackend.make()
+    const { run } = yield* openProcess(remote(store))
+    const handler = (seconds: number) => Effect.uninterruptible(Effect.sleep(seconds * 1_000))
+    const worker =
+      where === "client"
+        ? Effect.provide(
+            Collections.remote({ jobs }).jobs.worker(handler, { concurrency: 2 }),
+            yield* connect(sim, store)
+          )
+        : run(jobs.worker(handler, { concurrency: 2 }))
+    const stopWith = Effect.fnUntraced(function* (seconds: Record<string, number>) {
+      yield* run(jobs.addMany(Object.entries(seconds).map(([id, value]) => ({ id, value }))))
+      const fiber = yield* Effect.forkScoped(worker)
+      yield* Effect.all([Effect.sleep("1 second"), Fiber.interrupt(fiber), run(jobs.removeAll("waiting"))])
+      return logs.splice(0).filter((line) => line.includes("stopping"))
+    })
+    expect(yield* stopWith({ short: 14 })).toEqual([])
+    expect(yield* stopWith({ short: 5, stuck: 20 })).toEqual([
+      expect.stringMatching(/"jobs".* jobs: "stuck"\. They were interrupted/)
+    ])
+  })
+  const logger = Logger.make(({ message }) => void logs.push(String(message)))
+  return sim.run(Effect.provide(Effect.scoped(program), Logger.layer([logger])) as Effect.Effect<void, unknown>)
+})
+
+it("a client's duplicate of an expired job runs, and so does the `onDead` of a worker elsewhere", () => {
+  const [sim, log] = [new Sim({ seed: 1 }), [] as Array<string>]
+  const note = (what: string) => (value: number) => Effect.sync(() => void log.push(`${what} ${value}`))
+  const program = Effect.gen(function* () {
+    const store = MemoryBackend.make()
+    const { run } = yield* openProcess(remote(store))
+    const add = (value: number) => Collections.remote({ jobs }).jobs.add(value, { id: "a", startWithin: "2 seconds" })
+    yield* run(jobs.pause)
+    yield* Effect.forkScoped(run(DJobs.make("jobs", { value: Schema.Int, onDead: note("dead") }).worker(note("ran"))))
+    yield* Effect.provide(Effect.andThen(add(1), Effect.delay(add(2), "3 seconds")), yield* connect(sim, store))
+    yield* Effect.all([Effect.sleep("1 second"), run(jobs.resume), Effect.sleep("1 second")])
+    expect(log).toEqual(["dead 1", "ran 2"])
+  })
+  return sim.run(Effect.scoped(program) as Effect.Effect<void, unknown>)
+})

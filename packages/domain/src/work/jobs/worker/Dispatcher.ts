@@ -515,7 +515,7 @@ export class Dispatcher<A, B> {
   private start(job: ActiveJob<A>): void {
     const handler = this.tracked(Effect.suspend(() => this.queue.handler(job)))
     const fiber = this.forkUnder(job.session)(handler) as Fiber.Fiber<B, unknown>
-    this.running.add(fiber)
+    this.running.set(fiber, job.id)
     const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver((exit) => {
       unsubscribe()
@@ -685,7 +685,7 @@ export class Dispatcher<A, B> {
       })
       yield* releaseInBackground(base.store, leave)
     }
-    while (this.running.size + this.ending.size > 0) yield* Fiber.awaitAll([...this.running, ...this.ending])
+    while (this.running.size + this.ending.size > 0) yield* Fiber.awaitAll([...this.running.keys(), ...this.ending])
     this.pin(undefined)
   })
 }
