@@ -9,7 +9,9 @@ import { HttpRouter, HttpServer, HttpServerResponse } from "effect/http"
 import { afterAll, describe, expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import * as InprocBackend from "@weft/backends/InprocBackend"
-import { Move, Store, Tenants } from "@weft/domain"
+import { DCounter, Move, Store, Tenants } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { commitUnknown } from "@weft/domain/internal/errors"
 import { Api, ServerFunction, ServerQuery } from "@weft/server"
 import * as BrowserClient from "@weft/server/BrowserClient"
 import * as Dashboard from "@weft/server/Dashboard"
@@ -31,6 +33,23 @@ import {
 
 const test = (name: string, body: () => Parameters<typeof withShared>[0]) =>
   it(name, () => Effect.runPromise(withShared(body())), 60_000)
+
+/** Commits once for each of so many new clients, as the openings of a tenant do. */
+const commitAsOthers = Effect.fnUntraced(function* (store: Backend["Service"], count: number) {
+  for (let from = 0; from < count; from += 100) {
+    const { version: base } = yield* store.read({ keys: ["other"], ranges: [] })
+    const requests = Array.from({ length: 100 }, (_, i) => ({
+      id: { client: `${from + i}`.padEnd(22, "-"), sequence: 0 },
+      resolvedBelow: 0,
+      base,
+      atMillis: 0,
+      reads: [],
+      ranges: [],
+      writes: [{ _tag: "Add", key: "other", delta: 1 } as const]
+    }))
+    expect((yield* store.commit(requests)).filter(({ _tag }) => _tag !== "Committed")).toEqual([])
+  }
+})
 
 describe("tenants in files", () => {
   const root = mkdtempSync(join(tmpdir(), "weft-tenants-"))
@@ -56,12 +75,45 @@ describe("tenants in files", () => {
     }))
 })
 
-onRedis("tenants on Redis", (on) =>
+onRedis("tenants on Redis", (on) => {
   tenantSuite(() => {
     const { namespace, url } = on.fresh()
     return (name) => Backends.layer({ _tag: "redis", url, namespace: `${namespace} ${name}` })
   })
-)
+
+  test("a tenant's client records take at most 300 kB, and a commit that comes again after its own is gone counts once", () =>
+    Effect.gen(function* () {
+      const redis = Backends.layer({ _tag: "redis", url: on.server().url, namespace: "records" })
+      const visits = DCounter.make("visits")
+      let losesResponse = false
+      const withLoss = (store: Backend["Service"]): Backend["Service"] => ({
+        ...store,
+        commit: (requests) =>
+          Effect.tap(store.commit(requests), () => {
+            if (!losesResponse) return Effect.void
+            losesResponse = false
+            return Effect.andThen(
+              commitAsOthers(store, 1_500),
+              commitUnknown("The response is lost.", requests[0]!.id!)
+            )
+          })
+      })
+      const Orgs = classOn(() => Layer.provide(Layer.effect(Backend, Effect.map(Backend, withLoss)), redis))
+      yield* Orgs.create("a")
+      const inTenant = Effect.provideContext(yield* Layer.build(Orgs.store("a")))
+      yield* inTenant(visits.add(1))
+      losesResponse = true
+      expect((yield* Effect.flip(inTenant(visits.add(1)))).reason._tag).toBe("CommitUnknown")
+      expect(yield* inTenant(visits.addAndGet(1))).toBe(3)
+
+      const bytesOf = async (key: string) =>
+        Number(await on.server().ask("MEMORY", "USAGE", `{weft:records}${key}`, "SAMPLES", 0))
+      const bytes = yield* Effect.promise(async () => (await bytesOf("meta")) + (await bytesOf("recency")))
+      expect(bytes).toBeGreaterThan(100_000)
+      expect(bytes).toBeLessThan(300_000)
+      expect((yield* Effect.provide(Backend, redis)).capabilities.limits.clients).toBe(10_000)
+    }))
+})
 
 onPostgres("tenants on PostgreSQL", ({ url }) => {
   let tests = 0

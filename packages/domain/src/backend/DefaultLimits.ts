@@ -14,6 +14,9 @@ export const DefaultLimits = Context.Reference<Partial<Limits>>("@weft/domain/De
   defaultValue: () => ({})
 })
 
+/** Set while a tenant's store opens, for the defaults that only one kind of store lowers. */
+export const IsTenant = Context.Reference<boolean>("@weft/domain/IsTenant", { defaultValue: () => false })
+
 type Counts = { readonly [N in keyof Omit<Limits, "recentMillis">]?: number | undefined }
 
 /** The option `limits` of a store. */

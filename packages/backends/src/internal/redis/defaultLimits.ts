@@ -9,3 +9,9 @@ export const defaultLimits: Partial<Limits> = {
   deleteRangeKeys: 20_000,
   recentCommits: 8192
 }
+
+/**
+ * Each opening of a tenant is a new client, whose record takes about 260 bytes of the server's memory. The usual 10,000
+ * records would take far more than the data and the log of most tenants.
+ */
+export const tenantLimits: Partial<Limits> = { ...defaultLimits, clients: 1_000 }

@@ -31,7 +31,7 @@ export interface Limits {
   readonly deleteRangeKeys: number
   /** Recorded outcomes per client, counted back from its highest sequence. Default: 4,096. */
   readonly outcomesPerClient: number
-  /** Client ids with recorded outcomes. Default: 10,000. */
+  /** Client ids with recorded outcomes. Default: 10,000, or 1,000 for a tenant on Redis. */
   readonly clients: number
   /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. Default: 16,384. */
   readonly recentCommits: number
