@@ -7,6 +7,7 @@ import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as LayerMap from "effect/LayerMap"
 import * as Metric from "effect/Metric"
@@ -46,6 +47,8 @@ export interface OpenTenants<K, A, E> {
   readonly map: LayerMap.LayerMap<K, Store | A, E>
   /** In the order in which they have begun to open. */
   readonly byName: MutableHashMap.MutableHashMap<K, OpenTenant<Store | A, E>>
+  /** Opens whenever a tenant stays open for its work. Its reader closes it. */
+  readonly isAnyKept: Latch.Latch
   /** Keeps a tenant open until the scope closes, without an idle time. */
   readonly acquire: (name: K) => Effect.Effect<OpenTenant<Store | A, E>, never, Scope.Scope>
 }
@@ -60,6 +63,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   const context = yield* Effect.context<R>()
   const memoMap = Layer.CurrentMemoMap.forkOrCreate(context)
   const byName = MutableHashMap.empty<K, OpenTenant<Store | A, E>>()
+  const isAnyKept = Latch.makeUnsafe()
   const current = (name: K) => Option.getOrUndefined(MutableHashMap.get(byName, name))
   const openEntry = Effect.fnUntraced(function* (name: K, entry: Scope.Scope) {
     const scope = yield* Scope.fork(all)
@@ -97,7 +101,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     let release = Scope.close(reference, Exit.void)
     yield* Effect.addFinalizer(() => forTenant(name, release))
     const tenant = yield* Scope.provide(RcMap.get(tenants, name), reference)
-    release = tenant.release(reference, all)
+    release = Effect.map(tenant.release(reference, all), () => void (tenant.keeper && isAnyKept.openUnsafe()))
     return tenant
   })
   const use = (name: K) => Layer.effectContext(Effect.flatMap(acquire(name), (tenant) => tenant.use))
@@ -112,5 +116,5 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   const contextEffectOption = (name: K) => Effect.when(used.contextEffect(name), RcMap.has(tenants, name))
   // A map closes one entry after the other, and each may wait for its running jobs. This scope closes earlier.
   const all: Scope.Scope = yield* Scope.fork(yield* Effect.scope, "parallel")
-  return { map: { ...used, invalidate, contextEffectOption }, byName, acquire }
+  return { map: { ...used, invalidate, contextEffectOption }, byName, isAnyKept, acquire }
 })

@@ -201,6 +201,24 @@ describe("a running job", () => {
 })
 
 describe("at maxBusy", () => {
+  const warnings = (fleet: Fleet) => fleet.logs.filter((line) => line.includes("maxBusy"))
+
+  test("a process names its oldest busy tenants after a minute, even if no other waits", function* (fleet) {
+    const { create, use } = yield* start(fleet, workers.worker, { maxBusy: 2 })
+    yield* Effect.all([create("b"), use("b", begin(200)), Effect.sleep("70 seconds"), use("a", begin(200))])
+    yield* Effect.sleep("58 seconds")
+    expect(warnings(fleet)).toEqual([])
+    yield* Effect.sleep("4 minutes")
+    expect(warnings(fleet)).toEqual([expect.stringMatching(/maxBusy \(2 tenants\) for 1 min.* "b", "a"\./)])
+  })
+
+  test("a process also warns if its tenants change, while others keep waiting", function* (fleet) {
+    const { web } = yield* start(fleet, workers.worker, { maxBusy: 1 })
+    yield* Effect.forEach("bcdef", (name) => Effect.andThen(web.create(name), web.use(name, jobs.add(20))))
+    yield* Effect.sleep("70 seconds")
+    expect(warnings(fleet)).toHaveLength(1)
+  })
+
   test("the next tenant drains if the oldest has a long job", function* (fleet) {
     const { begun, web } = yield* start(fleet, workers.worker, { maxBusy: 3 })
     yield* web.create("b", "c", "d")

@@ -7,7 +7,7 @@ import { Array, Clock, Data, Duration, Effect, Layer, Logger, Random, Schedule, 
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { describe, expect, it } from "vitest"
-import { DJobs, DMap, DQueue, DTopic, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
+import { DJobs, DMap, DQueue, DTopic, Lock, Migrations, Sessions, Store, Tenants, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
@@ -428,6 +428,132 @@ it("work that is done once a night may wait for that, when it is usual", () =>
       expect((yield* problems).map(({ collection }) => collection)).toEqual(["backups", "news", "uploads"])
     })
   ))
+
+describe("the usual wait", () => {
+  const subscribed = news.subscribe("archive")
+  const produce = Effect.all([backups.add("all"), news.publish(1), uploads.offer(1)])
+  const consume = Effect.all([
+    backups.process(() => Effect.void),
+    Effect.flatMap(subscribed, ({ take }) => take),
+    uploads.take
+  ])
+  const work = (count: number, time: Duration.Input) =>
+    Effect.replicateEffect(
+      mails.process(() => Effect.sleep(time)),
+      count
+    )
+  const late = Effect.map(problems, (all) => all.map(({ collection }) => collection))
+
+  /** Adds work at each step. At `+`, the consumers then do all that waits. At `-`, they are down. */
+  const play = Effect.fnUntraced(function* (steps: string, interval: Duration.Input) {
+    yield* inProcess(subscribed)
+    let waiting = 0
+    for (const step of steps) {
+      const count = step === "+" ? waiting + 1 : 0
+      waiting += 1 - count
+      yield* left(Effect.andThen(produce, Effect.replicateEffect(consume, count)), interval)
+    }
+  })
+
+  it.each([
+    ["one outage", "++--++++---", "1 hour"],
+    ["two outages on one day", "+---+---++---", "1 hour"],
+    ["three outages in two weeks", "++-++++-++++-++-", "20 hours"]
+  ] as const)("does not grow by %s", (_, steps, interval) =>
+    simulate(
+      Effect.map(Effect.andThen(play(steps, interval), late), (found) => {
+        expect(found).toEqual(["backups", "news", "uploads"])
+      })
+    )
+  )
+
+  it("does not grow by the slow backlog after an outage", () =>
+    simulate(
+      Effect.gen(function* () {
+        yield* left(digests(6), "2 hours")
+        yield* left(work(6, "2 minutes"), "1 day")
+        yield* left(digests(1), "10 minutes")
+        expect(yield* late).toEqual(["mails"])
+      })
+    ))
+
+  it("is an hour if cron starts the consumers each hour, also if these then stay for a while", () =>
+    simulate(
+      Effect.gen(function* () {
+        yield* inProcess(subscribed)
+        for (let hour = 0; hour < 5; hour++) {
+          yield* left(produce, "55 minutes")
+          if (hour > 3) expect(yield* late).toEqual([])
+          yield* left(
+            Effect.andThen(
+              consume,
+              Effect.replicateEffect(Effect.delay(Effect.andThen(produce, consume), "1 minute"), 4)
+            ),
+            "1 minute"
+          )
+        }
+        yield* left(produce, "2 hours")
+        expect(yield* late).toEqual(["backups", "news", "uploads"])
+      })
+    ))
+
+  it("is a week if cron starts the worker each week", () =>
+    simulate(
+      Effect.gen(function* () {
+        const week = left(digests(2), "7 days")
+        const run = left(work(2, 0), 0)
+        yield* Effect.all([week, run, week, run, week])
+        expect(yield* late).toEqual([])
+      })
+    ))
+
+  it("is that of a backlog which comes each day", () =>
+    simulate(
+      Effect.gen(function* () {
+        const night = Effect.andThen(digests(12), work(12, "20 seconds"))
+        yield* Effect.all([nights(3, night), nextNight, left(digests(1), "5 minutes")])
+        expect(yield* late).toEqual([])
+        yield* Effect.sleep("5 minutes")
+        expect(yield* late).toEqual(["mails"])
+      })
+    ))
+})
+
+it("a process at maxBusy is a problem that names its oldest busy tenants, until it has room", () => {
+  class Shared extends Store.named<Shared>()("shared") {}
+  const layer = Layer.effectDiscard(Effect.forkScoped(backups.worker(() => Effect.sleep("3 minutes"))))
+  class Orgs extends Tenants.Service<Orgs>()("Orgs", {
+    directory: Shared,
+    backend: MemoryBackend.byName(),
+    layer,
+    maxBusy: 2
+  }) {}
+  const add = (name: string) =>
+    Effect.all([
+      Orgs.create(name),
+      Effect.provide(backups.add("all"), Orgs.store(name)),
+      Orgs.wake(name),
+      Effect.sleep("1 second")
+    ])
+  const program = Effect.gen(function* () {
+    yield* Effect.andThen(Effect.forEach(["b", "a", "c"], add), Effect.sleep("2 minutes"))
+    expect(yield* lines).toEqual([
+      expect.stringMatching(/wakeUps: jobs are 2m late · .* at maxBusy$/),
+      expect.stringMatching(/process "web-3": has been at maxBusy .* "b", "a"\./)
+    ])
+    yield* Effect.sleep("130 seconds")
+    expect(yield* lines).toEqual([])
+  })
+  const tenants = (server: Backend["Service"]) =>
+    Layer.provideMerge(Orgs.layer, Shared.layer(Layer.succeed(Backend, remote(server))))
+  return simulate(
+    Effect.provideService(
+      Backend.use((server) => Effect.provide(program, tenants(server))),
+      Sessions.Owner,
+      "web-3"
+    )
+  )
+})
 
 it("a healthy week has no problem", { timeout: 3_600_000 }, () =>
   simulate(

@@ -29,6 +29,13 @@ export interface Course {
   readonly gapMillis: number
   /** The longest time for which a job or a message has waited for its call. */
   readonly waitMillis: number
+  /** That time in the first report. */
+  readonly firstWaitMillis: number
+  /**
+   * The longest *stalls*, the longest first: times in which work has waited, and no call has ended. An outage gives one
+   * stall, however long its backlog takes. A worker that cron starts gives one at each start.
+   */
+  readonly stallsMillis: ReadonlyArray<number>
   readonly faults: number
   /** The faults since the last other call. */
   readonly streak: number
@@ -37,6 +44,19 @@ export interface Course {
 
 /** Nothing is overdue sooner. So a process reports a running call only after this time. */
 export const minOverdueMillis = 60_000
+
+/** How many stalls a course keeps. */
+export const maxStalls = 5
+
+/** The wait of an item or a tuple, which is not known. It is longer than the history, so each pause counts as a stall. */
+export const unknownWaitMillis = 2 ** 31
+
+const stallsOf = (a: Course, b: Course): ReadonlyArray<number> =>
+  [...a.stallsMillis, ...b.stallsMillis, Math.min(b.firstMillis - a.lastMillis, b.firstWaitMillis)]
+    // Work is late after twice its usual wait, so shorter stalls would change nothing.
+    .filter((millis) => 2 * millis > minOverdueMillis)
+    .toSorted((x, y) => y - x)
+    .slice(0, maxStalls)
 
 interface Calls {
   readonly calls: number
@@ -53,6 +73,8 @@ export const add = (first: Calls, second: Calls): Course | undefined => {
     version: Math.max(a.version, b.version),
     gapMillis: Math.max(a.gapMillis, b.gapMillis, b.firstMillis - a.lastMillis),
     waitMillis: Math.max(a.waitMillis, b.waitMillis),
+    firstWaitMillis: (a.firstMillis <= b.firstMillis ? a : b).firstWaitMillis,
+    stallsMillis: stallsOf(a, b),
     faults: a.faults + b.faults,
     streak: b.streak === second.calls ? a.streak + b.streak : b.streak,
     fault: (a.fault?.atMillis ?? -1) > (b.fault?.atMillis ?? -1) ? a.fault : b.fault

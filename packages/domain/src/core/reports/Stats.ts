@@ -20,6 +20,7 @@ import * as Histogram from "./Histogram.ts"
  * | `queue` | the job queue | a run of a handler |
  * | `crash` | the job queue | a process that has died during runs |
  * | `unreadable` | the job queue or queue | a warning of a process that can't decode what it has taken |
+ * | `maxBusy` | the job queue of the tenants' wake-ups | a second in which a process has long been at `maxBusy` |
  * | `signal` | the job queue of a workflow | a suspension that something from outside has ended |
  * | `offer`, `take` | the queue, tuple space or topic | an attempt that adds or takes items, or moves a subscription |
  * | `handler` | the queue, tuple space or topic | the handling of an item or a message |
@@ -30,7 +31,7 @@ import * as Histogram from "./Histogram.ts"
  */
 export type Kind = (typeof kinds)[number]
 
-const collectionKinds = ["queue", "crash", "unreadable", "signal", "offer", "take", "handler"] as const
+const collectionKinds = ["queue", "crash", "unreadable", "maxBusy", "signal", "offer", "take", "handler"] as const
 const kinds = [
   ...collectionKinds,
   "transaction",
@@ -68,7 +69,7 @@ export const tupleName = ([first]: ReadonlyArray<unknown>): string | undefined =
 export interface Stats {
   readonly kind: Kind
   readonly name: string
-  /** In the breakdown of a collection, the name of some jobs or tuples, or of a subscription. Otherwise empty. */
+  /** In the breakdown of a collection, the name of some jobs or tuples, a subscription or a process. Otherwise empty. */
   readonly job: string
   readonly calls: number
   readonly errors: number
@@ -80,7 +81,7 @@ export interface Stats {
    * The keys that have caused the most conflicts, each with its count. The first key of a range stands for the range.
    */
   readonly lost: ReadonlyArray<readonly [Key, number]>
-  /** The latest error, or how far a clock is off. Empty if there is none. */
+  /** The latest error, how far a clock is off, or the oldest busy tenants. Empty if there is none. */
   readonly detail: string
   /** When the calls were made, and how the latest ones have ended. Absent without a call. */
   readonly course?: Course.Course | undefined
@@ -149,13 +150,25 @@ const courseRow = ({
   fault,
   faults,
   firstMillis,
+  firstWaitMillis,
   gapMillis,
   lastMillis,
+  stallsMillis,
   streak,
   version,
   waitMillis
 }: Course.Course) => [
-  [firstMillis, lastMillis - firstMillis, version, gapMillis, waitMillis, faults, streak],
+  [
+    firstMillis,
+    lastMillis - firstMillis,
+    version,
+    gapMillis,
+    waitMillis,
+    faults,
+    streak,
+    firstWaitMillis,
+    ...stallsMillis
+  ],
   ...(fault === undefined ? [] : [fault])
 ]
 
@@ -242,11 +255,12 @@ const isLoss = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]
 
 const courseOf = (row: unknown): Course.Course | undefined => {
   const [counts, given] = Array.isArray(row) ? row : []
-  if (!Array.isArray(counts) || counts.length !== 7 || !counts.every(isCount)) return undefined
-  const [firstMillis, millis, version, gapMillis, waitMillis, faults, streak] = counts
+  if (!Array.isArray(counts) || counts.length < 8 || !counts.every(isCount)) return undefined
+  const [firstMillis, millis, version, gapMillis, waitMillis, faults, streak, firstWaitMillis, ...stalls] = counts
+  const waits = { waitMillis, firstWaitMillis, stallsMillis: stalls.slice(0, Course.maxStalls) }
   const { atMillis, cause, process } = given ?? {}
   const fault = isCount(atMillis) && [cause, process].every(isText) ? { atMillis, process, cause } : undefined
-  return { firstMillis, lastMillis: firstMillis + millis, version, gapMillis, waitMillis, faults, streak, fault }
+  return { firstMillis, lastMillis: firstMillis + millis, version, gapMillis, ...waits, faults, streak, fault }
 }
 
 const runningOf = ({ atMillis, millis, process }: Course.Running): Course.Running | undefined =>

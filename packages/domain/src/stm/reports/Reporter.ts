@@ -85,6 +85,12 @@ export class Reporter {
     this.lastRollupMillis = engine.nowMillis()
   }
 
+  /** The name of this process in its reports. */
+  get process(): string {
+    const { clientId, context } = this.engine
+    return (Context.get(context, Owner) ?? clientId.slice(0, 6)).slice(0, Stats.maxCharacters)
+  }
+
   /** Returns the tally of a named transaction. */
   transaction(name: string): Tally {
     return this.transactions.get(name) ?? this.tally("transaction", name)
@@ -175,9 +181,9 @@ export class Reporter {
    * Makes a report of the active tallies, and resets them. Forgets the tallies that were idle since the last report.
    */
   private take(): Stats.Report | undefined {
-    const { backend, clientId, clock, context } = this.engine
+    const { backend, clock } = this.engine
     if (this.active.length === 0) return undefined
-    const process = (Context.get(context, Owner) ?? clientId.slice(0, 6)).slice(0, Stats.maxCharacters)
+    const { process } = this
     const skewMillis = backend.capabilities.clock?.skewMillis
     if (skewMillis !== undefined) {
       // Each report also says how far this process's clock is from the store's.

@@ -6,7 +6,7 @@
  */
 import * as Cause from "effect/Cause"
 import type { Key } from "../../core/keys/Key.ts"
-import { type Course, minOverdueMillis, type Running } from "../../core/reports/Course.ts"
+import { type Course, minOverdueMillis, type Running, unknownWaitMillis } from "../../core/reports/Course.ts"
 import * as Histogram from "../../core/reports/Histogram.ts"
 import { type Stats, type Kind, maxCharacters } from "../../core/reports/Stats.ts"
 import { innermostOf, isFault, isFaultWithoutName, kindOf } from "./faults.ts"
@@ -43,7 +43,7 @@ export class Tally {
   readonly job: string
   /** Whether it has counted something since the last report. */
   isActive = false
-  /** The kind of the latest error. In a tally of the kind "clock", how far the process's clock is off. */
+  /** Becomes `Stats.detail`. A call that fails sets it to the kind of its error. */
   detail = ""
   private readonly onActive: (tally: Tally) => void
   private begun = 0
@@ -57,6 +57,8 @@ export class Tally {
   /** The error of the latest fault. */
   private fault: unknown = undefined
   private waitMillis = 0
+  /** Whether its calls take work, and don't tell how long that has waited. */
+  private hasUnknownWaits: boolean
   /** The timed calls that are still running, the oldest first. */
   private readonly open = new Set<OpenCall>()
   private conflicts = 0
@@ -71,6 +73,7 @@ export class Tally {
     this.name = name
     this.job = job
     this.onActive = onActive
+    this.hasUnknownWaits = kind === "take"
   }
 
   private activate(): void {
@@ -131,6 +134,7 @@ export class Tally {
 
   /** Notes for how long a job or a message has waited for its call. */
   waited(millis: number): void {
+    this.hasUnknownWaits = false
     if (millis > this.waitMillis) this.waitMillis = Math.ceil(millis)
   }
 
@@ -160,7 +164,9 @@ export class Tally {
     // For a job, only the kind of the error is reported. Its message is stored with the job, and is deleted with it.
     const causeOf = kind === "queue" ? kindOf : innermostOf
     const fault = faults === 0 ? undefined : { atMillis, process, cause: causeOf(this.fault) }
-    return { firstMillis: atMillis, lastMillis: atMillis, version: 0, gapMillis: 0, waitMillis, faults, streak, fault }
+    const firstWaitMillis = this.hasUnknownWaits ? unknownWaitMillis : waitMillis
+    const waits = { waitMillis, firstWaitMillis, stallsMillis: [] }
+    return { firstMillis: atMillis, lastMillis: atMillis, version: 0, gapMillis: 0, ...waits, faults, streak, fault }
   }
 
   /** Returns for how long the oldest running call has run, if that is long enough to report. */

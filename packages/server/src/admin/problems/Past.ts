@@ -4,7 +4,7 @@
  *
  * The stats of a collection can be broken down: a job queue by the names of its jobs, a topic by its
  * subscriptions, a tuple space by its kinds of tuples. `Stats.job` has that name. `Stats.course` has the
- * times of the first and the last call, the longest gap between calls, and the longest wait.
+ * times of the first and the last call, the longest gap between calls, and the longest waits.
  */
 import * as Histogram from "@weft/domain/core/reports/Histogram"
 import { add, type Kind, type Stats, sumByName } from "@weft/domain/core/reports/Stats"
@@ -75,19 +75,29 @@ export const gapsOf = ({ days }: Track): ReadonlyArray<number> =>
   )
 
 /**
- * Returns how long jobs or messages usually wait for their handler, in milliseconds.
+ * Returns the longest of these waits that has recurred, or 0. An outage must not make the next one look usual. So a wait
+ * must have come three times, and once for every three days. A track with few calls needs only `chances` times.
+ * Waits of days can't come that often, so two that fill a week are enough.
+ */
+const recurring = ({ days }: Track, waits: ReadonlyArray<number>, chances = Infinity): number => {
+  const times = Math.min(chances, Math.max(3, Math.ceil(days.length / 3)))
+  const hasRecurred = (millis: number, i: number) => i + 1 >= times || (i === 1 && 2 * millis >= 7 * dayMillis)
+  return waits.toSorted((a, b) => b - a).find(hasRecurred) ?? 0
+}
+
+/**
+ * Returns how long jobs or messages usually wait for their handler, in milliseconds. They may wait for a worker that
+ * cron starts, which shows in the stalls, or behind a daily backlog.
  *
- * If today's waits counted in full, a growing backlog would raise the usual wait, and so never look late. So today's
- * wait counts only up to today's longest pause between calls. Such a pause is normal, for example, for a worker that a
- * cron job starts.
+ * Today's backlog does not count. If it grew, it would raise the usual wait, and so never look late.
  */
 export const usualWait = (track: Track | undefined, nowMillis: number): number => {
-  if (track === undefined) return 0
-  const [gaps, todayMillis] = [gapsOf(track), nowMillis - (nowMillis % dayMillis)]
-  const waits = track.days.map(({ course }, i) =>
-    Math.min(course!.waitMillis, course!.firstMillis < todayMillis ? Infinity : gaps[i]!)
-  )
-  return usual(waits) ?? 0
+  if (track?.total.course === undefined) return 0
+  const { firstWaitMillis, stallsMillis } = track.total.course
+  const todayMillis = nowMillis - (nowMillis % dayMillis)
+  const daily = track.days.flatMap(({ course }) => (course!.firstMillis < todayMillis ? [course!.waitMillis] : []))
+  const forWorker = recurring(track, [firstWaitMillis, ...stallsMillis], Math.max(2, track.total.calls))
+  return Math.max(forWorker, recurring(track, daily))
 }
 
 /**
@@ -98,12 +108,13 @@ const promptMillis = 60_000
 /**
  * Like `usualWait`, for the items of queues and tuple spaces, whose waits are not reported. If the consumer is prompt
  * on at least half of its days, items usually don't wait at all. Otherwise it seems to run only now and then, and the
- * usual wait is the usual pause between its takes.
+ * usual wait is the pause between its takes that has recurred.
  */
 export const usualItemWait = (offers: Track | undefined, takes: Track | undefined): number => {
   if (offers === undefined || takes === undefined) return 0
   const isPrompt = ({ course }: Stats, end: "firstMillis" | "lastMillis") =>
     offers.days.some((day) => Math.abs(day.course![end] - course![end]) <= promptMillis)
   const promptDays = takes.days.filter((day) => isPrompt(day, "firstMillis") && isPrompt(day, "lastMillis"))
-  return 2 * promptDays.length >= takes.days.length ? 0 : (usual(gapsOf(takes)) ?? 0)
+  if (2 * promptDays.length >= takes.days.length) return 0
+  return recurring(takes, takes.total.course!.stallsMillis, takes.total.calls - 1)
 }

@@ -17,6 +17,7 @@ import {
   isLate,
   isLong,
   isSilent,
+  lasts,
   overdue,
   recurs,
   tolerances,
@@ -134,10 +135,13 @@ const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 
  * Words why no job runs although some are late. If all of these are blocked, their groups are the probable cause.
  * Otherwise a worker would have taken one, so a worker is missing or a limit holds it back.
  */
-const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
-  waiting === 0 && blocked > 0
+const whyIdle = ({ nowMillis, past, queue: { counts, name } }: JobFacts): string => {
+  if (past.breakdown("maxBusy", name).some((track) => lasts(track, nowMillis)))
+    return "No tenant is waking, because the processes are at maxBusy"
+  return counts.waiting === 0 && counts.blocked > 0
     ? "No job is running. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker is running"
     : "No job is running. Check that a worker is running, and check the queue's limits"
+}
 
 const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused || heldUntilMillis !== undefined
 
@@ -173,7 +177,7 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
       overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
         list: "waiting",
         detail: withPace(backlog, past.breakdown("queue", name), nowMillis),
-        ...(counts.active === 0 && { level: "error", detail: whyIdle(counts) })
+        ...(counts.active === 0 && { level: "error", detail: whyIdle(facts) })
       }),
     unreadable(facts, name, noun),
     recurs(past.of("crash", name), manyCrashes, (count) => ({

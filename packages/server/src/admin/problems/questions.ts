@@ -146,6 +146,10 @@ export const usually = (millis: number | undefined): string =>
  */
 const heardMillis = 30_000
 
+/** Whether a process still reports a condition, such as being at `maxBusy`. */
+export const lasts = ({ total }: Track, nowMillis: number): boolean =>
+  nowMillis - (total.course?.lastMillis ?? -Infinity) < minOverdueMillis
+
 /**
  * Reports a call that has run for too long. It is still reported after it has stopped, because somebody may have killed
  * its process for hanging. The problem ends when a later call has ended.

@@ -12,7 +12,7 @@ import { hotKeysOf } from "../reports.ts"
 import { minutes, some } from "../words.ts"
 import type { Look } from "./Look.ts"
 import { dayMillis, recentMillis, type Track } from "./Past.ts"
-import { about, fails, hangs, isSilent, isSlow, lastFault, recurs, tolerances } from "./questions.ts"
+import { about, fails, hangs, isSilent, isSlow, lastFault, lasts, overdue, recurs, tolerances } from "./questions.ts"
 
 /** How many lost conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
 const least = { losses: 50, refusals: 10 }
@@ -33,8 +33,13 @@ const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: Look) {
   })
 })
 
+const atMaxBusy = (tenants: string) =>
+  overdue("has been at maxBusy for over a minute, so other tenants may wake late", {
+    detail: `The oldest busy tenants are ${tenants}. If their jobs hang, give these a timeout. Otherwise raise maxBusy, or add a process`
+  })
+
 const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem> => {
-  const { course, detail, kind, name } = track.total
+  const { course, detail, job, kind, name } = track.total
   switch (kind) {
     case "transaction":
       return about(
@@ -83,6 +88,8 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
           detail: "Weft uses the store's clock. Find out which of the two is wrong, and synchronize it"
         }))
       )
+    case "maxBusy":
+      return about({ subject: "process", collection: name, name: job }, lasts(track, nowMillis) && atMaxBusy(detail))
     default:
       return []
   }
