@@ -14,14 +14,17 @@ export interface Contents {
    * The entries whose expiry a writer has relied on. No later call may find them alive.
    * What only a reader has found expired may return: a reader leaves nothing that a late renewal could conflict with.
    */
-  readonly expired: ReadonlyArray<string>
+  readonly expired: ReadonlySet<string>
   /** What interrupted calls may still requeue, by the tick of their start. */
   readonly taken?: Readonly<Record<number, ReadonlyArray<Taken> | undefined>>
 }
 
 export type State = Readonly<Partial<Record<KindName, Contents>>>
 
-export const emptyContents = (name: KindName): Contents => ({ json: JSON.stringify(kinds[name].empty), expired: [] })
+export const emptyContents = (name: KindName): Contents => ({
+  json: JSON.stringify(kinds[name].empty),
+  expired: new Set()
+})
 
 export interface Setting {
   readonly circumstances: Circumstances
@@ -104,10 +107,18 @@ class Replay {
       return Object.values(before).some(({ json }) => json.includes('"expiry"'))
         ? before
         : { difference: "it has written nothing, unlike the model" }
-    for (const [on, entry] of this.foundExpired)
-      this.update(on, { expired: [...new Set([...this.state[on]!.expired, entry])].sort() })
     if (this.observation.isInterrupted === true && !this.hasOtherWrites) this.prepareRequeue(before)
+    for (const on of kindsIn(steps)) this.updateExpired(on)
     return this.state
+  }
+
+  /** Forgets the entries that are gone. They would keep equal states apart, and the search would try each again. */
+  private updateExpired(on: KindName): void {
+    const { expired, json, taken } = this.state[on]!
+    const all = [...expired, ...this.foundExpired.filter(([name]) => name === on).map(([, entry]) => entry)]
+    if (all.length === 0) return
+    const left = new Set((json + JSON.stringify(taken)).match(/(?<="id":")[\d.]+/g))
+    this.update(on, { expired: new Set(all.filter((entry) => left.has(entry.split(" ").at(-1)!)).sort()) })
   }
 
   private prepareRequeue(before: State): void {
@@ -219,7 +230,7 @@ class Replay {
 
   private isAlive(on: KindName, entry: string, expiry: Expiry, result = ""): boolean {
     const { earliestMillis, id, latestMillis } = expiry
-    if (this.state[on]!.expired.includes(entry)) return false
+    if (this.state[on]!.expired.has(entry)) return false
     if (this.latestMillis < earliestMillis) return true
     const isAlive =
       this.decided.get(id) ??

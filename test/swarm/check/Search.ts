@@ -144,7 +144,7 @@ export class Search {
   private keyOf(all: ReadonlyArray<Contents>): string {
     for (const contents of all) {
       if (this.ids.has(contents)) continue
-      const json = contents.json + JSON.stringify([contents.expired, contents.taken ?? {}])
+      const json = contents.json + JSON.stringify([[...contents.expired], contents.taken ?? {}])
       if (!this.idsByJson.has(json)) this.idsByJson.set(json, this.idsByJson.size)
       this.ids.set(contents, this.idsByJson.get(json)!)
     }

@@ -22,3 +22,6 @@ export const witnessed = <A>(use: (witness: Witness["Service"]) => Work<A>): Wor
 
 /** The model of a row that waits for what only the witness knows. The audit of its kind checks that it was right to. */
 export const waitsIfUnfinished = ({ observed }: Model<unknown>) => (observed === undefined ? waits : undefined)
+
+/** Longer than two leases, after which the work of a dead process is free. */
+export const recoveryMillis = 25_000

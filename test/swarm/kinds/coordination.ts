@@ -1,10 +1,10 @@
 /** Locks of all sorts, a latch and a barrier. Only the latch has data, so the witness checks the others. */
 import { Effect, Equal, Option, Record } from "effect"
-import { Coordination, LocalLock, Lock } from "@weft/domain"
+import { Coordination, LocalLock, Lock, Tx } from "@weft/domain"
 import { between, oneOf, plain } from "./arguments.ts"
 import { type Claims, permits, type Request, withRequest } from "./Holders.ts"
 import { kind, rowsFor, type Traits, waits, type Work } from "./Kind.ts"
-import { waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
+import { recoveryMillis, waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
 
 const alone: Traits = { runsOnly: "alone", needsLock: true }
 const inAudit: Traits = { runsOnly: "inAudit" }
@@ -34,6 +34,19 @@ const acquire = (
     if (way !== "scoped") return lock[way](request.hold(work(request)))
     return Effect.scoped(Effect.flatMap(lock.scoped, ({ guard, token }) => guard(request.hold(work(request), token))))
   })
+
+/**
+ * Reads who holds a lock. No process can tell a dead holder from a slow one before it has watched it for a lease. The
+ * first read starts that watch, so after an outage it may find a holder, but a later one must not.
+ */
+const afterRecovery = <A>(read: Work<A>, isFree: (found: A) => boolean): Work<A> =>
+  witnessed(({ mayLoseSessions }) =>
+    Tx.outside(
+      Effect.flatMap(read, (found) =>
+        isFree(found) || !mayLoseSessions ? Effect.succeed(found) : Effect.delay(read, recoveryMillis)
+      )
+    )
+  )
 
 type Tree = Lock.Tree<string, any>
 
@@ -74,7 +87,7 @@ const changing = (
 const treeRows = {
   contents: ofTree.read(
     [],
-    (tree) => tree.status,
+    (tree) => afterRecovery(tree.status, ({ length }) => length === 0),
     () => [],
     inAudit
   ),
@@ -185,7 +198,12 @@ export const coordination = kind<Tools, null>({
   rows: {
     contents: ofTools.read(
       [],
-      (h) => Effect.all([h.semaphore.available, h.modes.status, h.election.leader]),
+      (h) =>
+        Effect.all([
+          afterRecovery(h.semaphore.available, (available) => available === permits),
+          afterRecovery(h.modes.status, ({ length }) => length === 0),
+          afterRecovery(h.election.leader, Option.isNone)
+        ]),
       () => [permits, [], undefined],
       inAudit
     ),

@@ -17,6 +17,7 @@ import { Network } from "../../../packages/server/test/client/simulation/Network
 import { World } from "../../../packages/server/test/client/simulation/World.ts"
 import { History } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
+import { recoveryMillis } from "../kinds/Witness.ts"
 import {
   hasEvent,
   hasOutages,
@@ -37,9 +38,6 @@ import type { RunningCall } from "./RunningCall.ts"
 /** A run with more tasks and timers, or a longer one, counts as endless. */
 const maxTasks = 200_000
 const maxRunMillis = 600_000
-
-/** Longer than two leases, after which the work of a dead process is free. */
-const recoveryMillis = 25_000
 
 /** How long an undisturbed call may take. It is less than any lease or poll, which could hide a lost wake-up. */
 const promptMillis = 4_000

@@ -248,7 +248,7 @@ export interface Election<out R = never> {
     options?: RequestOptions
   ) => Effect.Effect<A, E | LockError | StoreError, R | R2>
   /**
-   * Returns the current term, or `None` if there is no leader.
+   * Returns the current term, or `None` if there is no leader. A leader that has died counts until its lease has expired.
    *
    * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: the start and the end of a term.
@@ -260,7 +260,7 @@ export interface Election<out R = never> {
    *
    * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: none. It can't run inside a transaction.
-   * - Cost: 2 reads at each change of the leader, and no polling.
+   * - Cost: 2 reads at each change of the leader. While there is one, the process also watches the heartbeats.
    */
   readonly terms: Stream.Stream<Option.Option<Term>, StoreError, R>
 }

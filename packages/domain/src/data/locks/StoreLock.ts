@@ -26,6 +26,7 @@ import { lockName } from "../../core/reports/Stats.ts"
 import type { Unlock } from "../../core/sessions/SessionCells.ts"
 import { outsideLocks } from "../../stm/run/eventually.ts"
 import { ownerOf } from "../sessions/SessionEnd.ts"
+import { watchHolders } from "../sessions/SessionWatch.ts"
 import { Store } from "../../stm/store/Store.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
@@ -145,8 +146,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       options.path === undefined ? (path) => path as Lock.Path : synchronousEncoder("lock paths", options.path)
     this.status = outsideLocks(
       Operation.make(this.store, `lock.${name}.status`, (tx) =>
-        lockOps
-          .list(tx, this.prefix)
+        watchHolders(tx, this.store, lockOps.list(tx, this.prefix))
           .map(({ session: _1, since: _2, ...status }) => status)
           // Sorts are stable, so this orders by path, then holders before waiters, then by stamp.
           .toSorted((a, b) => Number(a.state === "waits") - Number(b.state === "waits") || a.stamp - b.stamp)

@@ -403,11 +403,20 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
 }
 
 /**
- * Starts the watch. Call this in a take that does not wait, because dead processes may hold the items that it misses.
- * It adds nothing to the transaction.
+ * Starts the watch. Call this where a dead process may decide the result, as in a take that does not wait, which misses
+ * the items of that process. It adds nothing to the transaction.
  */
 export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
   watchOf(engineIn(tx), store).whileAnyExists()
+
+/**
+ * Passes on the requests for a lock that a read has found, and starts the watch if there are any. A process that only
+ * looks would otherwise see a dead holder for ever.
+ */
+export const watchHolders = <A>(tx: TxView, store: StoreKey<any>, requests: ReadonlyArray<A>): ReadonlyArray<A> => {
+  if (requests.length > 0) recoverAbandoned(tx, store)
+  return requests
+}
 
 /** Whether a session exists, and is not one of this process. */
 export const isOfOtherProcess = (tx: TxView, store: StoreKey<any>, sid: string): boolean =>

@@ -1,8 +1,8 @@
 /** Processes that never wait recover what a dead process held. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Option, Schema } from "effect"
+import { Effect, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { DQueue, Store } from "../../../src/index.ts"
+import { Coordination, DQueue, Store } from "../../../src/index.ts"
 import { Backend } from "../../../src/backend/Backend.ts"
 import { storeError } from "../../../src/backend/errors.ts"
 import * as Lock from "../../../src/data/locks/Lock.ts"
@@ -11,11 +11,16 @@ import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 
 const queue = DQueue.make("queue", { value: Schema.String, redeliverAfter: 0 })
-const lock = Lock.write("/a")
+const tree = Lock.make("tree")
+const lock = tree.write("/a")
+
+const election = Coordination.election("election")
+const semaphore = Coordination.semaphore("semaphore", { permits: 1 })
+const barrier = Coordination.barrier("barrier", { parties: 2 })
 
 const gone = Effect.fail(storeError(new StoreError.Unavailable({ message: "the process is dead" })))
 
-/** A process takes an item and a lock, and dies. Returns the store for other processes. */
+/** A process takes an item and a lock of each kind, and dies. Returns the store for other processes. */
 const afterDeath = Effect.gen(function* () {
   const { sync: _, ...memory } = MemoryBackend.make()
   const shared = Backend.of({ ...memory, capabilities: { ...memory.capabilities, reach: "host" } })
@@ -23,9 +28,14 @@ const afterDeath = Effect.gen(function* () {
   const mortal = Backend.of({ ...shared, commit: (requests) => (isDead ? gone : shared.commit(requests)) })
   const store = yield* Layer.build(Store.layer(Layer.succeed(Backend, mortal)))
   const die = Effect.sync(() => void (isDead = true))
+  const atBarrier = Effect.andThen(
+    Effect.forkChild(barrier.await),
+    Effect.repeat(Effect.andThen(Effect.yieldNow, barrier.waiting), { until: (waiting) => waiting === 1 })
+  )
+  const holding = election.lead(() => semaphore.take().withLock(Effect.all([atBarrier, die, Effect.never])))
   const work = Effect.andThen(
     queue.offer("item"),
-    queue.process(() => lock.withLock(Effect.andThen(die, Effect.never)))
+    queue.process(() => lock.withLock(holding))
   )
   yield* Effect.forkScoped(Effect.provideContext(work, store))
   // So that it can close its store at the end of the test.
@@ -46,6 +56,27 @@ it.effect("a process that only polls gets the item after the lease", () =>
     assert.deepStrictEqual(yield* Fiber.join(fiber), Option.some("item"))
   })
 )
+
+for (const [name, isFree] of Object.entries<Effect.Effect<boolean, unknown, Store>>({
+  "a tree's status": Effect.map(tree.status, ({ length }) => length === 0),
+  "a semaphore's permits": Effect.map(semaphore.available, (available) => available === 1),
+  "all requests": Effect.map(Coordination.requests, ({ length }) => length === 0),
+  "the parties at a barrier": Effect.map(barrier.waiting, (waiting) => waiting === 0),
+  "the leader": Effect.map(election.leader, Option.isNone),
+  "the stream of terms": Effect.as(Stream.runDrain(Stream.takeUntil(election.terms, Option.isNone)), true)
+})) {
+  it.effect(`a process that only reads ${name} sees the dead one go after the lease`, () =>
+    Effect.gen(function* () {
+      const store = yield* afterDeath
+      const reading = Effect.repeat(Effect.delay(isFree, "300 millis"), { until: (isFree) => isFree })
+      const fiber = yield* Effect.forkChild(Effect.provide(reading, store, { local: true }))
+      yield* TestClock.adjust("9 seconds")
+      assert.isUndefined(fiber.pollUnsafe())
+      yield* TestClock.adjust("11 seconds")
+      assert.strictEqual(fiber.pollUnsafe()?._tag, "Success")
+    })
+  )
+}
 
 for (const [name, attempt] of Object.entries({
   poll: Effect.map(queue.poll, Option.isSome),

@@ -34,6 +34,7 @@ import {
 import type * as Lock from "../../locks/LockTree.ts"
 import { outsideLocks } from "../../../stm/run/eventually.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
+import { watchHolders } from "../../sessions/SessionWatch.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -60,7 +61,11 @@ const statusOf = ({ granted, mode, owner, stamp, weight }: modeOps.StoredRequest
 export const requests = <Id>(store: StoreKey<Id>): Effect.Effect<ReadonlyArray<NamedStatus>, StoreError, Id> =>
   outsideLocks(
     Operation.make(store, "coordination.requests", (tx) =>
-      modeOps.listAll(tx).map((request) => ({ ...statusOf(request), kind: request.kind, name: request.name }))
+      watchHolders(tx, store, modeOps.listAll(tx)).map((request) => ({
+        ...statusOf(request),
+        kind: request.kind,
+        name: request.name
+      }))
     )
   )
 
@@ -95,7 +100,10 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     this.queue = { label, prefix: Cells.modesPrefix(kind, name), modes: known, definition, permits }
     this.status = outsideLocks(
       Operation.make(this.store, `${label}.status`, (tx) =>
-        modeOps.list(tx, this.queue).map((request) => ({ ...statusOf(request), mode: request.mode as M }))
+        watchHolders(tx, this.store, modeOps.list(tx, this.queue)).map((request) => ({
+          ...statusOf(request),
+          mode: request.mode as M
+        }))
       )
     )
   }

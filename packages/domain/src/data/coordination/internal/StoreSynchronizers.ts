@@ -32,6 +32,7 @@ import { outsideLocks } from "../../../stm/run/eventually.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { recoverAbandoned, watchHolders } from "../../sessions/SessionWatch.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyInStep } from "../../../stm/context/inWorkflow.ts"
@@ -95,7 +96,11 @@ export class StoreBarrier<Id> implements Barrier<Id> {
     this.prefix = Cells.barrierPrefix(name)
     const label = `barrier.${name}`
     const start = Cells.arrivalPrefix(this.prefix)
-    this.waiting = Operation.make(store, `${label}.waiting`, (tx) => tx.range({ start, end: prefixEnd(start) }).length)
+    this.waiting = Operation.make(
+      store,
+      `${label}.waiting`,
+      (tx) => watchHolders(tx, store, tx.range({ start, end: prefixEnd(start) })).length
+    )
     const arrive = (restore: Restore) =>
       requestUnderSession<Passage, Failure, Id>(
         store,
@@ -264,6 +269,8 @@ export class StoreElection<Id> implements Election<Id> {
     const value = tx.get(Cells.termKey(this.name))
     if (value === undefined) return undefined
     const { actionKey, leader, number, token } = Cells.fromValue<Cells.TermValue>(value)
-    return tx.get(actionKey) === undefined ? undefined : { number, leader, token }
+    if (tx.get(actionKey) === undefined) return undefined
+    recoverAbandoned(tx, this.store)
+    return { number, leader, token }
   }
 }
