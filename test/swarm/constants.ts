@@ -1,5 +1,5 @@
 /**
- * Lets a seed lower private limits of Weft that must not change any result. Ten entries then reach the code for ten
+ * Lets a seed change private limits of Weft that must not change any result. Ten entries then reach the code for ten
  * thousand. The published code keeps its constants: a module hook turns them into variables as the sources load. So this
  * file imports nothing of Weft, and the simulation needs a process of its own.
  */
@@ -66,6 +66,8 @@ export const smallValues: Readonly<Record<string, ReadonlyArray<number>>> = {
   ...Object.fromEntries(
     Object.entries(counts).flatMap(([file, names]) => names.map((name) => [`${file}.${name}`, [2, 2, 3, 4]]))
   ),
+  // A slow cleanup lets calls meet entries that have expired, and are still stored.
+  "DueWork.intervalMillis": [400],
   "ReadCache.defaultBytes": [3_000, 10_000, 40_000]
 }
 

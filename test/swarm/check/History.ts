@@ -38,6 +38,8 @@ export interface Observation {
   readonly follows?: Observation | undefined
   /** Set if it was interrupted, so that Weft may requeue what it has taken. */
   readonly isInterrupted?: boolean
+  /** Set if Weft must do so: the time by which the requeue has committed. */
+  readonly requeuesByMillis?: number | undefined
   /** Set if it stands for that requeue, of the observation that it `follows`. */
   readonly isRequeue?: boolean
   /** A collection that it has emptied, instead of running steps. */

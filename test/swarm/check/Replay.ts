@@ -16,7 +16,13 @@ export interface Contents {
    */
   readonly expired: ReadonlySet<string>
   /** What interrupted calls may still requeue, by the tick of their start. */
-  readonly taken?: Readonly<Record<number, ReadonlyArray<Taken> | undefined>>
+  readonly taken?: Readonly<Record<number, Requeue | undefined>>
+}
+
+interface Requeue {
+  readonly items: ReadonlyArray<Taken>
+  /** Absent if the requeue may never come. */
+  readonly dueMillis: number | undefined
 }
 
 export type State = Readonly<Partial<Record<KindName, Contents>>>
@@ -80,6 +86,8 @@ class Replay {
     const { drops, ending: observed, steps } = this.observation
     if (drops !== undefined) return { ...before, [drops]: emptyContents(drops) }
     if (this.observation.isRequeue === true) return this.requeue()
+    if (kindsIn(steps).some((on) => this.isRequeueOverdue(on)))
+      return { difference: "an interrupted take before it has not requeued its items" }
     let ending: Ending = "done"
     for (let i = 0; i < steps.length && ending === "done" && this.difference === undefined; i++) {
       const progress = () =>
@@ -122,11 +130,15 @@ class Replay {
   }
 
   private prepareRequeue(before: State): void {
-    const { start, steps } = this.observation
+    const { requeuesByMillis, start, steps } = this.observation
     for (const on of kindsIn(steps)) {
-      const own = takenBetween(JSON.parse(before[on]!.json), JSON.parse(this.state[on]!.json))
-      this.update(on, { taken: { ...before[on]!.taken, [start.tick]: own } })
+      const items = takenBetween(JSON.parse(before[on]!.json), JSON.parse(this.state[on]!.json))
+      this.update(on, { taken: { ...before[on]!.taken, [start.tick]: { items, dueMillis: requeuesByMillis } } })
     }
+  }
+
+  private isRequeueOverdue(on: KindName): boolean {
+    return Object.values(this.state[on]!.taken ?? {}).some((own) => (own?.dueMillis ?? Infinity) < this.earliestMillis)
   }
 
   private requeue(): State | Difference {
@@ -135,7 +147,7 @@ class Replay {
       const { [start.tick]: own, ...taken } = this.state[on]!.taken ?? {}
       if (own === undefined) return { difference: "it has nothing to requeue" }
       // An entry does not return if another one has its unique key by now.
-      const returning = own.filter(() => on !== "uniqueMap" || this.choices.choose(2) === 0)
+      const returning = own.items.filter(() => on !== "uniqueMap" || this.choices.choose(2) === 0)
       this.update(on, { json: requeue(this.state[on]!.json, returning), taken })
     }
     return this.state
@@ -175,10 +187,8 @@ class Replay {
         return "waits"
       case "nested":
         return this.atomically(step.steps) === "waits" ? "waits" : "done"
-      case "orElse": {
-        const ending = this.atomically(step.steps)
-        return ending === "waits" ? this.atomically(step.others) : ending
-      }
+      case "orElse":
+        return this.atomically(step.steps) === "waits" && this.atomically(step.others) === "waits" ? "waits" : "done"
       case "concurrent": {
         const left = [...step.steps]
         while (left.length > 0 && this.difference === undefined)

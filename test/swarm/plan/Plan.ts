@@ -30,6 +30,7 @@ export type Step =
   | { readonly is: "concurrent"; readonly steps: Steps }
   /** A nested transaction that is interrupted after `millis`, and never ends before. */
   | { readonly is: "interrupted"; readonly millis: number; readonly steps: Steps }
+  /** The failure or defect of either side is caught. */
   | { readonly is: "orElse"; readonly steps: Steps; readonly others: Steps }
 
 export type Steps = ReadonlyArray<Step>

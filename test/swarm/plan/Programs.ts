@@ -102,6 +102,7 @@ export class Programs {
     if (this.shapes.length === 0 || depth === maxDepth || !dice.chance(this.shapeChance)) return this.operation(test)
     const hook = (): Steps => (this.shapes.includes("hook") ? dice.subset([{ is: "hook", id: dice.fresh() }]) : [])
     const inner = (min = 1) => [...hook(), ...this.steps(test, min, 3, depth + 1)]
+    const failure = (chance: number) => dice.subset([{ is: dice.pick(["fail", "die"] as const) }], chance)
     const is = dice.pick(this.shapes)
     switch (is) {
       case "sleep":
@@ -112,7 +113,7 @@ export class Programs {
       case "hook":
         return { is, id: dice.fresh() }
       case "nested":
-        return { is, steps: [...inner(), ...dice.subset([{ is: dice.pick(["fail", "die"] as const) }], 0.4)] }
+        return { is, steps: [...inner(), ...failure(0.4)] }
       case "concurrent":
         // The checker tries each order of the branches, so an inner step has only two.
         return {
@@ -122,7 +123,11 @@ export class Programs {
       case "interrupted":
         return { is, millis: dice.pick([0.5, 2, 6]), steps: inner() }
       case "orElse":
-        return { is, steps: [...inner(), ...dice.subset([{ is: "retry" }])], others: inner() }
+        return {
+          is,
+          steps: [...inner(), ...(dice.chance(0.6) ? [{ is: "retry" } as const] : failure(0.3))],
+          others: [...inner(), ...failure(0.3)]
+        }
     }
   }
 }

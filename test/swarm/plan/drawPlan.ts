@@ -69,7 +69,7 @@ const callsOf = (
   const aloneShare = dice.pick(runsMostlyAlone ? [0.7, 0.9] : [0.05, 0.3, 0.6, 0.9])
   const lockedShare = dice.chance(0.2) ? 0.5 : 0
   const explainShare = dice.pick([0, 0, 0.05])
-  const awaitShare = dice.pick([0, 0, 0.2])
+  const awaitShare = dice.pick([0, 0.1, 0.2])
   const maxSteps = dice.pick([2, 3, 4, 6])
   const general = [
     ...dice.subset(["tripled"]),
@@ -89,8 +89,16 @@ const callsOf = (
     if (dice.chance(lockedShare)) return { form: "runLocked", modifiers: ["onCommit"], steps }
     const form = dice.pick(["transact", "fn", "versioned", "versioned"] as const)
     const modifiers = [...dice.subset(["label", "onCommit"]), ...dice.subset(options, 0.15)]
-    if (dice.chance(awaitShare))
-      return { form, modifiers, steps: [{ ...programs.operation(isQuery), isAwaited: true }, ...steps.slice(1)] }
+    if (dice.chance(awaitShare)) {
+      // A transaction may also wait for what it has just written.
+      const mayBeWrite = !isReader && dice.chance(0.5)
+      const awaited = programs.operation((row) => isQuery(row) || (mayBeWrite && joins(row) && row.mayWait !== true))
+      return {
+        form,
+        modifiers,
+        steps: steps.with(dice.pick([0, dice.below(steps.length)]), { ...awaited, isAwaited: true })
+      }
+    }
     return { form, modifiers: [...modifiers, ...dice.subset(["readOnly"], isReader ? 0.4 : 0)], steps }
   }
   return (process: string, fiber: number, isReader: boolean): Call => {
@@ -164,8 +172,10 @@ const drawSetup = (dice: Dice, programs: Programs, on: KindName): Array<Operatio
 /** The limits of indexes matter mostly while one is deployed, so such a plan lowers most of them. */
 const drawConstants = (dice: Dice, deploysIndex: boolean): Plan["constants"] => {
   const share = dice.pick([0, 0.15, 0.5, 0.85])
+  const chanceOf = (name: string) =>
+    name.startsWith("DueWork") || (deploysIndex && /^index/i.test(name)) ? 0.7 : share
   return Object.entries(smallValues)
-    .filter(([name]) => dice.chance(deploysIndex && /^index/i.test(name) ? 0.8 : share))
+    .filter(([name]) => dice.chance(chanceOf(name)))
     .map(([name, values]) => [name, dice.pick(values)])
 }
 

@@ -175,7 +175,7 @@ export class Application {
       case "nested":
         return unlessItFails(Tx.transact(this.perform(step.steps, results)))
       case "orElse":
-        return Tx.orElse(this.perform(step.steps, results), () => this.perform(step.others, results))
+        return unlessItFails(Tx.orElse(this.perform(step.steps, results), () => this.perform(step.others, results)))
       case "interrupted":
         return Effect.timeoutOption(Tx.transact(Effect.andThen(branch(step.steps), Effect.never)), step.millis)
       case "concurrent": {

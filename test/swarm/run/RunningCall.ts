@@ -3,6 +3,7 @@ import { Cause, Effect, Exit, Schedule } from "effect"
 import { Store, StoreError, Tx } from "@weft/domain"
 import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
 import { type Ending, type History, type Instant, type Observation, type Results } from "../check/History.ts"
+import { isTake } from "../check/requeue.ts"
 import type { Work } from "../kinds/Kind.ts"
 import { type Call, hasEvent, hasOutages, mayWait, mayWrite, operationsOf, rowOf, type Steps } from "../plan/Plan.ts"
 import { type Actor, reportError } from "./Actor.ts"
@@ -31,6 +32,8 @@ const modifiersByError: Readonly<Record<string, Call["modifiers"][number]>> = {
  * short TTL that makes thousands of equal attempts, which would use up the steps of the search.
  */
 const maxCheckedAttempts = 100
+
+const maxRequeueMillis = 1_000
 
 /** This polls, because a callback of the store would run the fibers of a paused process. */
 const failAtNextCommit = Effect.fnUntraced(function* ({ commits }: History) {
@@ -93,7 +96,29 @@ export class RunningCall {
     const [first] = operationsOf(this.call.steps)
     const takes = first && rowOf(first).takes
     if (first && takes) unknownTakes.set(first.on, (unknownTakes.get(first.on) ?? 0) + takes.max)
-    this.record({ ending: this.mayHaveCommitted && takes === undefined ? "unknown" : "refused", isInterrupted })
+    this.record({
+      ending: this.mayHaveCommitted && takes === undefined ? "unknown" : "refused",
+      isInterrupted,
+      requeuesByMillis: this.mustRequeue() ? this.actor.history.millis() + maxRequeueMillis : undefined
+    })
+  }
+
+  /**
+   * Whether the call only takes, and its process lives on. A hook may already rely on the commit, and an interruption
+   * during the release of a lock comes after the take has returned.
+   */
+  private mustRequeue(): boolean {
+    const { plan, remote } = this.actor
+    const { form, modifiers, steps } = this.call
+    return (
+      (remote === undefined || form === "alone") &&
+      !modifiers.includes("underLock") &&
+      !modifiers.includes("onCommit") &&
+      !JSON.stringify(steps).includes('"hook"') &&
+      !hasOutages(plan) &&
+      !hasEvent(plan, "deploy", "drop", "migrate") &&
+      operationsOf(steps).every((operation) => isTake(operation) || !rowOf(operation).isWrite)
+    )
   }
 
   /** At the end of a run, a call may still run only if the model makes it wait, too. */
