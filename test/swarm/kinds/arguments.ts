@@ -100,9 +100,9 @@ export interface Lifetime {
 
 const timesToLive = [0, 8, 8, 30, 30, 120, 1_000, dayMillis, "Infinity"] as const
 
-export const lifetime = plain((dice): Lifetime =>
-  dice.hasExpiry ? someOf(dice, { timeToLive: dice.pick(timesToLive) }, 0.5) : {}
-)
+export const mortal = plain((dice): Lifetime => someOf(dice, { timeToLive: dice.pick(timesToLive) }, 0.5))
+
+export const lifetime = plain((dice): Lifetime => (dice.hasExpiry ? mortal.draw(dice) : {}))
 
 export const forever = plain((): Lifetime => ({}))
 

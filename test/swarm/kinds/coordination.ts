@@ -1,7 +1,7 @@
 /** Locks of all sorts, a latch and a barrier. Only the latch has data, so the witness checks the others. */
 import { Effect, Equal, Option, Record } from "effect"
 import { Coordination, LocalLock, Lock, Tx } from "@weft/domain"
-import { between, oneOf, plain } from "./arguments.ts"
+import { between, oneOf, plain, several } from "./arguments.ts"
 import { type Claims, permits, type Request, withRequest } from "./Holders.ts"
 import { kind, rowsFor, type Traits, waits, type Work } from "./Kind.ts"
 import { recoveryMillis, waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
@@ -167,6 +167,18 @@ interface Tools {
 
 const mode = oneOf("read", "write")
 
+const lockInMode = ({ modes }: Tools, mode: "read" | "write", way: Way, millis: number) =>
+  acquire(
+    { [mode]: ["modes"] },
+    way,
+    (options) => modes.lock(mode, options),
+    (request) =>
+      Effect.delay(
+        Effect.map(modes.status, (status) => request.inspect(status)),
+        millis
+      )
+  )
+
 const lead = ({ election }: Tools, millis: number) =>
   withRequest({ write: ["election"] }, (request) =>
     election.lead(
@@ -193,7 +205,7 @@ export const coordination = kind<Tools, null>({
     election: use(Coordination.election("election"))
   }),
   empty: null,
-  staples: ["semaphore", "modes"],
+  staples: ["semaphore", "modes", "modes concurrently"],
   isPermanent: true,
   rows: {
     contents: ofTools.read(
@@ -223,19 +235,14 @@ export const coordination = kind<Tools, null>({
       nothing,
       alone
     ),
-    modes: ofTools.read(
-      [mode, way, holdMillis],
-      ({ modes }, mode, way, millis) =>
-        acquire(
-          { [mode]: ["modes"] },
-          way,
-          (options) => modes.lock(mode, options),
-          (request) =>
-            Effect.delay(
-              Effect.map(modes.status, (status) => request.inspect(status)),
-              millis
-            )
-        ),
+    modes: ofTools.read([mode, way, holdMillis], lockInMode, nothing, alone),
+    "modes concurrently": ofTools.read(
+      [several(mode, 4), holdMillis],
+      (h, modes, millis) =>
+        Effect.forEach(modes, (mode) => lockInMode(h, mode, "withLock", millis), {
+          concurrency: "unbounded",
+          discard: true
+        }),
       nothing,
       alone
     ),

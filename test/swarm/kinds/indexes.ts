@@ -1,7 +1,7 @@
 /** Maps with an index, with a unique index, and with a total. */
 import { Effect, Record, Schema } from "effect"
 import { DMap } from "@weft/domain"
-import { type Bounds, boundsOf, forever, lifetime, type Range, rangeOf, several, small } from "./arguments.ts"
+import { type Bounds, boundsOf, forever, lifetime, mortal, type Range, rangeOf, several, small } from "./arguments.ts"
 import { checksum } from "./details.ts"
 import { type Declaration, fails, inKeyOrder, kind, type Model, type Row, rowsFor } from "./Kind.ts"
 import { type AnyMap, anyMap, mapRows, rangeRows } from "./maps.ts"
@@ -123,13 +123,13 @@ const keepingNamesUnique = (row: Row<AnyMap, Table.Table>): typeof row => ({
   }
 })
 
-/** All releases have this index, because one without it could write duplicates. */
+/** All releases have this index, because one without it could write duplicates. Entries that expire pass their names on. */
 export const uniqueMap = kind<Indexed, Table.Table>({
   ...anyIndexed,
   declare: ({ key, name, use, values }) =>
     use(DMap.indexed(name, { key, ...values, indexes: { index: { ...optionsOf(namesOf), unique: true } } })),
   rows: {
-    ...Record.map(mapRows(lifetime), keepingNamesUnique),
+    ...Record.map(mapRows(mortal), keepingNamesUnique),
     ...indexRows(namesOf),
     "UniqueIndex.get by index": read(
       [small],

@@ -197,7 +197,9 @@ export class Application {
       this.history.situations.add(
         view === undefined ? `operation ${operationName(operation.row)}` : "a transaction reads a view"
       )
-      return operation.isAwaited === true && checksum(json) % 2 !== 0 ? retry : Effect.void
+      if (operation.isAwaited !== true || checksum(json) % 2 === 0) return Effect.void
+      // A change between the read and the wait must wake it, too.
+      return operation.id % 2 === 0 ? retry : Effect.delay(retry, operation.id % 20)
     })
   }
 }

@@ -2,6 +2,7 @@
 import { Cause, Effect, Fiber, Layer, Metric, Redacted, References, Tracer } from "effect"
 import { Move, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
+import { prefixes } from "../../../packages/domain/src/core/sessions/SessionCells.ts"
 import { Faults } from "../../../packages/domain/testing/FaultyBackend.ts"
 import { Prng } from "../../../packages/domain/testing/Prng.ts"
 import { Sim } from "../../../packages/domain/testing/Sim.ts"
@@ -162,9 +163,19 @@ const makeStage = Effect.fnUntraced(function* (plan: Plan, history: History, wor
   return stage
 })
 
+/** A session closes when it has held nothing for a lease. One that stays has leaked a lock, a lease or their cleanup. */
+const expectNoSession = Effect.fnUntraced(function* (history: History) {
+  yield* Effect.sleep(recoveryMillis)
+  const cells = new Map(history.commits.flatMap(({ record }) => record.changes.map(({ after, key }) => [key, after])))
+  const left = [...cells].filter(([key, cell]) => cell !== undefined && key.startsWith(prefixes.cleanup))
+  if (left.length > 0)
+    history.fail("broken invariant", `Idle processes still hold ${left.map(([key]) => JSON.stringify(key))}`)
+})
+
 const direct = Effect.fnUntraced(function* (plan: Plan, history: History, world: World, network: Network) {
   const director = new Director(plan, history, yield* makeStage(plan, history, world, network))
   yield* director.run()
+  if (!isDisturbed(plan) && !history.situations.has("a call still waits at the end")) yield* expectNoSession(history)
   for (const running of director.calls) {
     const { call, observation, start, who } = running
     const millis = observation!.end.millis - start.millis
