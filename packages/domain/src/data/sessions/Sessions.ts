@@ -131,6 +131,15 @@ class OpenSession extends SessionEnd implements Session {
    */
   isOnlyOfWorkers = true
 
+  private jobs = 0
+
+  countJobs = (change: number): void => void (this.jobs += change)
+
+  /** Whether the session is known to hold at most so many jobs. Only workers count theirs. */
+  holdsAtMost(jobs: number): boolean {
+    return this.isOnlyOfWorkers && !this.isLost() && this.jobs <= jobs
+  }
+
   /** Opens when a worker begins to rest. */
   readonly shiftEnded = Latch.makeUnsafe()
 
@@ -363,8 +372,8 @@ export const currentIn = <Id>(
 /** The shared session, for a worker that opens it in its own commit. */
 export interface Opening extends Cells.SessionRef {
   readonly open: SessionDraft["open"]
-  /** Returns the session, after `open` has committed at this version. */
-  readonly confirm: (version: Version) => Effect.Effect<Session, StoreError>
+  /** Returns the session, after `open` has committed at this version with a take of at most so many jobs. */
+  readonly confirm: (version: Version, jobs: number) => Effect.Effect<Session, StoreError>
 }
 
 /**
@@ -389,17 +398,12 @@ export const withOpening = <A, Id>(
       const run = Effect.flatMap(makeDraft(engine), (draft) => {
         unconfirmed = draft
         watch.ignore(draft.id)
-        const confirm = (version: Version) =>
+        const confirm = (version: Version, jobs: number) =>
           Effect.suspend(() => {
             if (engine.isClosing) return Effect.fail(engine.closedError())
             unconfirmed = undefined
-            const opened = (sharedSession.opening = openShared(
-              engine,
-              store,
-              sharedSession,
-              context,
-              keepOpen(store, draft, version)
-            ))
+            const kept = Effect.tap(keepOpen(store, draft, version), (it) => Effect.sync(() => it.countJobs(jobs)))
+            const opened = (sharedSession.opening = openShared(engine, store, sharedSession, context, kept))
             endChange(sharedSession, own)
             return opened
           })
@@ -424,18 +428,21 @@ export type CloseIf = (tx: TxView, isWanted: boolean) => void
 /**
  * Runs a transaction that may close the shared session. Each of its runs must end with a call of `closeIf`, which closes
  * the session only if that holds nothing. So the transaction conflicts with a request that takes something under it.
+ * `ownJobs` is the part of the session's count of jobs that the transaction ends, or does not take after all.
  */
 export const withClosing = <A, Id>(
   store: StoreKey<Id>,
   { id }: Cells.SessionRef,
+  ownJobs: number,
   transact: (closeIf: CloseIf) => Effect.Effect<A, StoreError, Id>
 ): Effect.Effect<A, StoreError, Id> =>
   Effect.flatMap(store, ({ engine }: StoreShape) => {
     const sharedSession = sharedOf(engine)
     const { session } = sharedSession
-    return session?.id === id && session.isOnlyOfWorkers
-      ? closing(sharedSession, session, transact, () => retire(sharedSession, session))
-      : transact(() => {})
+    if (session?.id !== id) return transact(() => {})
+    const ifLast = (closeIf: CloseIf) =>
+      transact((tx, isWanted) => closeIf(tx, isWanted && session.holdsAtMost(ownJobs)))
+    return closing(sharedSession, session, ownJobs, ifLast, () => retire(sharedSession, session))
   })
 
 /** The commit that has failed to close a session may also have failed to complete its jobs. So it lives on for these. */
@@ -449,6 +456,7 @@ const retire = (sharedSession: SharedSession, session: OpenSession): void => {
 const closing = <A, Id>(
   sharedSession: SharedSession,
   session: OpenSession,
+  ownJobs: number,
   transact: (closeIf: CloseIf) => Effect.Effect<A, StoreError, Id>,
   onDoubt: () => void
 ) => {
@@ -461,7 +469,7 @@ const closing = <A, Id>(
       isWanted &&
       (sharedSession.changing ?? own) === own &&
       session.mayClose() &&
-      sessionOps.closeIfEmpty(tx, session.id)
+      sessionOps.closeIfEmpty(tx, session.id, session.holdsAtMost(ownJobs))
     if (isClosing) sharedSession.changing = own
   }
   return Effect.onExit(transact(closeIf), (exit) =>
@@ -485,7 +493,7 @@ const closeWhenUnused = Effect.fnUntraced(function* <Id>(
 ) {
   const closeAlone = (closeIf: CloseIf) => Operation.make(store, "session.rest", (tx) => closeIf(tx, true))
   const tryClose = Effect.ignore(
-    Effect.suspend(() => closing(sharedSession, session, closeAlone, () => session.stop()))
+    Effect.suspend(() => closing(sharedSession, session, 0, closeAlone, () => session.stop()))
   )
   const unused = Effect.raceFirst(session.untilUnused(session.leaseMillis), session.shiftEnded.await)
   const untilClosed = Effect.forever(Effect.all([unused, session.shiftEnded.close, tryClose]))

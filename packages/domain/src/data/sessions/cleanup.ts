@@ -26,8 +26,6 @@ interface Kind<A> {
    * to be run again.
    */
   readonly run: (tx: TxView, action: A, key: Key, max: number) => "more" | void
-  /** For an action that stays after its work has ended: whether it holds nothing now. */
-  readonly isEmpty?: (tx: TxView, action: A, key: Key) => boolean
 }
 
 type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
@@ -143,16 +141,7 @@ const kinds: Kinds = {
     run: (tx, { name, worker }, key, max) =>
       new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker }) === max
         ? "more"
-        : undefined,
-    isEmpty: (tx, { name }, key) => {
-      const cells = new JobStates(name)
-      const { active } = cells.lists
-      const isDeleted = (entry: Key) => tx.hasWritten(entry) && tx.get(entry) === undefined
-      if (cells.activeEntries(tx, encodePart(sidOf(key))).some((entry) => !isDeleted(entry.key))) return false
-      // `activeEntries` only peeks, and a take does not write the action again. This read makes the take conflict.
-      tx.range({ start: active, end: prefixEnd(active) })
-      return true
-    }
+        : undefined
   }
 }
 
@@ -170,10 +159,27 @@ export const prefetchActions = (tx: TxView, cells: ReadonlyArray<{ readonly valu
   )
 }
 
-/** Whether the action in a cell holds nothing, so that its session may close. */
-export const isEmptyAction = (tx: TxView, key: Key, value: Value): boolean => {
+/**
+ * Whether the action in a cell holds nothing, so that its session may close. Only the action of a job queue stays after
+ * its work has ended.
+ */
+export const isEmptyAction = (tx: TxView, key: Key, value: Value, hasNoJobs: boolean): boolean => {
   const action = Cells.cleanupOf(value)
-  return kindOf(action)?.isEmpty?.(tx, action, key) === true
+  if (action.kind !== "jobs") return false
+  if (hasNoJobs) return true
+  const cells = new JobStates(action.name)
+  const { active } = cells.lists
+  if (cells.activeEntries(tx, encodePart(sidOf(key))).length > 0) return false
+  // `activeEntries` only peeks, and a take does not write the action again. This read makes the take conflict.
+  tx.range({ start: active, end: prefixEnd(active) })
+  return true
+}
+
+/** Like `runAction` for an action that is known to be empty. It reads no jobs. */
+export const removeEmptyAction = (tx: TxView, key: Key, value: Value): void => {
+  const action = Cells.cleanupOf(value)
+  if (action.kind === "jobs") new JobStates(action.name).removeWorkers(tx, sidOf(key))
+  tx.delete(key)
 }
 
 /** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */

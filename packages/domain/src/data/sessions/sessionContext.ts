@@ -54,6 +54,12 @@ export interface Session {
    * session without a cleanup action or `whenLost` needs this, because a session that holds nothing closes.
    */
   readonly pin: () => () => void
+  /**
+   * Lets workers count the jobs that a process's session may hold, so that it can close without reading the active jobs
+   * of all processes. A worker adds before it takes, and subtracts only what the store has confirmed. So the count stays
+   * too high after a failure, and is never too low.
+   */
+  readonly countJobs?: (change: number) => void
   /** Runs work that is interrupted if the session ends. */
   readonly guard: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E | SessionLost, R>
 }

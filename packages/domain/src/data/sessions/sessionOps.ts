@@ -11,7 +11,7 @@ import * as Cells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restrictedTo } from "../../stm/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../stm/kernel/TxView.ts"
-import { isEmptyAction, prefetchActions, runAction } from "./cleanup.ts"
+import { isEmptyAction, prefetchActions, removeEmptyAction, runAction } from "./cleanup.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
@@ -90,18 +90,21 @@ export const firstActionsOf = (sid: string): Range => {
   return { start, end: prefixEnd(start), limit: actionsPerRead }
 }
 
-/** Ends a session and removes its cleanup actions, unless one of them holds something. Returns whether it did. */
-export const closeIfEmpty = (tx: TxView, sid: string): boolean => {
+/**
+ * Ends a session and removes its cleanup actions, unless one of them holds something. Returns whether it did. Unless the
+ * caller knows that the session `hasNoJobs`, this reads all active jobs of the queues in which it has worked.
+ */
+export const closeIfEmpty = (tx: TxView, sid: string, hasNoJobs: boolean): boolean => {
   const prefix = Cells.cleanupPrefix(sid)
   const actions: Array<Item> = []
   for (let start = prefix; ; start = successor(actions.at(-1)!.key)) {
     const page = tx.range({ start, end: prefixEnd(prefix), limit: actionsPerRead })
-    if (!page.every(({ key, value }) => isEmptyAction(tx, key, value))) return false
+    if (!page.every(({ key, value }) => isEmptyAction(tx, key, value, hasNoJobs))) return false
     actions.push(...page)
     if (page.length < actionsPerRead) break
   }
   close(tx, sid)
-  for (const { key, value } of actions) runAction(tx, key, value, Infinity)
+  for (const { key, value } of actions) removeEmptyAction(tx, key, value)
   return true
 }
 

@@ -31,8 +31,12 @@
  * In a shift without ticks (`runWorker.ts`), jobs are few, and commits are what they cost. So a dispatch reads the waiting
  * list first, and takes only if a job waits. The first take also opens the session, and the last completion closes it.
  * An `idle` worker then waits for the waiting list itself, and joins no idle workers.
+ *
+ * The least busy worker should get a new job. So a busy worker delays its take (`TakeDelay.ts`), and an `idle` worker
+ * joins the idle workers again if its position among them no longer matches its jobs.
  */
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -71,6 +75,7 @@ import { type LocalWork, localWork } from "./LocalWork.ts"
 import type { Running, Shift } from "./runWorker.ts"
 import { backlogJobs, countWaiting, mayRiskConflict, prefetchWithoutTicks } from "./readsWithoutTicks.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
+import { TakeDelay } from "./TakeDelay.ts"
 
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
@@ -146,6 +151,9 @@ interface DispatchResult<A, B> {
 
 const failedWaitBackoff = "1 second"
 
+/** A worker that has got several jobs in one take joins the idle workers again if they still run after this time. */
+const rejoinDelay = "250 millis"
+
 type Fork = (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
 
 /** The header of this file explains the states. */
@@ -174,7 +182,12 @@ export class Dispatcher<A, B> {
   private state: DispatcherState = "unknown"
   /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
   private idleKey: Key | undefined
-  /** The session of the last take. It has the cleanup action of this queue. */
+  /** How many running jobs that key shows. */
+  private listedJobs = 0
+  /**
+   * The session of the last take, while it is pinned. It has the cleanup action of this queue. A take under any other
+   * session writes that action, and so conflicts with a commit that closes the session.
+   */
   private session: Sessions.Session | undefined
   /** Ends the pin on the session, without which another worker of this process might close it. */
   private unpin: (() => void) | undefined
@@ -186,6 +199,7 @@ export class Dispatcher<A, B> {
   /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
   private beganMillis: number | undefined
   private readonly lent: LentPlaces
+  private readonly delay: TakeDelay
   /** Set in a tenant's store. */
   private readonly local: LocalWork | undefined
   /** Whether the last take was filled with jobs that are more urgent than `fairPriority`. */
@@ -234,6 +248,7 @@ export class Dispatcher<A, B> {
       untilUnpaused: until((tx) => !limits.isPaused(tx)),
       isOpen: ask((tx) => !limits.isLimited(tx))
     })
+    this.delay = new TakeDelay(Context.get(context, Clock.Clock))
     const ofHandlers = Context.add(context, LendPlace, this.lent.lend)
     this.fork = Effect.runForkWith(context)
     this.forkUnder = memoize((session: Sessions.Session): Fork =>
@@ -254,7 +269,9 @@ export class Dispatcher<A, B> {
     if (!hasTicks && hasNoRun && this.succeeded.length === 0 && this.stopIfIdle())
       return Effect.asVoid(this.shift.end.open)
     if (this.state === "idle" && this.waiter === undefined) this.awaitJob()
-    const places = this.lent.giveBack(this.concurrency - this.running.size + this.lent.size, this.state !== "idle")
+    // The worker would stay behind busier ones. So the dispatch that completes its last job joins again.
+    if (this.idleKey !== undefined && this.listedJobs > 0 && this.running.size === 0) this.waiter?.interruptUnsafe()
+    const places = this.lent.giveBack(this.concurrency - this.load, this.state !== "idle")
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
     const resumed = local?.takesStopped.isOpen() === true ? local.takesAllowed.await : undefined
     const free = resumed === undefined ? (permits?.reserve(this.notify, wanted) ?? wanted) : 0
@@ -291,6 +308,11 @@ export class Dispatcher<A, B> {
     return this.tracked(permits?.during(free, dispatch) ?? dispatch)
   })
 
+  /** How many handlers use a place in the worker's concurrency. */
+  private get load(): number {
+    return this.running.size - this.lent.size
+  }
+
   private tracked<C, E>(self: Effect.Effect<C, E, any>): Effect.Effect<C, E, any> {
     return this.local?.track("running", self) ?? self
   }
@@ -298,12 +320,13 @@ export class Dispatcher<A, B> {
   private pin(session: Sessions.Session | undefined): void {
     this.unpin?.()
     this.unpin = session?.pin()
+    if (this.session !== session) this.session = undefined
   }
 
   /** Commits a dispatch, and with it the opening or closing of its session. */
   private commit(dispatch: Dispatch<A, B>): Effect.Effect<Versioned<DispatchResult<A, B>>, StoreError, any> {
     const { base } = this.queue
-    const { mayClose, session } = dispatch
+    const { count, mayClose, session, succeeded } = dispatch
     const transact = (closeIf?: Sessions.CloseIf) => {
       const write = base.operation("worker.take", (tx) => {
         const result = this.write(tx, dispatch)
@@ -314,11 +337,14 @@ export class Dispatcher<A, B> {
     }
     if (!("open" in session)) {
       this.pin(mayClose ? undefined : session)
-      return mayClose ? Sessions.withClosing(base.store, session, transact) : transact()
+      session.countJobs?.(count)
+      if (!mayClose) return transact()
+      const ownJobs = count + succeeded.filter(({ job }) => job.session === session).length
+      return Sessions.withClosing(base.store, session, ownJobs, transact)
     }
     return Effect.flatMap(transact(), (committed) => {
       if (committed.value.allowed === 0) return Effect.succeed(committed)
-      return Effect.map(session.confirm(committed.version), (opened) => {
+      return Effect.map(session.confirm(committed.version, count), (opened) => {
         dispatch.session = opened
         // The session has sent no heartbeat yet. If the reply took a lease, other workers may have its jobs by now.
         return opened.mayHaveExpired() ? { ...committed, taken: undefined } : committed
@@ -334,7 +360,11 @@ export class Dispatcher<A, B> {
       const { allowed, exists, lost } = value
       const { session } = dispatch
       open = []
-      for (const each of lost) this.endAlone(each.job, Exit.succeed(each.result))
+      for (const each of dispatch.succeeded) {
+        if (lost.includes(each)) this.endAlone(each.job, Exit.succeed(each.result))
+        else each.job.session.countJobs?.(-1)
+      }
+      if (allowed === 0 && !("open" in session)) session.countJobs?.(-dispatch.count)
       if (dispatch.leaves !== undefined) this.idleKey = undefined
       if (dispatch.count === 0) return Effect.void
       if (dispatch.recalls.length > 0) {
@@ -476,8 +506,12 @@ export class Dispatcher<A, B> {
   ): Effect.Effect<void, StoreError, any> {
     const { base, cells, fairPriority, handlers, open } = this.queue
     const { hasTicks, joinsIdle, started } = dispatch
+    this.pin(session)
     this.session = session
-    if (joinsIdle) this.idleKey = this.idleKeyOf(dispatch)
+    if (joinsIdle) {
+      this.idleKey = this.idleKeyOf(dispatch)
+      this.listedJobs = dispatch.running
+    }
     let entries: ReadonlyArray<Item | Entry> = []
     const together = base.operation("worker.open", (tx) => {
       entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
@@ -493,6 +527,7 @@ export class Dispatcher<A, B> {
     const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
     return Effect.flatMap(opened, (jobs) => {
       dispatch.isHandedOver = true
+      session.countJobs?.(jobs.filter((job) => !("unreadable" in job)).length - dispatch.count)
       const isFull = entries.length === allowed || mayBeCut(entries)
       // A take of one priority does not tell whether other jobs wait.
       this.state = isFull || priority !== undefined ? "busy" : joinsIdle || !hasTicks ? "idle" : "unknown"
@@ -503,6 +538,7 @@ export class Dispatcher<A, B> {
         if ("unreadable" in job) unreadable = job
         else this.start(job)
       }
+      if (hasTicks && jobs.length > 0) this.delay.skip()
       if (!hasTicks) {
         this.jobsLeft = isFull ? (waiting ?? this.jobsLeft) - allowed : 0
         if (Math.max(++this.takes, isFull ? (waiting ?? 0) : 0) >= backlogJobs) this.shift.ticks.openUnsafe()
@@ -520,6 +556,8 @@ export class Dispatcher<A, B> {
     fiber.addObserver((exit) => {
       unsubscribe()
       this.running.delete(fiber)
+      // The next job of the group has waited for this one.
+      if (job.metadata.group !== undefined) this.delay.skip()
       // A success is normally completed by the next dispatch. But while the queue has a limit, dispatches can conflict,
       // and would delay the completion. So it gets its own transaction then, as does every failure.
       if (Exit.isSuccess(exit) && !this.isStopping && this.controls !== "limited")
@@ -551,7 +589,8 @@ export class Dispatcher<A, B> {
 
   /** Ends a run in a transaction of its own, in the background. */
   private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
-    const fiber = this.fork(this.queue.handlers.end(job, exit, this.queue.end))
+    const end = () => Effect.tap(this.queue.end(job, exit), () => Effect.sync(() => job.session.countJobs?.(-1)))
+    const fiber = this.fork(this.queue.handlers.end(job, exit, end))
     this.ending.add(fiber)
     fiber.addObserver(() => {
       this.ending.delete(fiber)
@@ -569,16 +608,20 @@ export class Dispatcher<A, B> {
     // The operation may run several times before it really waits, so it can't set the flag itself. The engine calls
     // `onWait` when the wait begins.
     const onWait = () => void (hasWaited = true)
-    this.idleUntil(session, Effect.provideService(woken, OnWait, onWait))
+    const delayed = Effect.flatMap(Effect.provideService(woken, OnWait, onWait), () => this.delay.wait(this.load))
+    // The key was written before the worker knew how many jobs it would get, so it may be ahead of less busy workers.
+    const isAhead = () => this.running.size > this.listedJobs + 1
+    const untilRejoin = () => Effect.flatMap(Effect.sleep(rejoinDelay), () => (isAhead() ? Effect.void : Effect.never))
+    this.idleUntil(session, isAhead() ? Effect.raceFirst(delayed, untilRejoin()) : delayed)
   }
 
   /**
    * Ends the wait for a wake-up, because this process is about to commit jobs. The worker's next dispatch is then sent
    * in the same batch as that commit, which saves two round trips. If the dispatch comes too early, it finds nothing,
-   * and the worker is idle again.
+   * and the worker is idle again. A worker with several jobs leaves the choice to the list of idle workers.
    */
   readonly expectJobs = (): void => {
-    if (this.state === "idle" && this.controls !== "limited") this.waiter?.interruptUnsafe()
+    if (this.state === "idle" && this.controls !== "limited" && this.load <= 1) this.waiter?.interruptUnsafe()
   }
 
   /** Has the next dispatches take these jobs, which were set aside. */
@@ -600,13 +643,23 @@ export class Dispatcher<A, B> {
   private awaitJob(): void {
     const { base, cells, limits } = this.queue
     const first = { ...cells.waitingRange(undefined), limit: 1 }
+    // A job that was there already, or that a limit has held back, belongs to a backlog. Its take is not delayed.
+    let isNew = false
     const startable = base.operation("worker.idle", (tx) => {
       tx.prefetch([encodePart(cells.name), limits.controls], [first])
       // This read makes the wait share its channel with that of `Rest.ts`.
       tx.get(encodePart(cells.name))
-      if (tx.range(first).length === 0 || limits.countStartable(tx, 1) === 0) throw retry
+      const isEmpty = tx.range(first).length === 0
+      if (!isEmpty && limits.countStartable(tx, 1) > 0) return
+      isNew = isEmpty
+      throw retry
     })
-    this.idleUntil(undefined, this.recalls.length > 0 ? Effect.void : startable)
+    const delayed = Effect.flatMap(startable, () => {
+      if (!isNew) return Effect.void
+      if (this.delay.noteJob()) this.shift.ticks.openUnsafe()
+      return this.delay.wait(this.load)
+    })
+    this.idleUntil(undefined, this.recalls.length > 0 ? Effect.void : delayed)
   }
 
   private idleUntil(session: Sessions.Session | undefined, woken: Effect.Effect<void, StoreError, any>): void {

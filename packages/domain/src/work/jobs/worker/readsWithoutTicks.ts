@@ -1,6 +1,5 @@
 /** What a dispatch reads in a shift without ticks, to save commits (`Dispatcher.ts`). */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
-import { plannedEndKey } from "../../../core/sessions/SessionCells.ts"
 import * as sessionOps from "../../../data/sessions/sessionOps.ts"
 import type * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -28,11 +27,8 @@ export const prefetchWithoutTicks = (
   const ofFirstTake = [...keys, cells.onDeadQueue.wanted]
   if ("open" in session) return sessionOps.prefetchOpening(tx, ofFirstTake, [waiting])
   if (!mayClose) return tx.prefetch(ofFirstTake, [waiting])
-  const lists = [cells.lists.active, cells.idleWorkers.list].map((start) => ({ start, end: prefixEnd(start) }))
-  tx.prefetch(
-    [...keys, cells.scheduler, plannedEndKey(session.id)],
-    [waiting, sessionOps.firstActionsOf(session.id), ...lists]
-  )
+  const idle = { start: cells.idleWorkers.list, end: prefixEnd(cells.idleWorkers.list) }
+  tx.prefetch([...ofFirstTake, cells.scheduler], [waiting, sessionOps.firstActionsOf(session.id), idle])
 }
 
 /** Returns how many jobs wait, up to `backlogJobs`. */

@@ -1,0 +1,51 @@
+/**
+ * Lets a worker without a job get a new job before a busy worker does. The list of idle workers has that order
+ * (`IdleWorkers.ts`), but workers without ticks are not in that list. They race for each job, and the one nearest to the
+ * store would always win. So a worker that runs jobs delays its take: by 16 ms for one job, 24 ms for two, and 40 ms for
+ * ten. That costs no call, and a resting worker still leaves nothing in the store.
+ *
+ * The delays of frequent jobs would add up. So these give all workers ticks, the list chooses among them, and a worker
+ * that keeps getting jobs skips its delay. A plain backlog is never delayed, because its takes need no wake-up.
+ */
+import type * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import { isTestClock, monotonicMillis } from "../../../backend/time/StoreClock.ts"
+
+/** The delay approaches this many milliseconds. The first jobs add the most, because they matter most. */
+const maxDelayMillis = 48
+
+/** For so many milliseconds, `skip` switches the delay off. */
+const skipMillis = 250
+
+/** Jobs are frequent after so many short gaps in a row. A gap is short if it may let another worker skip its delay. */
+const frequent = { gaps: 3, gapMillis: 2 * skipMillis }
+
+export class TakeDelay {
+  private readonly clock: Clock.Clock
+  private skipsUntilMillis = Number.NEGATIVE_INFINITY
+  private lastJobMillis = Number.NEGATIVE_INFINITY
+  private shortGaps = 0
+
+  constructor(clock: Clock.Clock) {
+    this.clock = clock
+  }
+
+  /** Notes that a worker without ticks has seen a new job. Returns whether jobs are frequent. */
+  noteJob(): boolean {
+    const nowMillis = monotonicMillis(this.clock)
+    this.shortGaps = nowMillis - this.lastJobMillis < frequent.gapMillis ? this.shortGaps + 1 : 0
+    this.lastJobMillis = nowMillis
+    return this.shortGaps >= frequent.gaps
+  }
+
+  /** Lets the worker take the next jobs immediately, because they are frequent or belong to a backlog. */
+  skip(): void {
+    this.skipsUntilMillis = monotonicMillis(this.clock) + skipMillis
+  }
+
+  /** Waits before the take of a worker that runs so many jobs. A `TestClock` would never end the wait. */
+  wait(jobs: number): Effect.Effect<void> {
+    if (jobs === 0 || monotonicMillis(this.clock) < this.skipsUntilMillis || isTestClock(this.clock)) return Effect.void
+    return Effect.sleep((maxDelayMillis * jobs) / (jobs + 2))
+  }
+}
