@@ -27,6 +27,7 @@ const takingLong = [
   "packages/domain/test/data/collections/takesWithCodecs.test.ts",
   "packages/domain/test/effect/messageOrder.test.ts",
   "packages/domain/test/tenants/idempotencyKeys.test.ts",
+  "packages/domain/test/work/jobs/TakeDelay.test.ts",
   "packages/domain/test/work/jobs/briefShifts.test.ts",
   "packages/domain/test/work/jobs/groupControls.test.ts",
   "packages/domain/test/work/jobs/jobCombinations.test.ts",

@@ -1,29 +1,38 @@
 /** A job costs the same whatever the pause before it, and survives faults at the edges of its shift. In simulated time. */
-import { Clock, Duration, Effect, Fiber, Layer, Schedule, Schema } from "effect"
+import { Clock, Duration, Effect, Fiber, Latch, Layer, Schedule, Schema } from "effect"
 import { DurableClock, Workflow } from "effect/workflow"
 import { describe, expect } from "vitest"
 import { unavailable } from "../../../src/backend/errors.ts"
+import * as SessionCells from "../../../src/core/sessions/SessionCells.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { DCounter, DJobs, Lock, Store } from "../../../src/index.ts"
+import { Operation } from "../../../src/unstable.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { transactional } from "../../support/workflows/support.ts"
 import {
   anHour,
+  cells,
   type Commit,
   day,
+  endsRunIn,
   inRoundTrips,
   mails,
   minute,
   none,
+  type Process,
   second,
+  takeDelayMillis,
   test,
   untilRest,
   value,
-  warmUp,
-  type World
+  warmUp
 } from "./restingWorld.ts"
 
 const aSecond = Effect.sleep(second)
+
+/** Starts a resting worker in a process of its own. */
+const startIn = <E>(process: Process, worker: Effect.Effect<unknown, E, Store>) =>
+  Effect.tap(Effect.forkScoped(process.run(worker)), aSecond)
 
 describe("the commits of a job, with its add", () => {
   const rhythms = [1, 2, 3, 12, 60, 3_600]
@@ -78,9 +87,18 @@ describe("a brief shift", () => {
   test("starts new and delayed jobs beside a long one", function* ({ hasScheduler, millisUntil, note, run, start }) {
     yield* start(mails.worker((name) => (name === "long" ? anHour : note(name)), { concurrency: 2, grace: 0 }))
     yield* Effect.all([run(warmUp), untilRest, run(mails.add("long")), aSecond])
-    expect(inRoundTrips(yield* millisUntil("new", mails.add("new")))).toBeLessThanOrEqual(4)
-    expect(inRoundTrips((yield* millisUntil("due", mails.add("due", { delay: 500 }))) - 500)).toBeLessThanOrEqual(8)
+    expect(inRoundTrips((yield* millisUntil("new", mails.add("new"))) - takeDelayMillis)).toBeLessThanOrEqual(4)
+    const dueMillis = yield* millisUntil("due", mails.add("due", { delay: 500 }))
+    expect(inRoundTrips(dueMillis - 500 - takeDelayMillis)).toBeLessThanOrEqual(8)
     expect(yield* hasScheduler).toBe(false)
+  })
+
+  test("starts a new job while a failed run is slow to end", function* ({ millisUntil, note, run, start }) {
+    const retry = Schedule.tap(Schedule.spaced(day), () => Effect.sleep(2 * second))
+    const jobs = DJobs.make("mails", { value, retry })
+    yield* start(jobs.worker((name) => (name === "bad" ? Effect.fail("no") : note(name))))
+    yield* Effect.andThen(run(jobs.add("bad")), Effect.sleep(200))
+    expect(yield* millisUntil("good", jobs.add("good"), 3 * second)).toBeLessThan(second / 10)
   })
 
   test("closes its session after a failure", function* ({ run, sessionCells, start }) {
@@ -119,8 +137,6 @@ describe("a brief shift", () => {
   })
 })
 
-type Process = Effect.Success<World["open"]>
-
 /** Lets a fault hit one of the next commits of a process. Returns whether it has. */
 const hitCommit = ({ state }: Process, number: number, fault: (commit: Commit) => Commit) => {
   let commits = 0
@@ -153,6 +169,118 @@ test("takes that fail in an outage neither pile up nor hold up other callers", f
   yield* untilRest
   expect(starts.size).toBe(queues.length)
   expect((yield* callsIn(Effect.andThen(run(queues[0]!.add("a")), aSecond))).commits).toBe(3)
+})
+
+describe("the take that opens a session", () => {
+  test("is released immediately if it is interrupted", function* ({ note, open, run, sessionCells }) {
+    const process = yield* open
+    const worker = yield* startIn(process, mails.worker(note))
+    const interrupt = meanwhile(2, () => worker.interruptUnsafe())
+    hitCommit(process, 1, interrupt)
+    yield* Effect.andThen(run(mails.add("a")), aSecond)
+    expect([(yield* run(mails.counts)).waiting, yield* sessionCells]).toEqual([1, 0])
+  })
+
+  test("lets others record a death for the worker's `onDead`", function* ({ note, open, run, start, starts }) {
+    const withOnDead = DJobs.make("mails", { value, onDead: note })
+    const process = yield* open
+    const die = Effect.sync(() => void (process.state.isKilled = true))
+    yield* startIn(
+      process,
+      withOnDead.worker(() => die)
+    )
+    // The worker also announces its `onDead` in the background, but that commit may fail while the take succeeds.
+    process.state.refuses = ({ writes }) => writes.length === 1
+    const forget = Operation.make(Store, "forget", (tx) => tx.delete(cells.onDeadQueue.wanted))
+    yield* Effect.all([run(forget), aSecond, run(mails.add("a", { maxAttempts: 1 })), aSecond])
+    yield* Effect.all([start(mails.worker(() => Effect.void)), Effect.sleep(minute)])
+    expect([(yield* run(mails.counts)).dead, starts.size]).toEqual([1, 0])
+    yield* start(withOnDead.worker(() => Effect.void))
+    expect([...starts.keys()]).toEqual(["a"])
+  })
+
+  test("hides no leftover of another session from the process on call", function* (world) {
+    const { run, sessionCells, start } = world
+    const queues = [mails, DJobs.make("others", { value })]
+    const workers = queues.map((jobs) => jobs.worker(() => aSecond))
+    yield* start(Effect.raceAllFirst(workers))
+    yield* run(Effect.forEach(queues, (jobs) => jobs.add("a")))
+    // It sorts after the two cleanup actions of the workers' session.
+    const leftover = Operation.make(Store, "leave", (tx) =>
+      tx.set(`${SessionCells.cleanupPrefix("~")}a`, SessionCells.cleanupValue({ kind: "remove", keys: [] }))
+    )
+    yield* Effect.all([Effect.delay(run(leftover), 300), Effect.sleep(minute)])
+    expect(yield* sessionCells).toBe(0)
+  })
+})
+
+describe("the completion that closes a session", () => {
+  const getSession = ({ run }: Process) => run(Sessions.current(Store))
+  const exists = (session: Sessions.Session) => Operation.make(Store, "exists", (tx) => Sessions.exists(tx, session))
+
+  test("lets other code wait for a new session while it is on its way", function* ({ note, open, run }) {
+    const process = yield* open
+    yield* startIn(process, mails.worker(note))
+    const isSent = Latch.makeUnsafe()
+    hitCommit(process, 2, (commit) => Effect.andThen(isSent.open, commit))
+    const session = yield* Effect.andThen(run(mails.add("a")), isSent.whenOpen(getSession(process)))
+    expect(yield* Effect.delay(run(exists(session)), second)).toBe(true)
+  })
+
+  test("gives other code a new session if its worker stops waiting for it", function* ({ note, open, run }) {
+    const process = yield* open
+    const worker = yield* startIn(process, mails.worker(note, { grace: 0 }))
+    const [isSent, arrives] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    hitCommit(process, 2, (commit) => Effect.tap(commit, Effect.andThen(isSent.open, arrives.await)))
+    yield* Effect.all([run(mails.add("a")), isSent.await])
+    worker.interruptUnsafe()
+    const getting = yield* Effect.forkScoped(getSession(process))
+    yield* Effect.delay(arrives.open, 7 * second)
+    expect(yield* Effect.delay(run(exists(yield* Fiber.join(getting))), second)).toBe(true)
+  })
+
+  for (const how of ["opened the session", "came later", "belongs to `process`"])
+    test(`leaves it open for a job of another queue whose end has failed, and whose take ${how}`, function* (world) {
+      const { note, open, run, start, starts } = world
+      const others = DJobs.make("others", { value })
+      const process = yield* open
+      const refuseItsEnd = () =>
+        Effect.andThen(
+          Effect.sync(() => (process.state.refuses = endsRunIn(others.name))),
+          Effect.fail("no")
+        )
+      yield* startIn(
+        process,
+        mails.worker(() => aSecond)
+      )
+      yield* startIn(
+        process,
+        how === "belongs to `process`" ? others.process(refuseItsEnd) : others.worker(refuseItsEnd)
+      )
+      const adds = [others.add("a"), mails.add("b")]
+      for (const add of how === "came later" ? adds.toReversed() : adds) yield* Effect.delay(run(add), 100)
+      yield* Effect.sleep(20 * second)
+      process.state.isKilled = true
+      yield* Effect.andThen(start(others.worker(note)), Effect.sleep(minute))
+      expect([...starts.keys()]).toEqual(["a"])
+    })
+
+  test("reads under 10 kB beside 5,000 active jobs, as does a close after a failure or after ticks", function* (world) {
+    const { open, run, sessionCells } = world
+    const jobs = DJobs.make("mails", { value, retry: Schedule.spaced(day) })
+    yield* run(jobs.addMany(Array.from({ length: 5_000 }, () => ({ value: "other" }))))
+    const take = Operation.make(Store, "take", (tx) => cells.take(tx, 1_000, "other", tx.nowMillis()))
+    yield* run(Effect.replicateEffect(take, 5))
+    const process = yield* open
+    const worker = jobs.worker((name) => (name === "bad" ? Effect.fail("no") : Effect.void), { concurrency: 3 })
+    yield* startIn(process, worker)
+    for (const add of [jobs.add("good"), jobs.add("bad"), Effect.as(warmUp, "")]) {
+      process.state.rangeBytes = 0
+      yield* Effect.andThen(run(add), Effect.sleep(minute))
+      expect([process.state.rangeBytes < 10_000, yield* sessionCells]).toEqual([true, 0])
+    }
+    expect((yield* run(jobs.counts)).active).toBe(5_000)
+  })
 })
 
 for (const [number, edge] of [

@@ -1,7 +1,6 @@
 /** Workers that rest: they make no call, and all that their ticks do still happens in time. In simulated time. */
 import { Clock, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect } from "vitest"
-import * as InboxCells from "../../../src/core/InboxCells.ts"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Operation } from "../../../src/unstable.ts"
 import { DJobs, Lock, Store } from "../../../src/index.ts"
@@ -11,6 +10,7 @@ import { SharedPermits } from "../../../src/work/jobs/worker/SharedPermits.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 import {
+  addRow,
   anHour,
   cells,
   day,
@@ -21,6 +21,7 @@ import {
   none,
   roundTripMillis,
   second,
+  takeDelayMillis,
   test,
   untilRest,
   value,
@@ -137,7 +138,7 @@ describe("a worker does not rest", () => {
     const handler = (name: string) => (name === "long" ? Effect.sleep(3 * minute) : note(name))
     yield* start(mails.worker(handler, { concurrency: 2 }))
     yield* Effect.all([run(warmUp), run(mails.add("long")), untilRest])
-    expect(inRoundTrips(yield* millisUntil("short", mails.add("short")))).toBe(2)
+    expect(inRoundTrips((yield* millisUntil("short", mails.add("short"))) - takeDelayMillis)).toBe(2)
   })
 
   test("while a handler has lent its place", function* ({ millisUntil, note, start }) {
@@ -190,12 +191,6 @@ describe("a worker does not rest", () => {
     yield* Effect.timeoutOption(run(worker), minute)
     expect([running!.size, rests]).toEqual([1, 1])
   })
-
-  const addRow = (value: unknown) =>
-    Operation.make(Store, "addRow", (tx) => {
-      const row = InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value }))
-      tx.set(InboxCells.rowKey("mails", "waiting", encodePart(1)), row)
-    })
 
   test("when the inbox gets a row, as from a restore", function* ({ millisUntil, note, start }) {
     yield* start(mails.worker(note))

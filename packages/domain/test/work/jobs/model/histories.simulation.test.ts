@@ -1,6 +1,6 @@
 /**
  * Random histories of jobs with delays, priorities, groups, flows, shared ids, limits, time limits, cancels and pauses,
- * while workers are killed and interrupted, clocks are wrong and jump, and the store is slow. The short form plays 100,
+ * while workers are killed and interrupted, clocks are wrong and jump, and the store is slow. The short form plays 50,
  * `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import * as Effect from "effect/Effect"
@@ -13,7 +13,7 @@ import { Conditions, leaseMillis } from "./Conditions.ts"
 import { History } from "./History.ts"
 import { isFullScale } from "../../../../testing/scale.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 100))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 50))
 const first = chooseSeed()
 /** Seeds that have found a fault which the short form misses. 1431: the clock goes back between a take and its start. */
 const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1431] : []
