@@ -178,7 +178,7 @@ describe("a worker does not rest", () => {
             "job" as const
           ),
         hasWork: Effect.as(
-          Effect.sync(() => running.add(handler)),
+          Effect.sync(() => running.set(handler, "a")),
           false
         )
       },
