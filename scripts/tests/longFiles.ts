@@ -61,6 +61,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/patchedWork.test.ts",
   "packages/domain/test/work/workflows/payloads.test.ts",
   "packages/domain/test/work/workflows/programs/found.test.ts",
+  "packages/domain/test/work/workflows/progress.test.ts",
   "packages/domain/test/work/workflows/removal.test.ts",
   "packages/domain/test/work/workflows/repairs.test.ts",
   "packages/domain/test/work/workflows/sleepingSteps.test.ts",

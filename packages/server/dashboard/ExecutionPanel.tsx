@@ -36,14 +36,17 @@ export const waitsOf = ({ waitsFor = [] }: Execution): string =>
 const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"]>) =>
   link("workflows", { queue: queue.name.slice(0, -tag.length) + to.workflow, execution: to.id })
 
+/** What a resume repeats, or keeps. */
+type How = { readonly steps: ReadonlyArray<string> } | { readonly keepPayload: true }
+
 const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; readonly queue: string }) => {
-  const { failureId, id, isInterrupting, state, steps } = execution
+  const { canKeepPayload, failureId, id, isInterrupting, state, steps } = execution
   const change =
-    (action: ExecutionAction, step?: string): Call<boolean> =>
+    (action: ExecutionAction, how?: How): Call<boolean> =>
     (admin) =>
-      admin["Admin.changeExecution"]({ queue, id, action, failureId, steps: step === undefined ? undefined : [step] })
-  const props = (action: ExecutionAction, done: string, step?: string) => ({
-    run: change(action, step),
+      admin["Admin.changeExecution"]({ queue, id, action, failureId, ...how })
+  const props = (action: ExecutionAction, done: string, how?: How) => ({
+    run: change(action, how),
     done: (isChanged: boolean) => (isChanged ? done : "The execution has already ended. Nothing was changed.")
   })
   if (state === "ended") {
@@ -63,7 +66,7 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
         <Action
           key={`step ${step}`}
           confirm={step === "none" ? "Is its code fixed?" : "Later steps stay done. Run it again?"}
-          {...props("resume", "It continues as soon as possible.", step)}
+          {...props("resume", "It continues as soon as possible.", { steps: [step] })}
         >
           {step === "none" ? "Resume without repeating a step" : `Repeat “${step}”`}
         </Action>
@@ -71,6 +74,15 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
       {(state === "failed" || state === "stalled") && choices === undefined && (
         <Action class="primary" {...props("resume", "It continues as soon as possible.")}>
           {state === "failed" ? "Resume" : "Run now"}
+        </Action>
+      )}
+      {state === "failed" && canKeepPayload && (
+        <Action
+          key="keep"
+          confirm="Ignore the fields that differ?"
+          {...props("resume", "It continues as soon as possible.", { keepPayload: true })}
+        >
+          Resume with the child’s stored payload
         </Action>
       )}
       {isInterrupting ? (

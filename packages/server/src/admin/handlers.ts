@@ -120,8 +120,8 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
     Effect.flatMap(Effect.all([open(queue), asServer(processNames)]), ([found, nameOf]) =>
       Effect.map(executionDetail(found, id, nameOf), shortened)
     ).pipe(revealIf(reveal)),
-  "Admin.changeExecution": ({ action, failureId, id, queue, steps }: Payload<"Admin.changeExecution">) =>
-    Effect.flatMap(open(queue, "write"), (found) => changeExecution(found, id, action, { failureId, steps })),
+  "Admin.changeExecution": ({ action, id, queue, ...request }: Payload<"Admin.changeExecution">) =>
+    Effect.flatMap(open(queue, "write"), (found) => changeExecution(found, id, action, request)),
   "Admin.resumeFailed": ({ queue }: Payload<"Admin.resumeFailed">) =>
     Effect.flatMap(open(queue, "write"), (found) => Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed))
 })

@@ -28,6 +28,20 @@ export const Return = Workflow.make("Return", {
   idempotencyKey: ({ order }) => order
 })
 
+/** The payload of its child differs at each replay. */
+export const Refill = Workflow.make("Refill", {
+  payload: { order: Schema.String },
+  idempotencyKey: ({ order }) => order,
+  error: Schema.String
+}).annotate(Workflow.SuspendOnFailure, true)
+
+const Payment = Workflow.make("Payment", {
+  payload: { order: Schema.String, request: Schema.Int },
+  idempotencyKey: ({ order }) => order,
+  error: Schema.String
+})
+let requests = 0
+
 const Shipment = Workflow.make("Shipment", { payload: { order: Schema.String }, idempotencyKey: ({ order }) => order })
 
 const Approval = DurableDeferred.make("approval", { success: Schema.String })
@@ -87,6 +101,10 @@ const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
       })
     ),
     Shipment.toLayer(({ order }) => counted("ship", order)),
+    Refill.toLayer(({ order }) => Payment.execute({ order, request: requests++ })),
+    Payment.toLayer(({ order }) =>
+      Activity.make({ name: "charge", error: Schema.String, execute: Effect.asVoid(charge(bank, order)) })
+    ),
     Return.toLayer(() => {
       const execute = Effect.suspend(() => (bank.isMended ? Effect.void : Effect.die("The bank is closed")))
       const refund = Activity.make({ name: "refund", execute })

@@ -11,7 +11,7 @@ import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
 import { loggedIn, served } from "./servedDashboard.ts"
-import { approve, openShop, Order, reaches, Return, stock } from "./shop.ts"
+import { approve, openShop, Order, reaches, Refill, Return, stock } from "./shop.ts"
 
 const queue = "workflow/runs/Order"
 const token = Redacted.make("root")
@@ -193,6 +193,25 @@ it("a resume takes only the name of a step that has failed", () =>
       bank.isMended = true
       expect(yield* json("workflow resume Order declined --step charge")).toEqual([0, expect.any(String)])
       yield* call(reaches("declined", "ended"))
+    })
+  ))
+
+it("a resume with --keep-payload starts a refused child with its stored payload", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, json } = yield* onFile
+      const { bank, call } = yield* openShop(backend, {})
+      const orders = ["declined-1", "declined-2"]
+      const allReach = (state: "failed" | "ended") =>
+        Effect.forEach(orders, (order) => call(reaches(order, state, Refill)))
+      for (const order of orders) yield* call(Refill.execute({ order }, { discard: true }))
+      yield* allReach("failed")
+      bank.isMended = true
+      yield* Effect.andThen(json("workflow resume Refill --failed"), allReach("failed"))
+      expect(yield* json("workflow show Refill declined-1")).toMatchObject([0, { canKeepPayload: true }])
+      expect(yield* json("workflow resume Refill declined-1 --keep-payload")).toEqual([0, expect.any(String)])
+      expect(yield* json("workflow resume Refill --failed --keep-payload")).toEqual([0, 1])
+      yield* allReach("ended")
     })
   ))
 

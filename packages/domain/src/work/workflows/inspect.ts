@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../../stm/reports/faults.ts"
 import * as Tx from "../../stm/Tx.ts"
-import { type Ref, unnamedFinalizers } from "./stored/entries.ts"
+import { choiceOf, type Ref, splitLabel, unnamedFinalizers } from "./stored/entries.ts"
 import {
   Executions,
   inCommitOrder,
@@ -16,6 +16,7 @@ import {
   together
 } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
+import { unknownStep } from "./stored/progress.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
@@ -79,7 +80,9 @@ const isStalled = ({ failure, startedMillis = 0, state }: Job, nowMillis: number
 const stateOf = (job: Job, nowMillis: number): State => {
   if (isStalled(job, nowMillis)) return "stalled"
   if (job.state === "dead" || job.state === "cancelled") return "failed"
-  return job.state === "active" ? "running" : job.state === "delayed" ? "suspended" : "ready"
+  // An interrupt during a run adds a job, which is blocked until that run ends.
+  if (job.state === "active" || job.state === "blocked") return "running"
+  return job.state === "delayed" ? "suspended" : "ready"
 }
 
 /**
@@ -268,15 +271,24 @@ export const failureIds = Effect.fnUntraced(function* (found: Found, state: keyo
   return ids
 })
 
+/** Returns the step that an interrupt, a failure or a race waits for, if there is one. */
+const finishingStep = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+  const label = (yield* executions.entry(ref, "unsettled"))?.value
+  // That entry may be a moment older than the end of its step.
+  const begun = label && (yield* executions.entry(ref, "begun", splitLabel(label)[1]))?.value
+  return begun === "running" || begun === "waiting" ? [{ kind: "step" as const, name: choiceOf(label!) }] : []
+})
+
 /** Returns one row of `unended` or `ended`. `undefined` if there is no such execution. */
 export const rowOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
   const ref: Ref = [tag, id]
   const [{ job, result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
   if (start === undefined && result === undefined) return undefined
-  const state = result
-    ? { id, state: "ended" as const, outcome: resultOf(result.value).outcome, endedMillis: result.at }
-    : ofJob(id, job, yield* now)
-  return { ...state, payload: start?.value, startedMillis: start?.at }
+  const ofStart = { payload: start?.value, startedMillis: start?.at }
+  if (result !== undefined)
+    return { id, state: "ended" as const, outcome: resultOf(result.value).outcome, endedMillis: result.at, ...ofStart }
+  const row = ofJob(id, job, yield* now)
+  return { ...row, waitsFor: [...(yield* finishingStep(executions, ref)), ...row.waitsFor], ...ofStart }
 }, Tx.transact)
 
 const entriesOf = ({ inbox, journal }: Executions, ref: Ref) =>
@@ -299,6 +311,7 @@ export const show = Effect.fnUntraced(function* (found: Found, id: string) {
     failureId: Resume.failureIdOf(job),
     result: end?.value,
     steps: halt && Resume.needsStep(halt) ? Resume.stepsOf(halt) : undefined,
+    canKeepPayload: halt?.refused && true,
     isInterrupting: journal.has("interrupt") && result === undefined,
     owed:
       end?.outcome === "success"
@@ -324,10 +337,14 @@ export const stop = Effect.fnUntraced(function* (
 ) {
   const ref: Ref = [tag, id]
   if (action === "interrupt") return yield* executions.resume(ref, "safe")
-  const reads = [executions.results.has(ref), executions.journal.has([...ref, "start", ""])] as const
-  const [hasEnded, exists] = yield* Effect.all(reads, together)
-  if (!exists || hasEnded) return false
+  const reads = [executions.find(ref), executions.journal.has([...ref, "start", ""])] as const
+  const [{ job, result }, exists] = yield* Effect.all(reads, together)
+  if (!exists || result !== undefined) return false
   const journal = new Journal(yield* entriesOf(executions, ref))
+  // A run may be in a step of which the journal knows nothing. A parent that starts this child again must expect that.
+  const isAtRest = journal.has("halt") || (job?.state === "delayed" && job.failure === undefined)
+  if (!isAtRest && journal.has("parents"))
+    yield* executions.journal.set([...ref, "begun", unknownStep], { at: yield* now, value: "cutOff" })
   for (const [name, { value }] of journal.all("owned"))
     if (value.state !== "stopped" && !journal.has("signal", name)) yield* executions.release(ref, name, value)
   if (journal.has("unsettled")) yield* executions.unsettled.remove(ref)
@@ -346,7 +363,7 @@ export const readFailureId = ({ executions, tag }: Found, id: string) => Resume.
  * Resumes the failed executions whose error contains `error`. They start within the queue's limits. Returns how many, and
  * the ids of those that are `left`, because each needs the name of a step.
  */
-export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: string) {
+export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: string, keepPayload = false) {
   const { executions, tag } = found
   const [queue, seen] = [executions.queue(tag), yield* failureIds(found, "failed", error)]
   const ids = [...seen.keys()]
@@ -354,6 +371,7 @@ export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: s
     if ((yield* readFailureId(found, id)) !== seen.get(id)) return false
     const halt = yield* executions.entry([tag, id], "halt")
     if (halt && Resume.needsStep(halt.value)) return "left"
+    if (halt && keepPayload) yield* Resume.keepPayloads(executions, [tag, id], halt)
     yield* executions.markResumed([tag, id])
     return yield* queue.retry(id)
   }, Tx.transact)

@@ -43,7 +43,10 @@ export interface Execution<Payload> {
   readonly startedMillis: number | undefined
   /** Why a stalled or failed execution has stopped. */
   readonly failure?: string | undefined
-  /** The first 16 things that the execution waits for, if it is suspended or sleeps in its worker. */
+  /**
+   * The first 16 things that the execution waits for, if it is suspended or sleeps in its worker. A step that
+   * must finish before an interrupt, a failure or the end of a race can take effect comes first, with the kind `step`.
+   */
   readonly waitsFor?: ReadonlyArray<{ readonly kind: string; readonly name: string }>
   /** How an execution has ended. A `failure` is an error of the workflow's Schema. */
   readonly outcome?: "success" | "failure" | "defect" | "interrupted"
@@ -132,6 +135,9 @@ export const get = <W extends Workflow.Any>(
  *
  * If an execution has stalled at a patch after a resume, its error names what to pass in `steps`.
  *
+ * If it has failed because a child ran with a different payload, `keepPayload: true` starts that child again with its
+ * stored payload. That applies once, and only if the fields that differ are those that the error names.
+ *
  * Returns `false` if there is nothing to repeat: the execution is ready, running or suspended, has succeeded, or does
  * not exist. A suspended one is replayed once, but its sleeps and backoffs keep their end times.
  *
@@ -142,15 +148,15 @@ export const get = <W extends Workflow.Any>(
 export const resume = (
   workflow: Workflow.Any,
   executionId: string,
-  options?: { readonly steps?: ReadonlyArray<string> | undefined }
+  options?: { readonly steps?: ReadonlyArray<string> | undefined; readonly keepPayload?: boolean | undefined }
 ): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
   withWorkflow(workflow, (found, shared) =>
     Effect.gen(function* () {
-      yield* requireKnownOptions("WeftWorkflow.resume", options, { steps: true })
-      const [run, steps] = [yield* CurrentRun, options?.steps]
+      yield* requireKnownOptions("WeftWorkflow.resume", options, { steps: true, keepPayload: true })
+      const run = yield* CurrentRun
       if (run?.shared !== shared || (yield* CurrentStep) !== undefined)
-        return (yield* inspect.resume(found, executionId, { steps })).isResumed
-      const { isResumed, refusal } = yield* run.guard(resumeOnce(run, [found.tag, executionId], steps))
+        return (yield* inspect.resume(found, executionId, options)).isResumed
+      const { isResumed, refusal } = yield* run.guard(resumeOnce(run, [found.tag, executionId], options))
       return refusal === undefined ? isResumed : yield* invalidInput(refusal)
     })
   )

@@ -1,6 +1,6 @@
 /** No child runs with a new payload on the results or the signals of another. */
 import { assert, it as test } from "@effect/vitest"
-import { Context, Effect, Equal, Hash, Layer, Schema, SchemaGetter, SchemaTransformation } from "effect"
+import { Context, DateTime, Effect, Equal, Hash, Layer, Schema, SchemaGetter, SchemaTransformation } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
@@ -39,6 +39,7 @@ const payroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: 
     ...it,
     anew: all(it.call(WeftWorkflow.remove(it.workflow, it.id)), it.start, aWhile),
     approve: all(it.call(DurableDeferred.succeed(approved, { token, value: undefined })), aWhile),
+    keep: all(it.call(WeftWorkflow.resume(it.workflow, it.id, { keepPayload: true })), aWhile),
     removeChild: it.call(WeftWorkflow.remove(Salary, executionId)),
     isRefused: Effect.map(it.job, (job) => {
       assert.strictEqual(job?.state, "dead")
@@ -60,12 +61,13 @@ const taxed = (log: Array<string>) => {
     )
 }
 
-for (const [how, start] of Object.entries<(cents: number) => Code>({
+const starts: Record<string, (cents: number) => Code> = {
   "waits for": salary,
   "has a step with": (cents) => step("outer", salary(cents)),
   "only starts": (cents) => all(begin(cents), sleep("rest", 2_000)),
   "has a transaction with": (cents) => all(transactional("starts", begin(cents)), sleep("rest", 2_000))
-}))
+}
+for (const [how, start] of Object.entries(starts))
   law(`a new parent that ${how} a corrected child stops, and the advice helps`, function* ({ does, log, undone }) {
     let code = start(100_000)
     const it = yield* payroll(() => code, taxed(log))
@@ -76,6 +78,15 @@ for (const [how, start] of Object.entries<(cents: number) => Code>({
     yield* all(it.anew, it.isRefused, it.resume, aWhile, it.isRefused)
     yield* all(it.removeChild, it.resume, it.result)
     assert.deepStrictEqual(log, ["fee", "pay 800"])
+  })
+
+for (const [how, start] of Object.entries(starts))
+  law(`a new parent that ${how} a corrected child may keep the stored payload`, function* ({ log }) {
+    let cents = 100
+    const it = yield* payroll(() => start(cents), taxed(log))
+    cents = 200
+    yield* all(it.anew, it.isRefused, it.keep, it.result)
+    assert.deepStrictEqual(log, ["pay 80"])
   })
 
 law("a refusal cuts off no step, and an interrupt ends the parent", function* ({ log, slow, undone }) {
@@ -161,6 +172,49 @@ law("a child that runs or has succeeded ignores another payload", function* ({ d
   assert.deepStrictEqual(log, ["pay 1"])
 })
 
+law("a child that is removed after the refusal has no payload to keep", function* ({ log }) {
+  let cents = 100
+  const it = yield* payroll(() => salary(cents), taxed(log))
+  cents = 200
+  yield* all(it.anew, it.isRefused, it.removeChild, it.keep, it.result)
+  assert.deepStrictEqual(log, ["pay 160"])
+})
+
+law("a resume keeps a payload only once", function* () {
+  let cents = 100
+  const it = yield* payroll(
+    () => salary(cents),
+    () => step("tax", Effect.fail("no")),
+    true
+  )
+  cents = 200
+  yield* all(it.resume, aWhile, it.isRefused, it.keep)
+  assert.include((yield* it.job)?.failure, 'The child "Salary" has failed')
+  yield* all(it.resume, aWhile, it.isRefused)
+})
+
+law("a resume keeps the payloads that differ as its failure says, and no others", function* ({ does, log }) {
+  const requestedAt = Schema.DateTimeUtc.pipe(Schema.withConstructorDefault(DateTime.now))
+  const payload = { key: Schema.String, cents: Schema.Int, requestedAt }
+  const Ship = Workflow.make("Ship", { payload, error: Schema.Any, idempotencyKey: ({ key }) => key })
+  let [cents, carrier]: [number, Code] = [1, Effect.fail("down")]
+  const ship = (key: string, cents: number) => Effect.ignore(Ship.execute({ key, cents }))
+  const it = yield* scenario(() => beside(ship("x", 1), ship("y", 1), ship("z", cents)))
+  const children = Ship.toLayer(({ cents, key }) =>
+    all(does(`charge ${key}`), step("ship", carrier), does(`${key} ${cents}`))
+  )
+  const anew = all(it.call(WeftWorkflow.remove(it.workflow, it.id)), it.start, aWhile)
+  const keep = all(it.call(WeftWorkflow.resume(it.workflow, it.id, { keepPayload: true })), aWhile)
+  const failure = Effect.map(it.job, (job) => job?.failure)
+  yield* all(it.call(Layer.build(children)), it.work, it.result)
+  ;[cents, carrier] = [2, Effect.void]
+  yield* anew
+  assert.match((yield* failure)!, /: "requestedAt" differs.*--keep-payload \(keepPayload\)/)
+  yield* keep
+  assert.include(yield* failure, '"cents", "requestedAt" differ')
+  assert.sameMembers(log, ["charge x", "charge y", "charge z", "x 1", "y 1"])
+})
+
 const amounts = new WeakMap<object, number>()
 
 /** Hides its amount, and equals any other. */
@@ -203,5 +257,10 @@ test.effect("payloads are compared field by field, under today's Schema", () =>
     assert.strictEqual(yield* differenceFrom({ money: 2 }), '"money" differs')
     assert.strictEqual(yield* differenceFrom({ money: 1, text: "bonus" }), '"memo" differs')
     assert.include(yield* differenceFrom({}), "can't read")
+    const nested = yield* Payload.make(Schema.Struct({ order: schema }), {
+      order: { money: new Money(1), currency: "EUR" }
+    })
+    const order = { money: 2, currency: "USD" }
+    assert.strictEqual(yield* nested.differenceFrom({ order }), '"order.currency", "order.money" differ')
   })
 )

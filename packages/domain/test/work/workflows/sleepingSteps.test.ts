@@ -1,10 +1,16 @@
-/** A sleep of up to an hour inside a plain step does not repeat that step while its worker lives. */
+/**
+ * A sleep of up to an hour inside a plain step does not repeat that step while its worker lives. A step with a
+ * compensation finishes, however long it sleeps.
+ */
 import { assert } from "@effect/vitest"
-import { Effect, Logger, Schedule } from "effect"
-import { Activity } from "effect/workflow"
+import { Effect, Logger, Option, Schedule } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import * as Lock from "../../../src/data/locks/Lock.ts"
+import * as inspect from "../../../src/work/workflows/inspect.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, law, millisOf } from "./laws.ts"
+import { all, asChild, aWhile, beside, type Code, fails, law, millisOf } from "./laws.ts"
 
 const hour = 3_600_000
 const nap = sleep("nap", 61_000)
@@ -99,4 +105,80 @@ law("a sleep of more than a minute is refused after a lock, and in a transaction
   assert.notInclude(log.join(), "suspends inside")
   code = transactional("pay", nap)
   assert.include(String(yield* Effect.exit(Effect.andThen(it.resume, it.result))), "can't wait for the sleep")
+})
+
+const found = inspect.of(executions, "Law")
+const soon = sleep("soon", 2_000)
+
+const endings: Record<string, (room: Code) => Code> = {
+  "a failure beside it": (room) => beside(room, all(soon, fails)),
+  "a deadline": (room) => all(Effect.raceFirst(room, soon), fails),
+  "an interrupt": (room) => all(room, signal("never"))
+}
+for (const [what, around] of Object.entries(endings))
+  for (const millis of [61_000, hour + 1])
+    law(`${what} waits for a step with a compensation that sleeps for ${millis} ms`, function* ({ log, note, undone }) {
+      const book = step("book", all(note("book"), step("poll", sleep("nap", millis)), note("booked")))
+      const it = yield* scenario(() => around(undone(book, "cancel")))
+      yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, aWhile)
+      const { state, waitsFor } = Option.getOrThrow(yield* it.call(WeftWorkflow.get(it.workflow, it.id)))
+      assert.strictEqual(state, millis > hour ? "suspended" : "running")
+      assert.deepStrictEqual(waitsFor?.[0], { kind: "step", name: "book" })
+      yield* Effect.exit(it.result)
+      assert.deepStrictEqual(log, [...(millis > hour ? ["book", "book"] : []), "book", "booked", "cancel"])
+    })
+
+for (const [what, around] of Object.entries(endings))
+  law(`after ${what}, a retry around a sleeping step starts no further attempt`, function* ({ log, note, undone }) {
+    const book = step("book", all(note("book"), nap, note("refused"), Effect.fail("full")))
+    const it = yield* scenario(() => around(undone(Activity.retry(book, { times: 3 }), "cancel")))
+    yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, Effect.exit(it.result))
+    assert.deepStrictEqual(log, ["book", "refused"])
+  })
+
+for (const how of ["interruptUnsafe", "force"])
+  law(`${how} does not wait for a sleeping step, and lists it as owed`, function* ({ undone }) {
+    const it = yield* scenario(() => undone(step("book", nap), "cancel"))
+    const end = how === "force" ? inspect.stop(found, it.id, "abort") : it.engine.interruptUnsafe(it.workflow, it.id)
+    yield* all(it.work, it.start, aWhile, it.interrupt, aWhile, end, Effect.sleep("20 seconds"))
+    assert.deepInclude(yield* inspect.show(found, it.id), { state: "ended", owed: ['the step "book"'] })
+  })
+
+for (const [what, wait] of Object.entries<Code>({
+  "waits for a signal": signal("never"),
+  "suspends itself": WorkflowInstance.use(Workflow.suspend),
+  "is refused a sleep": Lock.write("/a").withLock(nap)
+}))
+  law(`a step with a compensation that ${what} holds up no interrupt, and is reported`, function* (tools) {
+    const { does, log, undone } = tools
+    const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(step("book", wait), "cancel")))
+    yield* all(it.work, it.start, aWhile, it.interrupt, aWhile)
+    assert.include((yield* it.job)?.failure, `can't undo the step "book"`)
+    assert.deepStrictEqual(log, ["charge", "refund"])
+  })
+
+law("one interrupt ends an execution that is refused while a step must finish", function* ({ does, log, undone }) {
+  const it = yield* scenario(() => beside(undone(step("book", nap), "cancel"), all(does("twice"), does("twice"))))
+  yield* all(it.work, it.start, aWhile, it.interrupt)
+  yield* Effect.sleep(70_000)
+  assert.deepStrictEqual([yield* it.state, log], ["ended", ["twice", "cancel"]])
+})
+
+law("a step that an interrupt waits for does not restart its stopped child", function* ({ does, log, undone }) {
+  const child = yield* scenario(() => all(undone(does("pack"), "unpack"), signal("never")), { workflow: "Child" })
+  const book = step("book", Effect.raceFirst(asChild(child), nap))
+  const it = yield* scenario(() => all(undone(book, "cancel"), signal("never")))
+  yield* all(it.work, child.work, it.start, aWhile, it.interrupt, Effect.sleep(70_000))
+  assert.deepStrictEqual([yield* it.state, log], ["ended", ["pack", "unpack", "cancel"]])
+  assert.strictEqual((yield* executions.entry(["Child", child.id], "generation"))?.value, undefined)
+})
+
+law("the history shows a step that was cut off, but not one that never began", function* ({ does, slow }) {
+  const it = yield* scenario(() => beside(step("poll", nap), all(slow("mail"), does("ship"))))
+  yield* all(it.work, it.start, aWhile, it.interrupt, Effect.exit(it.result))
+  const steps = (yield* inspect.show(found, it.id))!.timeline.filter(({ kind }) => kind === "step")
+  assert.sameMembers(
+    steps.map(({ name, outcome }) => `${name} ${outcome}`),
+    ["mail success", "poll interrupted"]
+  )
 })

@@ -160,13 +160,13 @@ const change = Effect.fnUntraced(function* (
   executions: ReadonlyArray<string>,
   action: ExecutionAction,
   { json, store }: { readonly json: boolean; readonly store: string },
-  steps?: ReadonlyArray<string>
+  request?: Parameters<typeof changeExecution>[3]
 ) {
   const [left, refusals]: [Array<string>, Array<string>] = [[], []]
   // Look at all first. Otherwise a long command would resume a failure that came after its start.
   const seen = yield* Effect.forEach(new Set(executions), (text) => lookAt(workflow, text))
   for (const { failureId, found, text } of seen) {
-    const changed = found ? changeExecution(workflow, found, action, { failureId, steps }) : Effect.succeed(false)
+    const changed = found ? changeExecution(workflow, found, action, { ...request, failureId }) : Effect.succeed(false)
     const id = yield* Effect.map(changed, (isDone) => (isDone ? found : undefined)).pipe(
       Effect.catchReason("StoreError", "InvalidInput", ({ message }) => Effect.succeed({ message }))
     )
@@ -215,17 +215,21 @@ const resume = Command.make(
         "The step to run, if the error of one execution asks for it. Can be repeated. none repeats no step"
       ),
       Flag.atLeast(0)
+    ),
+    keepPayload: toggle(
+      "keep-payload",
+      "If the error says that a child ran with a different payload, starts that child again with its stored one"
     )
   },
-  Effect.fnUntraced(function* ({ error, executions, failed, json, name, steps, store }) {
+  Effect.fnUntraced(function* ({ error, executions, failed, json, keepPayload, name, steps, store }) {
     if (failed === executions.length > 0 || (!failed && Option.isSome(error)))
       return yield* refuse("Specify either executions, or --failed with or without --error. Nothing was resumed.")
     if (steps.length > 0 && executions.length !== 1)
       return yield* refuse("--step needs one execution. Nothing was resumed.")
     const workflow = yield* open(name)
-    if (!failed)
-      return yield* change(workflow, executions, "resume", { json, store }, steps.length > 0 ? steps : undefined)
-    const { left, resumed } = yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error))
+    const request = { keepPayload, steps: steps.length > 0 ? steps : undefined }
+    if (!failed) return yield* change(workflow, executions, "resume", { json, store }, request)
+    const { left, resumed } = yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error), keepPayload)
     yield* printValue(json, resumed)
     if (left.length === 0) return
     yield* Console.error(`Not resumed, because each needs --step: ${left.length}. The first one follows.`)

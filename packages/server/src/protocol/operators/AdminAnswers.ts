@@ -286,6 +286,8 @@ export const ExecutionDetail = Struct({
   result: optional(Json),
   /** Set if a resume must name one of these steps. `none` repeats no step. */
   steps: optional(List(Text)),
+  /** Set if a child's payload was refused, so that a resume may keep the stored one. */
+  canKeepPayload: optional(Flag),
   /** Tells this failure from the next. Pass it to a resume. It is "" unless the execution's job has failed. */
   failureId: Text,
   isInterrupting: Flag,

@@ -128,7 +128,8 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Answers.ExecutionDetail)),
   /**
    * Returns whether there was such an execution to change. `steps` are those that a resume repeats. `failureId` is that
-   * of the `ExecutionDetail` which the caller has seen. A resume repeats no later failure.
+   * of the `ExecutionDetail` which the caller has seen. A resume repeats no later failure. `keepPayload` is as in
+   * `WeftWorkflow.resume`.
    */
   call(
     "Admin.changeExecution",
@@ -137,6 +138,7 @@ export class AdminRpcs extends RpcGroup.make(
       id,
       action: Answers.ExecutionAction,
       steps: Schema.optional(Schema.Array(Schema.String)),
+      keepPayload: Schema.optional(Schema.Boolean),
       failureId: Schema.optional(Schema.String)
     },
     Schema.Boolean

@@ -48,9 +48,12 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 
-/** A job keeps only 500 characters of its failure, so the list comes last. */
-const refusalOf = ({ shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string =>
-  `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. It was not run again or undone. Deploy code that passes the old one, or remove the child (${commandOf(shared.executions, "remove", child)}). Then resume. A removed child repeats its steps with the old idempotency keys, and keeps its children's results. First check ${listOf(work)}`
+/** Notes a refusal, and returns its message. A job keeps only the first and the last 250 characters of its failure. */
+const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string => {
+  const text = `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. To keep it, resume with --keep-payload (keepPayload). Nothing ran again. To replace it, run ${commandOf(shared.executions, "remove", child)}, and resume. That repeats its steps with the old idempotency keys. First check ${listOf(work)}`
+  owned.refusals.push({ child, difference, text })
+  return text
+}
 
 /**
  * Makes the work of a wait from the start of a child. A refusal pauses only the waits for that child. So steps in flight
@@ -58,8 +61,8 @@ const refusalOf = ({ shared }: WorkflowRun, child: Ref, { difference, work }: Ot
  */
 const workOf = (run: WorkflowRun, child: Ref, start: ReturnType<typeof startOwned>): Work => {
   const pause = (error: OtherPayload) => {
-    for (const wait of run.waits.values())
-      if (wait.name === childSignal(child)) wait.state = { _tag: "paused", fault: refusalOf(run, child, error) }
+    const fault = noteRefusal(run, child, error)
+    for (const wait of run.waits.values()) if (wait.name === childSignal(child)) wait.state = { _tag: "paused", fault }
   }
   return {
     _tag: "outside",
@@ -87,7 +90,7 @@ export const startChild = Effect.fnUntraced(function* (
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
       yield* asEngine(Tx.transact(start), run.shared).pipe(
-        Effect.catchTag("OtherPayload", (error) => Effect.die(new Error(run.refuse(refusalOf(run, child, error))))),
+        Effect.catchTag("OtherPayload", (error) => Effect.die(new Error(run.halt(noteRefusal(run, child, error))))),
         Effect.orDie
       )
     return

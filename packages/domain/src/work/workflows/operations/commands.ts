@@ -43,10 +43,10 @@ export const sendOnce = <E, R>(run: WorkflowRun | undefined, what: string, comma
 /** A refusal is a response, too, so that each replay gets it. */
 type Response = { readonly isResumed: boolean; readonly idle?: string; readonly refusal?: string }
 
-export const resumeOnce = (run: WorkflowRun, ref: Ref, steps?: Resume.Request["steps"]) => {
+export const resumeOnce = (run: WorkflowRun, ref: Ref, request?: Resume.Request) => {
   const { executions } = run.shared
   const command = (failureId: string) =>
-    Resume.resume(executions, ref, { failureId, steps }).pipe(
+    Resume.resume(executions, ref, { ...request, failureId }).pipe(
       Effect.map((resumed): Response => resumed),
       Effect.catchReason("StoreError", "InvalidInput", ({ message }) =>
         Effect.succeed<Response>({ isResumed: false, refusal: message })

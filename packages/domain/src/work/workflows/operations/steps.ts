@@ -129,9 +129,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
  * failure instead would keep its compensation from running, so the execution waits for an operator.
  */
 const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
-  // Without the entry `begun`, an interrupt of the execution does not run the step again. That is right if the step has
-  // no compensation, because nothing needs its result then.
-  if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
+  // An interrupt of the execution need not run a step without a compensation again, because nothing needs its result.
+  if (wait.compensations.length === 0) run.giveUp(wait)
   const text = `The step "${activity.name}" has run, but its result can't be stored. Fix it, and resume. ${String(defect)}`
   return { _tag: "paused", fault: text }
 }
@@ -154,7 +153,6 @@ const storeOutcome = Effect.fnUntraced(function* (
 /** Runs a step, and returns the next state of its wait. */
 const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
   const { activity, run, wait } = step
-  const { journal } = run
   const coroutine = run.coroutineOf(yield* Effect.fiber)
   const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
     Effect.catchCauseIf(run.stalls, (cause) => {
@@ -178,7 +176,7 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
     const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, coroutine, exit))
     return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
   }
-  journal.remove("begun", wait.name, "later")
+  run.giveUp(wait, Exit.isFailure(ran) && Cause.hasDies(ran.cause) ? "failed" : "cutOff")
   // The step has died, and the workflow does not turn defects into results (`CaptureDefects`). So the execution stalls.
   // But if it is being interrupted, it must be able to end, and the step is left without an outcome.
   if (Exit.isFailure(ran)) return allowsWork(run, wait) ? yield* stall(step, ran.cause) : idle

@@ -3,11 +3,14 @@
  * workflow that the execution has started, and an *item* is what it has put into a `DurableQueue`. This file only marks
  * such work as *released* in the journal. The run's next commit stops it (`RunStorage.ts`).
  */
-import type { Entry, Owned } from "../stored/entries.ts"
+import type { Entry, Halt, Owned, Ref } from "../stored/entries.ts"
 import { resultOf } from "../stored/timeline.ts"
 import type { Coroutine, Interruption } from "./Coroutine.ts"
 import type { RunState } from "./RunState.ts"
 import { isCancelled, type Request } from "./Wait.ts"
+
+/** Most children whose payloads one resume keeps. It writes an entry for each. */
+const maxKept = 200
 
 export class OwnedWork {
   private readonly run: RunState
@@ -16,6 +19,8 @@ export class OwnedWork {
   private readonly releasedByFailure = new Set<string>()
   /** The items that coroutines have offered, by the names of the signals that they will wait for. */
   readonly offers = new Map<string, Request>()
+  /** The children that this run has not started again, because of their payloads. `text` is the message. */
+  readonly refusals: Array<{ readonly child: Ref; readonly difference: string; readonly text: string }> = []
 
   constructor(run: RunState) {
     this.run = run
@@ -95,6 +100,13 @@ export class OwnedWork {
    */
   keepDespiteFailure(): void {
     for (const name of this.releasedByFailure) if (this.stateOf(name) === "released") this.set(name, "running")
+  }
+
+  /** If a halt with this text refuses a payload, returns the children of that workflow that have the same difference. */
+  refusedBy(text: string): Halt["refused"] {
+    const named = this.refusals.find((it) => it.text === text)
+    const alike = this.refusals.filter((it) => it.child[0] === named?.child[0] && it.difference === named.difference)
+    return named && { difference: named.difference, children: alike.slice(0, maxKept).map(({ child }) => child) }
   }
 
   /**

@@ -13,6 +13,7 @@ import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { isWork, labelIn, labelOf, splitLabel, type Stored, type TakenPatch, type Values } from "../stored/entries.ts"
+import { begunSteps } from "../stored/progress.ts"
 import { commandOf } from "../stored/resume.ts"
 import { describe } from "../stored/timeline.ts"
 import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
@@ -25,10 +26,9 @@ interface Run extends RunState {
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never>
 }
 
-/** Returns the labels of the waits that an entry shows to have begun. */
-export const begunBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
+/** Returns the labels of the waits that an entry shows to have been reached, whether or not they have had an effect. */
+const reachedBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray<string> => {
   const signal = labelOf("signal", name)
-  if (kind === "step" || kind === "begun") return [labelOf("step", name)]
   if (kind === "clock" || kind === "owned" || kind === "detached") return [signal]
   // The entry of a signal from outside only shows its arrival.
   if (kind === "signal") return isWork(signal) ? [signal] : []
@@ -37,6 +37,12 @@ export const begunBy = ([[, , kind, name], { value }]: Stored[number]): Readonly
   const events = kind === "events" ? (value as Values["events"]) : []
   return events.flatMap(([how, path]) => (how === "forgotten" ? path : path.map(labelIn)))
 }
+
+/** Returns the labels of what has begun for a patch. No new step may come before a wait that was reached, either. */
+export const begunBy = (entries: Stored): ReadonlyArray<string> => [
+  ...begunSteps(entries),
+  ...entries.flatMap(reachedBy)
+]
 
 /** Most names of patches that a worker remembers. Names may contain data, so there may be any number of them. */
 const maxKnownPatches = 10_000
@@ -68,7 +74,7 @@ export class Patches {
 
   /** The waits that earlier runs have begun. */
   get begun(): WaitNames {
-    return (this.cachedBegun ??= new WaitNames(this.run.journal.loaded.flatMap(begunBy)))
+    return (this.cachedBegun ??= new WaitNames(begunBy(this.run.journal.loaded)))
   }
 
   /** Names the compensation, the steps and the races around a coroutine, the innermost last. */

@@ -8,7 +8,7 @@ import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Transaction } from "../../../stm/Tx.ts"
 import type { LeaseLost } from "../../jobs/DJobs.ts"
-import type { Entry } from "../stored/entries.ts"
+import { type Entry, isTimer } from "../stored/entries.ts"
 import { describe } from "../stored/timeline.ts"
 import type { Compensation, OuterStep } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
@@ -71,6 +71,8 @@ export interface Wait extends Request, OuterStep {
   readonly attempt: number
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
+  /** Whether an earlier run may have started this step, and have ended before it could store that (`progress.ts`). */
+  readonly mayHaveRun: boolean
   state: StepState
   /** The names of the children that the step leaves to its coroutine. */
   readonly children: Set<string>
@@ -81,6 +83,9 @@ export interface Wait extends Request, OuterStep {
 
 /** Whether its coroutine will not go on, so that the wait must start nothing new. */
 export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed
+
+/** Whether the work can take effect before its outcome is stored. */
+export const isPlainStep = ({ name, work }: Request): boolean => work?._tag === "plain" && !isTimer(name)
 
 export const hasFault = ({ state }: Wait): boolean => state._tag === "paused" && state.fault !== undefined
 

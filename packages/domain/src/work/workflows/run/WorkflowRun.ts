@@ -29,6 +29,7 @@ import { type Entry, isFailure, isTimer, isWork, labelOf, type Path, prefixes, t
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
+import { isUnfinished, unknownStep } from "../stored/progress.ts"
 import { describe } from "../stored/timeline.ts"
 import { type Coroutine, onRun } from "./Coroutine.ts"
 import { Coroutines } from "./Coroutines.ts"
@@ -39,7 +40,7 @@ import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
-import { compensationInside, type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
+import { compensationInside, type HeadStart, isCancelled, isPlainStep, type Request, type Wait } from "./Wait.ts"
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
@@ -124,7 +125,8 @@ export class WorkflowRun implements RunState {
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
-  private lastEvent: { readonly millis: number; readonly headStart?: HeadStart | undefined }
+  /** `isNew`: it has ended a step that this run has started, so no earlier run has come to what follows. */
+  private lastEvent: { readonly millis: number; readonly headStart?: HeadStart | undefined; readonly isNew?: boolean }
   private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
@@ -213,6 +215,13 @@ export class WorkflowRun implements RunState {
     const message = `${this.label} has failed, and waits to be resumed or interrupted. ${text}`
     if (!this.mustEnd) this.break(Cause.fail(new WorkflowFailed({ message })))
     return text
+  }
+
+  /** Like `refuse`, but the journal gets the halt, so that a resume can answer it. */
+  halt(fault: string): string {
+    if (!this.mustEnd && this.state._tag !== "closed") this.state = { _tag: "closed", fault }
+    this.changed()
+    return fault
   }
 
   private get mustEnd(): boolean {
@@ -334,6 +343,9 @@ export class WorkflowRun implements RunState {
     const label = labelOf(kind, name)
     const path = given ?? this.history.newPath(coroutine.path, label)
     if (!coroutine.isDoomed) this.failures.asked(label, coroutine, compensations.length > 0)
+    const isFirstTime = this.lastEvent.isNew === true && !this.coroutines.hasReturned
+    // If the execution has something to undo, each plain step has its entry before it starts (`drive.ts`).
+    const isUnmarked = isPlainStep({ kind, name, work }) && compensations.length === 0 && !this.compensationLog.hasWork
     const wait: Wait = {
       kind,
       name,
@@ -346,6 +358,7 @@ export class WorkflowRun implements RunState {
       id: idOf(path),
       headStart: this.lastEvent.headStart,
       attempt: coroutine.fiber.getRef(CurrentAttempt),
+      mayHaveRun: isUnmarked && !isFirstTime,
       state: { _tag: "idle" },
       holds: undefined,
       children: new Set(),
@@ -417,7 +430,7 @@ export class WorkflowRun implements RunState {
     for (const label of this.history.givenInside(wait.id))
       if (!isWork(label)) wait.coroutine.signals.add(label, wait.attempt)
     if (wait.coroutine.step !== undefined) wait.coroutine.step.innerWaits--
-    this.lastEvent = { millis: this.nowMillis, headStart }
+    this.lastEvent = { millis: this.nowMillis, headStart, isNew: wait.fiber !== undefined }
     this.coroutines.reason = wait.interruption ?? "lost"
     this.coroutines.hasReturned = false
   }
@@ -457,16 +470,17 @@ export class WorkflowRun implements RunState {
     wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))
   }
 
-  /**
-   * Notes that a step which was interrupted will not run again. Usually this removes its entry `begun`. But a step
-   * inside `withCompensation` that has lost a race may have taken effect. Its entry is kept as `lost`, so that it still
-   * counts as work to undo.
-   */
-  giveUp({ compensations, interruption, name }: Wait): void {
-    const begun = this.journal.get("begun", name)
-    if (begun === undefined || compensations.length === 0 || interruption !== "lost")
-      this.journal.remove("begun", name, "later")
-    else this.journal.put("begun", name, { ...begun, value: "lost" }, "later")
+  /** Notes that a plain step may have taken effect, and that nothing waits for its outcome any more. */
+  giveUp(wait: Wait, value: "cutOff" | "failed" = "cutOff"): void {
+    const at = this.journal.get("begun", wait.name)?.at ?? this.nowMillis
+    if (isPlainStep(wait) && !this.journal.has("step", wait.name))
+      this.journal.put("begun", wait.name, { at, value }, "later")
+  }
+
+  /** In a child, notes that an earlier run may have begun a step to which this one has not come. */
+  noteUnknownStep(): void {
+    if (this.journal.has("parents") && !this.compensationLog.hasWork)
+      this.journal.put("begun", unknownStep, { at: this.nowMillis, value: "cutOff" }, "later")
   }
 
   /**
@@ -478,7 +492,9 @@ export class WorkflowRun implements RunState {
     this.noteEvent("dropped", wait.path, isLogged ? "beforeWork" : "never")
     this.remove(wait, this.lastEvent.headStart)
     if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
-    if (isNew && wait.kind === "step") this.giveUp(wait)
+    // If this run has started the step, it has given it up at its end. A refused step has never started.
+    const isInDoubt = wait.mayHaveRun && wait.fiber === undefined && wait.state._tag === "idle"
+    if (isNew && (isInDoubt || isUnfinished(this.journal, wait.name))) this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     const entry = this.journal.get(wait.kind, wait.name)
     for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, wait.interruption)

@@ -19,9 +19,9 @@ import { describe, listOf } from "../stored/timeline.ts"
 import type { Move } from "./decisions/Move.ts"
 import { nextMove } from "./decisions/nextMove.ts"
 import { interruptPath } from "./decisions/replay.ts"
-import { isPinned } from "./decisions/waitOrSuspend.ts"
+import { isPinned, mayBeBehind } from "./decisions/waitOrSuspend.ts"
 import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
-import { hasFault, isCancelled, type Wait } from "./Wait.ts"
+import { hasFault, isCancelled, isPlainStep, type Wait } from "./Wait.ts"
 import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
 
 type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
@@ -77,8 +77,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
     compensationLog.open(wait)
     // The entry `begun` lets a later run know that a plain step may have taken effect before a crash. It costs an extra
     // commit, so it is written only if the execution has something to undo.
-    const mustMark =
-      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && compensationLog.hasWork
+    const mustMark = isPlainStep(wait) && run.state._tag !== "finalizing" && compensationLog.hasWork
     if (mustMark && journal.get("begun", wait.name)?.value !== "running")
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
   }
@@ -163,6 +162,7 @@ const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 const interruptFunction = (run: WorkflowRun): void => {
   run.noteEvent("given", interruptPath, "beforeWork")
   if (run.state._tag === "finalizing") return
+  if (mayBeBehind(run)) run.noteUnknownStep()
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
   run.coroutines.reason = "failed"
   for (const { fiber, step } of run.coroutines.roots) if (step === undefined) fiber.interruptUnsafe()

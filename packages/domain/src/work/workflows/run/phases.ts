@@ -24,7 +24,7 @@ import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
-import { awaitedLabels, dueOf } from "./decisions/waitStatus.ts"
+import { awaitedLabels, dueOf, faultToReport } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -86,13 +86,13 @@ const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
 
 /** Says what a run that has just closed is waiting for. */
 const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspended => {
-  const { journal, nowMillis } = run
+  const { journal, nowMillis, state } = run
   const waits = [...run.waits.values()]
   noteAwaited(run)
   for (const { name } of waits.filter(({ innerWaits }) => innerWaits > 0))
     journal.put("begun", name, { at: run.resumed.get(name)?.cameMillis ?? nowMillis, value: "waiting" }, "later")
-  for (const { state } of waits)
-    if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
+  const fault = (state._tag === "closed" ? state.fault : undefined) ?? faultToReport(run)
+  if (fault !== undefined) return haltedFor(fault, isInCompensation)
   if (run.hasLeftEarly) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
   // A coroutine that waits for a semaphore or a queue in memory most likely depends on another coroutine, whose signal
   // will wake the execution. In case it does not, the execution also runs again after a while.
@@ -192,7 +192,7 @@ const finalize = Effect.fnUntraced(function* (
   const left =
     Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.compensationLog.incomplete)
   if (left !== "") {
-    const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step`
+    const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step, and give each wait inside it a time limit`
     halts.push(haltedFor(text, true))
   }
   return allOf(halts)
@@ -289,6 +289,8 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       const cause = exit?._tag === "Failure" ? exit.cause : ending.cause
       return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
     }
+    // An earlier run has crashed or stalled, perhaps in a step without an entry. This one need not have come that far.
+    if (run.job.attempts > 1) run.noteUnknownStep()
     yield* beginUndo(run, ending)
     if (!(yield* untilStopped(run))) return pauseOf(run, false)
   }

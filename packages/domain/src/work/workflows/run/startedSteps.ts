@@ -1,6 +1,7 @@
 /**
  * Stores which plain steps are in flight when their worker stops. Such a step usually has no entry before its end. If the
  * stop cuts it off, `patched` would let the next release replace it, and two providers would charge one order.
+ * A child that a stop has cut off in such a step would also take another payload.
  */
 import * as Effect from "effect/Effect"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
@@ -8,7 +9,9 @@ import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { labelIn } from "../stored/entries.ts"
 import { together } from "../stored/Executions.ts"
+import { progressOf } from "../stored/progress.ts"
 import { begunBy } from "./Patches.ts"
+import { isPlainStep } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** Returns the commit for the steps that are in flight at this call. It does not wait for the end of an outage. */
@@ -19,11 +22,13 @@ export const storeStartedSteps = ({ journal, nowMillis: at, ref, stopped, storag
   const plain = started.flatMap(({ path, work }) => (work?._tag === "plain" ? path.map(labelIn) : []))
   // A short sleep or a signal just before a step is only stored with that step's outcome.
   const unsaved = storage.unsaved.flatMap(({ entry, kind, name }) =>
-    entry ? begunBy([[...ref, kind, name], entry]) : []
+    entry ? begunBy([[[...ref, kind, name], entry]]) : []
   )
   const records = [...new Set([...plain, ...unsaved])]
     .filter((label) => !journal.has("awaited", label))
     .map((label) => storage.record("awaited", label, { at, value: null }))
+  for (const { name } of started.filter(isPlainStep))
+    if (progressOf(journal, name) === undefined) records.push(storage.record("begun", name, { at, value: "cutOff" }))
   if (records.length === 0) return Effect.void
   const commit = Tx.transact(Effect.all([storage.fence, ...records], together))
   return releaseInBackground(

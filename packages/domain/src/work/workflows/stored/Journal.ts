@@ -4,7 +4,16 @@
  * *label*. The *inbox* of an execution has the signals and interrupts that are not in the journal yet. Pure.
  */
 import { isAscii } from "../../../core/values/ValueCodec.ts"
-import { type Entry, type Kind, labelIn, labelOf, splitLabel, type Stored, type HistoryEvent } from "./entries.ts"
+import {
+  type Entry,
+  isFailure,
+  type Kind,
+  labelIn,
+  labelOf,
+  splitLabel,
+  type Stored,
+  type HistoryEvent
+} from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
 export type Urgency = "now" | "beforeWork" | "later"
@@ -137,12 +146,14 @@ export class Journal {
 
   /**
    * Deletes the outcomes with these labels, so that their work runs again. The entry of a child or an item is kept,
-   * with the state `stopped`.
+   * with the state `stopped`. A step that has failed still counts as begun.
    */
   forget(labels: ReadonlyArray<string>): void {
     for (const [kind, name] of labels.map(splitLabel)) {
+      const step = kind === "step" ? this.get(kind, name) : undefined
+      if (step && isFailure(step)) this.put("begun", name, { at: step.at, value: "failed" }, "now")
       if (kind !== "owned") this.remove(kind, name, "now")
-      this.remove(kind === "step" ? "begun" : "clock", name, "now")
+      if (kind !== "step") this.remove("clock", name, "now")
       const owned = kind === "signal" ? this.get("owned", name) : undefined
       if (owned !== undefined) this.put("owned", name, { ...owned, value: { ...owned.value, state: "stopped" } }, "now")
     }

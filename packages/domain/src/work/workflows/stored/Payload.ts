@@ -46,18 +46,26 @@ const isSame = (old: Forms, next: Forms): boolean =>
   (hasFields(old) &&
     hasFields(next) &&
     Array.isArray(old.decoded) === Array.isArray(next.decoded) &&
-    changedField(old, next) === undefined)
+    changedFields(old, next).length === 0)
 
-const changedField = (old: Forms, next: Forms): string | undefined =>
-  [...new Set([...namesOf(old.decoded), ...namesOf(next.decoded)])].find(
+const changedFields = (old: Forms, next: Forms): Array<string> =>
+  [...new Set([...namesOf(old.decoded), ...namesOf(next.decoded)])].filter(
     (name) => !isSame(fieldOf(old, name), fieldOf(next, name))
   )
+
+/** Also names the fields inside structs. Otherwise an operator who expects a new time there would miss a new amount. */
+const changedPaths = (old: Forms, next: Forms): Array<string> =>
+  changedFields(old, next).flatMap((name) => {
+    const both = [fieldOf(old, name), fieldOf(next, name)] as const
+    const areStructs = both.every((it) => hasFields(it) && !Array.isArray(it.decoded))
+    return areStructs ? changedPaths(...both).map((inner) => `${name}.${inner}`) : name
+  })
 
 const difference = Effect.fnUntraced(
   function* (schema: Schema.Constraint, stored: Schema.Json, json: Schema.Json) {
     if (isSameValue(stored, json, "asStored")) return undefined
-    const field = changedField(yield* read(schema, stored), yield* read(schema, json))
-    return field === undefined ? undefined : `${JSON.stringify(field)} differs`
+    const paths = changedPaths(yield* read(schema, stored), yield* read(schema, json)).map((it) => JSON.stringify(it))
+    return paths.length === 0 ? undefined : `${paths.join(", ")} ${paths.length === 1 ? "differs" : "differ"}`
   },
   Effect.orElseSucceed(() => "this code can't read the old one")
 )

@@ -58,6 +58,8 @@ export type Halt = Repair & {
   readonly isInCompensation: boolean
   readonly isChosen?: true
   readonly isResumed?: true
+  /** The children that were not started again, because their payloads have this `difference` from the stored ones. */
+  readonly refused?: { readonly difference: string; readonly children: ReadonlyArray<Ref> }
 }
 
 /**
@@ -68,11 +70,13 @@ export type Halt = Repair & {
  *
  * `isUndone`: a compensation has undone the work as a whole, even if the work had not succeeded.
  * `isRemoved`: somebody has removed the child, so that it may start anew (`remove.ts`).
+ * `keepsPayload`: if the payload of its next start has this difference, an operator has chosen the stored one.
  */
 export type Owned = {
   readonly state: "running" | "released" | "stopping" | "stopped"
   readonly isUndone?: true
   readonly isRemoved?: true
+  readonly keepsPayload?: string
 } & ({ readonly child: Ref } | { readonly item: readonly [queue: string, id: string] })
 
 /** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
@@ -124,10 +128,10 @@ export interface Values {
   readonly undoing: string
   readonly step: Outcome
   /**
-   * Marks a step that has begun, and has no outcome yet. After a crash or a suspension it must run again, unless it has
-   * `lost` a race.
+   * Marks a step that may have taken effect, and has no outcome (`progress.ts`). It is `running`, is `waiting` inside its
+   * code during a suspension, or was `cutOff`. Or it has `failed`, and that failure was not stored, or was forgotten.
    */
-  readonly begun: "running" | "waiting" | "lost"
+  readonly begun: "running" | "waiting" | "cutOff" | "failed"
   /**
    * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
    * of a signal, a race, an item in another store, a step that waits for data, or one in flight at a stop.

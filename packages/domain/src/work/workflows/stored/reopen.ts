@@ -9,6 +9,7 @@
 import { markBypassed } from "./bypassedPatches.ts"
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, splitLabel, prefixes, type Repair } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
+import { begunSteps } from "./progress.ts"
 import { listOf, notUndone } from "./timeline.ts"
 
 /** What a person must decide before an execution can go on. */
@@ -17,14 +18,9 @@ export interface Question {
   readonly choices: Repair["choices"]
 }
 
-const labelsOf = (
-  journal: Journal,
-  ...kinds: ReadonlyArray<"step" | "begun" | "signal" | "clock" | "owned" | "detached">
-) =>
+const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "signal" | "clock" | "owned" | "detached">) =>
   kinds.flatMap((kind) =>
-    [...journal.all(kind).keys()].map((name) =>
-      labelOf(kind === "begun" ? "step" : kind === "clock" ? "signal" : kind, name)
-    )
+    [...journal.all(kind).keys()].map((name) => labelOf(kind === "clock" ? "signal" : kind, name))
   )
 
 /** Returns the labels together with those of related work: the steps and races around each, and all work inside it. */
@@ -46,12 +42,12 @@ export const undoneWork = (journal: Journal): Set<string> =>
     [...journal.all("compensation")].flatMap(([label, { value }]) => (value === "done" ? label : []))
   )
 
-/** Returns the labels of the work that a child has begun, and has not undone. Even a failed step may have taken effect. */
+/** Returns the labels of a child's work that may have taken effect, and was not undone. */
 export const remainingWork = (journal: Journal): ReadonlyArray<string> => {
   const undone = undoneWork(journal)
   // A child or an item has two entries, and a compensation names only one of them.
   const children = [...journal.all("owned").keys()].map((name) => labelOf("signal", name))
-  return [...labelsOf(journal, "step", "begun", "signal", "detached"), ...children].filter(
+  return [...begunSteps(journal.loaded), ...labelsOf(journal, "signal", "detached"), ...children].filter(
     (label) => hasEffect(label) && !undone.has(label) && !journal.has("undoing", label)
   )
 }
@@ -67,7 +63,7 @@ const beginGeneration = (journal: Journal, undone: ReadonlySet<string>): void =>
   const stepsAmong = (labels: Iterable<string>) =>
     new Set([...labels].filter((it) => it.startsWith("step ")).map(choiceOf))
   const renewed = stepsAmong(undone)
-  for (const name of stepsAmong([...labelsOf(journal, "step", "begun"), ...journal.paths.flat()]))
+  for (const name of stepsAmong([...begunSteps(journal.loaded), ...journal.paths.flat()]))
     if (renewed.has(name)) journal.remove("generation", labelOf("step", name), "now")
     else if (!journal.has("generation", labelOf("step", name)))
       journal.put("generation", labelOf("step", name), before, "now")
@@ -102,7 +98,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   const compensated = [...journal.all("compensation")].flatMap(([label, { value }]) =>
     isUndone || value === "done" ? label : []
   )
-  const gone = withRelatives(journal, isUndone ? all : compensated)
+  const gone = withRelatives(journal, isUndone ? [...all, ...begunSteps(journal.loaded)] : compensated)
   const entryOf = (label: string) => journal.get(...splitLabel(label))
   const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
   const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
@@ -136,6 +132,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
   const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal), ...deleted])])
+  for (const [kind, name] of [...undone].map(splitLabel)) if (kind === "step") journal.remove("begun", name, "now")
   for (const label of [...compensated, ...named]) journal.remove("compensation", label, "now")
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   for (const name of isUndone ? [...journal.all("sent").keys()] : []) journal.remove("sent", name, "now")

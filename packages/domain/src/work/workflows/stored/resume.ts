@@ -10,7 +10,7 @@ import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { bypassedPatches } from "./bypassedPatches.ts"
-import { choiceOf, type Halt, isFailure, type Ref, splitLabel } from "./entries.ts"
+import { childSignal, choiceOf, type Entry, type Halt, isFailure, type Ref, splitLabel } from "./entries.ts"
 import { type Executions, hasFailed, together } from "./Executions.ts"
 import { Journal } from "./Journal.ts"
 
@@ -58,6 +58,8 @@ const whyIdle = (job: Job | undefined, failureId: string): string | undefined =>
 export interface Request {
   /** The failed steps to repeat, and no others. */
   readonly steps?: ReadonlyArray<string> | undefined
+  /** Lets the children whose payloads were refused start again with their stored ones. */
+  readonly keepPayload?: boolean | undefined
   /** The failure that the caller has seen (`failureIdOf`). Default: the present one. */
   readonly failureId?: string | undefined
 }
@@ -80,10 +82,27 @@ const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: 
   return named.length > 0
 })
 
+/** Lets the next start of each child whose payload a halt has refused keep the stored payload. */
+export const keepPayloads = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref,
+  { at, value }: Entry<"halt">
+) {
+  const { children = [], difference = "" } = value.refused ?? {}
+  for (const child of children) {
+    // The child was removed, so it has no payload to keep.
+    if ((yield* executions.entry(child, "start")) === undefined) continue
+    // A parent that takes over the child of a removed execution has no entry yet.
+    const owned = (yield* executions.entry(ref, "owned", childSignal(child)))?.value ?? { state: "stopped", child }
+    const entry = { at, value: { ...owned, keepsPayload: difference } }
+    yield* executions.journal.set([...ref, "owned", childSignal(child)], entry)
+  }
+})
+
 const resumeSeen = Effect.fnUntraced(function* (
   executions: Executions,
   ref: Ref,
-  steps: Request["steps"],
+  { keepPayload, steps }: Request,
   failureId: string
 ): Effect.fn.Return<Resumed, StoreError, Store> {
   const [{ job, result }, entry] = yield* Effect.all([executions.find(ref), executions.entry(ref, "halt")], together)
@@ -123,6 +142,7 @@ const resumeSeen = Effect.fnUntraced(function* (
       `${why}. Name the step, or "${none}" if you have fixed the code. WeftWorkflow.resume takes these names as steps.${commands}`
     )
   }
+  if (keepPayload) yield* keepPayloads(executions, ref, entry)
   if (steps !== undefined) {
     const value = { ...halt, forget: steps.flatMap((step) => halt.choices[step] ?? []), isChosen: true }
     yield* executions.journal.set([...ref, "halt", ""], { ...entry, value })
@@ -134,10 +154,6 @@ const resumeSeen = Effect.fnUntraced(function* (
  * Lets a failed or stalled execution run again. The failure is read before the transaction, because a transaction that
  * is repeated after a conflict may find a later one.
  */
-export const resume = Effect.fnUntraced(function* (
-  executions: Executions,
-  ref: Ref,
-  { failureId, steps }: Request = {}
-) {
-  return yield* resumeSeen(executions, ref, steps, failureId ?? (yield* readFailureId(executions, ref)))
+export const resume = Effect.fnUntraced(function* (executions: Executions, ref: Ref, request: Request = {}) {
+  return yield* resumeSeen(executions, ref, request, request.failureId ?? (yield* readFailureId(executions, ref)))
 })

@@ -5,7 +5,7 @@
  * A stored journal is a list of pairs `[[workflow, id, kind, name], entry]`. A *label* is the kind and the name of an
  * entry, with a space between them, such as `step charge/1`. `entries.ts` lists all kinds. The time line shows these:
  * - `step`: the outcome of a step.
- * - `begun`: a step that has no outcome yet. Its value is `lost` if it was interrupted because it lost a race.
+ * - `begun`: a step that has no outcome. It is shown unless it has `failed`.
  * - `clock`: a durable sleep. Its value is the time at which the sleep ends.
  * - `signal`: the outcome of a `DurableDeferred`, a race, a child or an item of a `DurableQueue`.
  * - `owned`: a child or an item that this execution has started, and may stop. Its state is `stopped` if no outcome
@@ -34,6 +34,7 @@ import {
   type Stored
 } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
+import { progressOf } from "./progress.ts"
 
 /** Something that an execution has done, has got, or waits for. Times are in milliseconds since 1970. */
 export interface Event {
@@ -123,13 +124,10 @@ export const notUndone = (journal: Journal): Array<string> =>
     const [kind, name] = splitLabel(label)
     // The entry is `open`, so it depends on the work whether there is something to undo. Work with an outcome counts
     // unless it has failed. Work without one counts if it has begun, except for a child or an item that was stopped.
+    if (kind === "step") return (progressOf(journal, name) ?? "failed") === "failed" ? [] : label
     const outcome = journal.get(kind, name)
     if (outcome !== undefined) return isFailure(outcome) ? [] : label
-    const hasBegun =
-      kind === "step"
-        ? journal.has("begun", name)
-        : (journal.get("owned", name)?.value.state ?? "stopped") !== "stopped"
-    return hasBegun ? label : []
+    return (journal.get("owned", name)?.value.state ?? "stopped") === "stopped" ? [] : label
   })
 
 /** Returns the event for a step, or `undefined` if the step is not shown. `key` is `NAME/ATTEMPT`. */
@@ -148,6 +146,7 @@ const stepEvent = (key: string, what: Omit<Event, "kind" | "name">): Event | und
  */
 export const timelineOf = (journal: Stored, waitsFor: ReadonlyArray<string>, sinceMillis: number): Array<Event> => {
   const signals = new Map(journal.flatMap(([[, , kind, name], entry]) => (kind === "signal" ? [[name, entry]] : [])))
+  const finished = new Set(journal.flatMap(([[, , kind, name]]) => (kind === "step" ? name : [])))
   // The waits that no event shows yet. Those that remain at the end get events of their own.
   const unshownWaits = new Set(waitsFor)
   // Returns "waiting" if the execution waits for this signal, and otherwise "none". The caller shows that wait in its
@@ -162,8 +161,8 @@ export const timelineOf = (journal: Stored, waitsFor: ReadonlyArray<string>, sin
   const eventOf = ([[, , kind, name], { at, took = 0, value }]: Stored[number]): Event | undefined => {
     const times = { startMillis: at - took, endMillis: at }
     if (kind === "step") return stepEvent(name, { ...times, ...resultOf(value) })
-    if (kind === "begun")
-      return stepEvent(name, { outcome: value === "lost" ? "interrupted" : "waiting", startMillis: at })
+    if (kind === "begun" && value !== "failed" && !finished.has(name))
+      return stepEvent(name, { outcome: value === "cutOff" ? "interrupted" : "waiting", startMillis: at })
     if (kind === "clock")
       return { kind: "sleep", name: sleepName(name), outcome: takeWait(name), ...times, endMillis: Number(value) }
     if (kind === "signal" && !name.startsWith(childPrefix)) {

@@ -3,13 +3,12 @@
  * The fiber stays blocked until the work has stopped or finished. So no work outlives its fiber, and each success gets
  * its compensation.
  */
-import { isTimer } from "../../stored/entries.ts"
 import type { Coroutine } from "../Coroutine.ts"
-import { isCancelled, type Wait } from "../Wait.ts"
+import { isCancelled, isPlainStep, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { deliver } from "./delivery.ts"
 import type { Move } from "./Move.ts"
-import { isInFlight, mustRunAgain } from "./waitStatus.ts"
+import { isInFlight, mustRunAgain, mustWakeUp } from "./waitStatus.ts"
 
 /** Returns the next move for a cancelled wait, or `undefined` while its work must continue. */
 const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | undefined => {
@@ -17,7 +16,7 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | und
   const drop: Move = { _tag: "drop", wait, isLogged }
   if (state._tag === "committing" || state._tag === "aborting") return undefined
   if (state._tag === "running" || state._tag === "waitsForData") {
-    const mustFinish = work?._tag === "plain" && interruption !== "lost" && !isTimer(name) && isInFlight(run, wait)
+    const mustFinish = isPlainStep(wait) && interruption !== "lost" && (isInFlight(run, wait) || mustWakeUp(run, wait))
     return mustFinish ? undefined : { _tag: "abort", wait }
   }
   // The wait has broken a rule (`fault`). Losing a race must not hide that, so only an interrupt of the execution drops

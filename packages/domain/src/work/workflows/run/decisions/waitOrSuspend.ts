@@ -2,11 +2,12 @@
  * Decides whether a run with nothing to deliver or start stays in its process, or suspends. A suspension frees the
  * worker, but costs some commits and a replay.
  */
-import { hasFault, type Wait } from "../Wait.ts"
+import type { Entry } from "../../stored/entries.ts"
+import type { Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { fiberWaitMillis, preventsSuspension, waitsInMemory, wakesByItself } from "./blockedFibers.ts"
 import { type Move, waitUntil } from "./Move.ts"
-import { firstDue, isInFlight } from "./waitStatus.ts"
+import { faultToReport, firstDue, isInFlight } from "./waitStatus.ts"
 
 /**
  * A run stays for sleeps of so many milliseconds in all, because a suspension would cost four commits and a replay.
@@ -34,13 +35,25 @@ const maxSleepInStepMillis = 3_600_000
  * Whether the run must stay in its process because a step sleeps. After a suspension, that step would start again, and
  * repeat its calls. Only a stop of the worker, or a fault that must be reported, ends such a run.
  */
-export const isPinned = ({ journal, stopped, waits }: WorkflowRun): boolean => {
+export const isPinned = (run: WorkflowRun): boolean => {
+  const { journal, stopped, waits } = run
   const isSleepInStep = ({ coroutine, name }: Wait) => {
     const clock = coroutine.step && journal.get("clock", name)
     return clock !== undefined && Math.floor(clock.value - clock.at) <= maxSleepInStepMillis
   }
-  const all = [...waits.values()]
-  return all.some(isSleepInStep) && !all.some(hasFault) && !stopped.isOpen()
+  return [...waits.values()].some(isSleepInStep) && faultToReport(run) === undefined && !stopped.isOpen()
+}
+
+/**
+ * Whether a run that was interrupted from its start is in a wait that an earlier run may have passed without a commit: one
+ * in memory, or a short sleep that the journal did not have.
+ */
+export const mayBeBehind = (run: WorkflowRun): boolean => {
+  const { journal, startMillis } = run
+  const isNewAndShort = ({ at, value }: Entry<"clock">) =>
+    at >= startMillis && Math.floor(value - at) <= maxSleepInRunMillis
+  if ((journal.get("interrupt")?.at ?? Infinity) > startMillis) return false
+  return waitsInMemory(run) || [...journal.all("clock").values()].some(isNewAndShort)
 }
 
 /** Whether the run stays for the sleep that ends at `dueMillis`. */

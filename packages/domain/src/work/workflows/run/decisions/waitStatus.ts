@@ -2,6 +2,7 @@
  * The questions that the decisions ask about a wait: does it have an outcome, can its work start, and is that running?
  */
 import { type Entry, isTimer, labelOf } from "../../stored/entries.ts"
+import { isUnfinished, progressOf } from "../../stored/progress.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { waitsInMemory } from "./blockedFibers.ts"
@@ -45,22 +46,24 @@ export const outcomeOf = (run: WorkflowRun, wait: Wait, millis = run.storage.kno
 }
 
 /**
- * Whether a plain step was running when an earlier run crashed. It may have taken effect, so it must run again to its
- * end before anything is undone.
+ * Whether a plain step that may have taken effect must run again before anything is undone. That is so if a crash has cut
+ * it off. A step that a suspension has cut off may be given up, unless it has a compensation.
  */
-export const mustRunAgain = ({ journal }: WorkflowRun, { interruption, kind, name }: Wait): boolean =>
+export const mustRunAgain = ({ journal }: WorkflowRun, { compensations, interruption, kind, name }: Wait): boolean =>
   kind === "step" &&
-  journal.get("begun", name)?.value === "running" &&
+  (compensations.length > 0 ? isUnfinished(journal, name) : progressOf(journal, name) === "running") &&
   interruption !== "lost" &&
   !journal.has("interrupt", "unsafe")
 
 /**
  * Whether a child or an item can't be started now, because an earlier start of it has not stopped yet. Detaching a
- * child that runs is allowed.
+ * child that runs is allowed. A step that an interrupt waits for does not restart what that has stopped, because the
+ * interrupt would stop it again, for as long as the step lasts.
  */
-const isStillActive = ({ owned }: WorkflowRun, { kind, name }: Wait): boolean => {
-  const state = owned.stateOf(name) ?? "stopped"
-  return state === "running" ? kind !== "detached" : state !== "stopped"
+const isStillActive = ({ owned, state: { _tag } }: WorkflowRun, { kind, name }: Wait): boolean => {
+  const state = owned.stateOf(name)
+  if (state === "stopped") return _tag === "stopping" && kind === "signal"
+  return state === "running" ? kind !== "detached" : state !== undefined
 }
 
 export const isUnstarted = (run: WorkflowRun, wait: Wait): boolean =>
@@ -87,9 +90,35 @@ export const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boo
   return [...run.waits.values()].some((inner) => inner.coroutine.step === wait && isBusy(inner))
 }
 
+const sleepsInside = (run: WorkflowRun, step: Wait): boolean =>
+  [...run.waits.values()].some(
+    (inner) =>
+      inner.coroutine.step === step &&
+      (inner.state._tag === "idle" ? dueOf(run, inner) !== undefined : sleepsInside(run, inner))
+  )
+
+/**
+ * Whether a step with a compensation sleeps, so that an interruption waits for it although it is not in flight. A signal,
+ * data or a child may never come. So a step that waits only for these is cut off, and is reported if it must be undone.
+ */
+export const mustWakeUp = (run: WorkflowRun, wait: Wait): boolean =>
+  wait.compensations.length > 0 && mustRunAgain(run, wait) && sleepsInside(run, wait)
+
+/**
+ * Returns why the execution must halt, if it must. An interrupted one does not halt while a step must wake up, because
+ * nothing would then run it until a second interrupt.
+ */
+export const faultToReport = (run: WorkflowRun): string | undefined => {
+  const waits = [...run.waits.values()]
+  if (run.journal.has("interrupt") && waits.some((wait) => mustWakeUp(run, wait))) return undefined
+  return waits.flatMap(({ state }) => (state._tag === "paused" ? (state.fault ?? []) : []))[0]
+}
+
 /** The steps that an interrupt waits for. */
 export const unfinishedSteps = (run: WorkflowRun): ReadonlyArray<Wait> =>
-  [...run.waits.values()].filter((it) => !isTimer(it.name) && (isInFlight(run, it) || canStart(run, it)))
+  [...run.waits.values()].filter(
+    (it) => !isTimer(it.name) && (isInFlight(run, it) || mustWakeUp(run, it) || canStart(run, it))
+  )
 
 /** How many of the things that an execution waits for are named in its job. */
 const maxWaitsFor = 16

@@ -1,0 +1,34 @@
+/**
+ * Says from the journal whether a step may have taken effect. Each rule that depends on that asks here. Pure.
+ *
+ * A step *may have taken effect* if it has an outcome, even a failure, or an entry `begun`. That entry precedes a plain
+ * step only if the execution has something to undo, because it costs a commit. Any other step gets it when it is cut off.
+ * After a crash nobody knows whether such a step had started, so it counts as begun (`Wait.mayHaveRun`).
+ */
+import { type Entry, isFailure, labelOf, type Stored, type Values } from "./entries.ts"
+import type { Journal } from "./Journal.ts"
+
+type Progress = Values["begun"] | "succeeded"
+
+/** The name in `begun` of a step that may have been cut off before any run could store its name. */
+export const unknownStep = "(unknown)/1"
+
+const progressIn = (kind: string, entry: Entry | undefined): Progress | undefined => {
+  if (entry !== undefined && kind === "step") return isFailure(entry) ? "failed" : "succeeded"
+  // The cast is right, because the kind of an entry says what it has.
+  return kind === "begun" ? (entry?.value as Progress | undefined) : undefined
+}
+
+/** Returns how far a step has got, or `undefined` if it has had no effect. */
+export const progressOf = (journal: Journal, name: string): Progress | undefined =>
+  progressIn("step", journal.get("step", name)) ?? progressIn("begun", journal.get("begun", name))
+
+/** Whether a step has begun, and has neither ended nor been given up. */
+export const isUnfinished = (journal: Journal, name: string): boolean => {
+  const progress = progressOf(journal, name)
+  return progress === "running" || progress === "waiting"
+}
+
+/** Returns the labels of the steps that may have taken effect. */
+export const begunSteps = (entries: Stored): Array<string> =>
+  entries.flatMap(([[, , kind, name], entry]) => (progressIn(kind, entry) ? labelOf("step", name) : []))
