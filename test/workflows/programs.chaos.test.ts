@@ -53,7 +53,7 @@ const check = Effect.fnUntraced(function* (address: string, file: string) {
   const replaceWorkers = Effect.gen(function* () {
     for (; ; kills++) assert.strictEqual(yield* work(address, file, `${lifetimes.pop() ?? Infinity}`), "SIGKILL")
   })
-  const scenarios = Array.from({ length: programs }, (_, i) => generate(seed + i))
+  const scenarios = Array.from({ length: programs }, (_, i) => generate(seed + i, 5_000))
   yield* Effect.raceFirst(
     Effect.forEach(scenarios, (scenario) => play(ledgerIn(file), scenario), { concurrency: 40 }),
     Effect.replicateEffect(replaceWorkers, processes, { concurrency: processes })

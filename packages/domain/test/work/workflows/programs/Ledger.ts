@@ -19,10 +19,14 @@ export type What =
   | ("begins" | "does" | "fails" | "leaks")
   // The same for a transaction inside a step. The value is its name.
   | ("nestedDoes" | "nestedLeaks")
+  // A plain step calls the bank. The value is its idempotency key and its amount.
+  | "calls"
   // The operator has done something.
   | ("sent" | "interrupting" | "interrupted" | "resuming" | "names" | "removed")
-  // The operator has seen an execution in a state.
-  | ("halted" | "ended" | "stalled" | "hangs" | "spins")
+  // The operator has ended an execution by force, with `forced` even unasked. Or a child has `kept` its payload.
+  | ("aborted" | "forced" | "kept")
+  // The operator has seen an execution in a state. The value of `shows` is a `Report`.
+  | ("halted" | "ended" | "shows" | "stalled" | "hangs" | "spins")
 
 export interface Fact {
   readonly what: What

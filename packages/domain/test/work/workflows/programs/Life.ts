@@ -33,7 +33,10 @@ export class Life {
 
   private constructor(start: Start, events: ReadonlyArray<Event>, all: ReadonlyArray<Life>) {
     this.start = start
-    this.events = events.filter(({ life }) => life === start.life)
+    const own = events.filter(({ life }) => life === start.life)
+    // A child that keeps its payload keeps its life, so an earlier end was none.
+    const kept = own.findLast(({ what }) => what === "kept")?.at ?? 0
+    this.events = own.filter(({ at, what }) => what !== "ended" || at > kept)
     this.visits = visitsOf(start.program)
     this.allLives = all
   }

@@ -5,6 +5,7 @@ import { DurableDeferred } from "effect/workflow"
 import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
+import type { Report } from "./bank.ts"
 import { maxFlawMillis } from "./generate.ts"
 import { data, payloadOf, signalOf, type Start, workflowOf } from "./interpret.ts"
 import type { Writer } from "./Ledger.ts"
@@ -20,7 +21,7 @@ const [undoing, halting] = inspect.among(["workflow/journal", "workflow/runs/Und
 
 type Address = Pick<Start, "key" | "halts">
 
-const idOf = ({ halts, key }: Address) => workflowOf(halts).executionId({ key, amount: 0, json: {} })
+const idOf = ({ halts, key }: Address) => workflowOf(halts).executionId({ key, amount: 0, stamp: 0, json: {} })
 
 const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
   ownNodes(program)
@@ -29,6 +30,8 @@ const childrenOf = (key: string, program: Node): ReadonlyArray<Address> =>
       { key: `${key}/${id}`, halts },
       ...childrenOf(`${key}/${id}`, parts[0]!)
     ])
+
+const foundOf = ({ halts }: Address) => (halts ? halting! : undoing!)
 
 /** After so many resumes, the operator gives an execution up and interrupts it. */
 const maxResumes = 2
@@ -68,11 +71,38 @@ export class Operator {
     })
   }
 
-  resume(start: Start = this.root, steps?: ReadonlyArray<string>) {
+  /** Ends the innermost execution by force, whatever it is doing. */
+  force() {
+    return Effect.gen({ self: this }, function* () {
+      const it = (yield* this.executions()).findLast(({ state }) => state !== "ended")
+      if (it === undefined) return
+      this.ledger.note({ what: "forced", life: it.start.life })
+      yield* this.abort(it.start, it.id)
+    })
+  }
+
+  private abort(start: Start, id: string) {
+    return Effect.gen({ self: this }, function* () {
+      this.ledger.note({ what: "interrupting", life: start.life })
+      yield* inspect.stop(foundOf(start), id, "abort")
+      this.ledger.note({ what: "aborted", life: start.life })
+      this.noteReport(start, (yield* inspect.show(foundOf(start), id))!)
+    })
+  }
+
+  private noteReport(
+    { life }: Start,
+    { owed, timeline }: NonNullable<Effect.Success<ReturnType<typeof inspect.show>>>
+  ) {
+    const report: Report = { owed, steps: timeline.flatMap(({ kind, name }) => (kind === "step" ? name : [])) }
+    this.ledger.note({ what: "shows", life, value: JSON.stringify(report) })
+  }
+
+  resume(start: Start = this.root, options?: Parameters<typeof WeftWorkflow.resume>[2]) {
     return Effect.flatMap(idOf(start), (id) => {
       this.ledger.note({ what: "resuming", life: start.life })
       // The state may have changed since the operator has looked, and a resume at a random time may be needless.
-      const resume = WeftWorkflow.resume(workflowOf(start.halts), id, { steps })
+      const resume = WeftWorkflow.resume(workflowOf(start.halts), id, options)
       return Effect.catchReason(resume, "StoreError", "InvalidInput", () => Effect.void)
     })
   }
@@ -82,7 +112,7 @@ export class Operator {
     return Effect.gen({ self: this }, function* () {
       const found = []
       for (const address of [this.root, ...childrenOf(this.root.key, this.root.program)]) {
-        const shown = yield* inspect.show(address.halts ? halting! : undoing!, yield* idOf(address))
+        const shown = yield* inspect.show(foundOf(address), yield* idOf(address))
         if (shown?.payload)
           found.push({ ...shown, start: JSON.parse((shown.payload as { json: string }).json) as Start })
       }
@@ -98,8 +128,10 @@ export class Operator {
         const { amount, life, place, since } = it.start
         if (!this.served.has(`${place} ${amount}`)) yield* this.serve(it.start)
         if ("outcome" in it) {
-          if (!this.ended.has(life)) this.ledger.note({ what: "ended", life, value: it.outcome })
-          this.ended.add(life)
+          if (this.ended.has(`${life} ${it.endedMillis}`)) continue
+          this.ledger.note({ what: "ended", life, value: it.outcome })
+          this.noteReport(it.start, it)
+          this.ended.add(`${life} ${it.endedMillis}`)
         } else if (it.state === "failed" && this.ledger.now() > since + maxFlawMillis / 2) {
           this.ledger.note({ what: "halted", life, value: `${it.failure}` })
           yield* this.repair(it.start, it.id, `${it.failure}`, it.steps)
@@ -112,16 +144,14 @@ export class Operator {
   /** Follows the advice of a failure. It names the latest failure. No finalizer undoes another step. */
   private repair(start: Start, id: string, failure: string, steps: ReadonlyArray<string> = []) {
     return Effect.gen({ self: this }, function* () {
-      const [{ life }, found] = [start, start.halts ? halting! : undoing!]
+      const { life } = start
       const refused = /weft workflow remove \w+ (\w+)/.exec(failure)?.[1]
+      if (refused !== undefined && failure.includes(': "stamp" differs')) return yield* this.keepPayload(start, refused)
       if (refused !== undefined) return yield* Effect.andThen(this.removeChild(refused), this.resume(start))
-      if (failure.includes("planned decline")) return yield* this.resume(start, ["card"])
+      if (failure.includes("planned decline")) return yield* this.resume(start, { steps: ["card"] })
       const halts = this.halts.get(life) ?? 0
       this.halts.set(life, halts + 1)
-      if (failure.includes("interrupt the execution by force")) {
-        this.ledger.note({ what: "interrupting", life })
-        return yield* inspect.stop(found, id, "abort")
-      }
+      if (failure.includes("interrupt the execution by force")) return yield* this.abort(start, id)
       if (halts === maxResumes) return yield* this.interrupt(start)
       const name = /"none"|--step none/.test(failure)
         ? "none"
@@ -129,7 +159,15 @@ export class Operator {
           ? steps.at(-2)
           : undefined
       if (name !== undefined) this.ledger.note({ what: "names", life, value: name })
-      yield* this.resume(start, steps.length === 0 ? undefined : [name ?? "none"])
+      yield* this.resume(start, { steps: steps.length === 0 ? undefined : [name ?? "none"] })
+    })
+  }
+
+  private keepPayload(parent: Start, id: string) {
+    return Effect.gen({ self: this }, function* () {
+      const { life } = (yield* this.executions()).find((it) => it.id === id)!.start
+      this.ledger.note({ what: "kept", life })
+      yield* this.resume(parent, { keepPayload: true })
     })
   }
 

@@ -50,8 +50,8 @@ export interface Node {
   readonly concurrency?: number
   /** A sleep stays in its worker. */
   readonly inMemory?: true
-  /** A plain step spends its time in a `DurableClock.sleep`. */
-  readonly naps?: true
+  /** A plain step spends its time in a `DurableClock.sleep`. With `stored`, the journal has even a short one. */
+  readonly naps?: true | "stored"
   /** A step runs these before its own work. */
   readonly nested?: ReadonlyArray<NestedStep>
   /** A loop puts each iteration into a step or a race of its own. */
@@ -60,6 +60,8 @@ export interface Node {
   readonly named?: true
   /** A child has `SuspendOnFailure`. */
   readonly halts?: true
+  /** The payload of a child has the time of each start, as with a default of `DateTime.now`. */
+  readonly isStamped?: true
 }
 
 /**
@@ -72,10 +74,11 @@ export interface Change {
 
 /**
  * Happens `delay` after the workers have made so many `commits`. A `stop` is a deploy with enough grace for any step. A
- * `patch` changes each loop of sleeps. It is deployed, rolled back, and deployed again.
+ * `patch` changes each loop of sleeps. It is deployed, rolled back, and deployed again. `force` ends the innermost
+ * execution without its compensations.
  */
 export interface Incident {
-  readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy" | "stop" | "patch"
+  readonly kind: "kill" | "outage" | "interrupt" | "force" | "resume" | "deploy" | "stop" | "patch"
   readonly commits: number
   /** Puts the incident off until a commit at this edge. With `isLost`, that commit never reaches the store. */
   readonly edge?: SessionEdge

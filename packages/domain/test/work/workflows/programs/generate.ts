@@ -1,6 +1,7 @@
 /** Makes a random scenario from a seed. */
 import { Prng } from "../../../../testing/Prng.ts"
 import { withCorrection } from "./corrections.ts"
+import { cutOffScenario } from "./cutOffs.ts"
 import { withNestedSteps } from "./nestedSteps.ts"
 import {
   allNodes,
@@ -11,7 +12,8 @@ import {
   isChild,
   type Kind,
   type Node,
-  type Scenario
+  type Scenario,
+  unusedId
 } from "./Program.ts"
 import { withUnequalLoad } from "./unequalLoad.ts"
 
@@ -36,10 +38,11 @@ class Programs {
   private readonly leaves: ReadonlyArray<Kind>
   private readonly branches: ReadonlyArray<Kind>
   private readonly mistakes: ReadonlyArray<Kind>
-  private nodes = 0
+  private nodes: number
 
-  constructor(random: Prng) {
+  constructor(random: Prng, nodes = 0) {
     this.random = random
+    this.nodes = nodes
     this.leaves = ["step", "transaction", ...leaves.filter(() => random.chance(0.6))]
     this.branches = ["sequence", ...[...lists, ...wrappers, ...handled].filter(() => random.chance(0.4))]
     this.mistakes = mistakes.filter(() => random.chance(0.06))
@@ -266,9 +269,17 @@ const basicScenario = (seed: number): Scenario => {
   return random.below(10) === 4 ? withRest(random, programs, whole) : withCorrection(whole)
 }
 
-/** The last digits of the seed choose the additions. So each range has its share, and the known seeds have none. */
-export const generate = (seed: number): Scenario => {
-  const [scenario, random] = [basicScenario(seed), new Prng(seed).fork()]
+const withCutOff = (random: Prng, seed: number, maxNapMillis: number): Scenario => {
+  const scenario = cutOffScenario(random, seed, maxNapMillis)
+  return random.chance(0.08) ? withPatch(random, new Programs(random, unusedId(scenario.program)), scenario) : scenario
+}
+
+/** The last digits of the seed choose the additions. So each range has its share, and known seeds keep their scenarios. */
+export const generate = (seed: number, maxNapMillis = Infinity): Scenario => {
+  const random = new Prng(seed).fork()
+  if ([1, 3, 9, 10, 13, 14, 18, 29, 31, 32, 33, 38, 39].includes(seed % 40))
+    return withCutOff(random, seed, maxNapMillis)
+  const scenario = basicScenario(seed)
   if ([0, 2, 4].includes(seed % 20)) return withKillAtEdge(random, scenario)
   if (seed % 20 === 8) return withUnequalLoad(random, scenario)
   return [5, 6, 7].includes(seed % 10) ? withNestedSteps(random, scenario) : scenario

@@ -1,4 +1,5 @@
 /** Checks the laws of workflows (docs/guide/workflows.md) in a ledger. Each law yields what has broken it. */
+import { bankLaws } from "./bank.ts"
 import { corrections } from "./corrections.ts"
 import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
@@ -158,7 +159,9 @@ const repairs: Record<string, Law> = {
       const since = done.findLast(({ value }) => before.value!.startsWith(value!))?.at ?? 0
       const isUndone = life.undoingsOf(visit).some((at) => at > since && at < life.first("runs"))
       if (!isUndone && life.has("does", visit)) yield `${named(visit)} takes effect again`
-      if (isUndone && result?.value === before.value && !life.hasBelow("differs")) yield `${named(visit)} stays undone`
+      // A child that is interrupted before an operator has said what to repeat only replays its end, and uses no result.
+      const isUsed = result?.value === before.value && (life.has("begins") || life.outcome === "success")
+      if (isUndone && isUsed && !life.hasBelow("differs")) yield `${named(visit)} stays undone`
     }
   },
   *"only an operator repeats a failure after which the function has begun other work"(life) {
@@ -197,8 +200,11 @@ const stops: Record<string, Law> = {
     const breaksRun = allNodes(life.start.program).some(
       ({ flaw, kind }) => kind === "lock" || flaw?.kind === "outage" || flaw?.kind === "interrupt"
     )
-    if (breaksRun || life.has("resuming")) return
-    for (const visit of each(life, "step", "item")) if (life.all("begins", visit).length > 1) yield named(visit)
+    if (breaksRun || life.has("resuming") || life.has("kept")) return
+    // A stop does not wait for a stored sleep, and no grace is as long as a minute.
+    const isShort = ({ node }: Visit) => node.naps !== "stored" && (node.millis ?? 0) < 60_000
+    for (const visit of each(life, "step", "item").filter(isShort))
+      if (life.all("begins", visit).length > 1) yield named(visit)
   }
 }
 
@@ -357,19 +363,22 @@ export const faultsOf = (
       (what === "hangs" || what === "stalled") &&
       !excused.some((it) => it.startsWith(`${life}/`) || life.startsWith(it))
   )
+  const unforced = {
+    ...compensations,
+    ...replays,
+    ...repairs,
+    ...corrections,
+    ...(hasGrace && stops),
+    ...owners,
+    ...waits,
+    ...nestingLaws,
+    ...loadLaws,
+    ...ends
+  }
+  // An end by force undoes nothing, and does not wait for the steps in flight.
+  const isForced = events.some(({ what }) => what === "forced")
   return [
-    ...Object.entries({
-      ...compensations,
-      ...replays,
-      ...repairs,
-      ...corrections,
-      ...(hasGrace && stops),
-      ...owners,
-      ...waits,
-      ...nestingLaws,
-      ...loadLaws,
-      ...ends
-    }).flatMap(([law, check]) =>
+    ...Object.entries({ ...bankLaws, ...(!isForced && unforced) }).flatMap(([law, check]) =>
       lives.flatMap((life) =>
         [...new Set(check(life, noticeMillis))].map((it) => ({ law, detail: `${life.start.life}: ${it}` }))
       )

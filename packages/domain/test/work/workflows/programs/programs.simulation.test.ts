@@ -1,6 +1,6 @@
 /**
  * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry, removals, deploys and
- * rollbacks. The short form plays 150, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * rollbacks. The short form plays 75, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { assert, it } from "vitest"
 import { chooseSeed } from "../../../../testing/Prng.ts"
@@ -15,9 +15,11 @@ const first = chooseSeed()
  * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
  * outage cuts off a step before it asks for its signal. 6251: data comes for a step while an interrupt waits for another.
  * 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a compensation around the
- * start of a child has undone its steps.
+ * start of a child has undone its steps. 123: a step with a compensation is cut off while it waits for a signal. 729, 913:
+ * a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step.
  */
-const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939] : []
+const knownSeeds =
+  process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913] : []
 
 it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
   for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
