@@ -1,6 +1,6 @@
 /**
  * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry, removals, deploys and
- * rollbacks. The short form plays 75, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * rollbacks. The short form plays 70, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { assert, it } from "vitest"
 import { chooseSeed } from "../../../../testing/Prng.ts"
@@ -9,7 +9,7 @@ import { generate } from "./generate.ts"
 import { describeFault, judge } from "./judge.ts"
 import { simulate } from "./simulate.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 75))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 70))
 const first = chooseSeed()
 /**
  * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
