@@ -94,6 +94,24 @@ export const eventLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "events tell the death of an expired job whose id is added again, and of its next job, once each",
+    run: Effect.gen(function* () {
+      const jobs = make("law-expired-events")
+      const add = (id: string) => jobs.add(0, { id, startWithin: 150 })
+      const steps = Effect.gen(function* () {
+        yield* Effect.andThen(add("both"), Effect.flip(jobs.process(() => Effect.flip(add("both")))))
+        yield* Effect.all([add("alone"), TestClock.adjust(151), add("both"), add("alone")])
+        // The first of these leaves the job dead, because its `uniqueFor` drops the new value.
+        yield* Effect.all([jobs.add(0, { id: "kept", startWithin: 1, uniqueFor: 10 }), TestClock.adjust(2)])
+        yield* Effect.all([add("kept"), TestClock.adjust(10), add("kept")])
+      })
+      const events = yield* eventsDuring(jobs, steps)
+      assert.equal(tagsOf(events, "alone"), "Added Dead Added")
+      assert.equal(tagsOf(events, "both"), "Added Started Added Failed Delayed Dead Dead Added")
+      assert.equal(tagsOf(events, "kept"), "Added Dead Added")
+    })
+  },
+  {
     name: "metrics show the depth and age of a job queue, its wait and run times, and its failures",
     run: Effect.gen(function* () {
       const jobs = make("law-metrics")

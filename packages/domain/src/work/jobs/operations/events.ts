@@ -33,7 +33,8 @@ interface IdChange {
   /** By their *serials*: the numbers that tell the jobs of one id apart. */
   readonly jobs: Map<number, JobChange>
   failure?: StoredFailure
-  outcome?: Outcomes.Outcome
+  /** The outcomes of the jobs that have ended and made room for a newer one, by their serials. */
+  readonly outcomes: Map<number, Outcomes.Outcome>
 }
 
 /** An event without the fields that `events` adds at the end. */
@@ -42,7 +43,7 @@ type Described<E = JobEvent> = E extends unknown ? Omit<E, "id" | "version" | "i
 /** Collects what a commit has changed, for each job id. */
 const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdChange> => {
   const byId = new Map<string, IdChange>()
-  const ofId = (id: string) => byId.get(id) ?? byId.set(id, { jobs: new Map() }).get(id)!
+  const ofId = (id: string) => byId.get(id) ?? byId.set(id, { jobs: new Map(), outcomes: new Map() }).get(id)!
   const idAfter = (prefix: Key, key: Key) => String(decodePart(key, prefix.length).part)
   for (const { after, before, key } of changes) {
     if (key.startsWith(cells.entries)) {
@@ -58,8 +59,10 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdCh
     } else if (after !== undefined && key.startsWith(cells.failures.prefix))
       // The cast is right, because only `FailureLog` writes these cells.
       ofId(idAfter(cells.failures.prefix, key)).failure = jsonOf(after.value) as StoredFailure
-    else if (after !== undefined && key.startsWith(cells.outcomes))
-      ofId(idAfter(cells.outcomes, key)).outcome = Outcomes.decode(after.value)
+    else if (after !== undefined && key.startsWith(cells.outcomes)) {
+      const outcome = Outcomes.decode(after.value)
+      ofId(idAfter(cells.outcomes, key)).outcomes.set(outcome.serial, outcome)
+    }
   }
   return byId
 }
@@ -73,8 +76,11 @@ const runs = { before: "endsRun", after: "beginsRun" } as const
 const lastEvent = (
   before: JobMetadata,
   { endsRun }: JobChange,
-  { jobs, outcome }: IdChange
+  { jobs, outcomes }: IdChange
 ): ReadonlyArray<Described> => {
+  const outcome = outcomes.get(Outcomes.lastSerialOf(before))
+  // A job may also die without a run, if an `add` of its id finds that it has expired.
+  if (outcome?.state === "dead" && !isDone(before)) return [{ _tag: "Dead", message: outcome.failure ?? "" }]
   const others = [...jobs.values()].flatMap(({ after }) => after ?? [])
   // The job was not running. It was cancelled together with the job that it followed, or replaced by a newer job with
   // its id, or else removed.
@@ -85,8 +91,7 @@ const lastEvent = (
   }
   if (before.cancel !== undefined) return [{ _tag: before.cancel === "removed" ? "Removed" : "Cancelled" }]
   // A job that is followed by another with its id stores an outcome when it ends. Without one, it was replaced.
-  if (before.hasNext === true && outcome === undefined) return []
-  return [outcome?.state === "dead" ? { _tag: "Dead", message: outcome.failure ?? "" } : { _tag: "Completed" }]
+  return before.hasNext === true && outcome === undefined ? [] : [{ _tag: "Completed" }]
 }
 
 /** Returns the event for a job that has entered the state in its metadata, if that state has one. */
