@@ -123,6 +123,24 @@ it("`addMany` reads all its ids and groups in one round trip, and the jobs that 
     })
   ))
 
+it.each(["groups", "parents", "large values"])("`addMany` ends expired jobs with %s in a few round trips", (kind) =>
+  simulate(
+    Effect.gen(function* () {
+      const { calls, run } = (yield* start(0)).producer
+      const texts = DJobs.make("texts", { value: Schema.String, onDead: () => Effect.void })
+      const value = "x".repeat(kind === "large values" ? 5_000 : 1)
+      const all = upTo(30).map((n) => ({ value, id: `j${n}`, group: kind === "groups" ? `g${n}` : undefined }))
+      yield* run(texts.addMany(all.map((job) => ({ ...job, startWithin: 100 }))))
+      if (kind === "parents") yield* run(jobs.addMany(all.map(({ id }) => ({ value: 0, children: [texts.ref(id)] }))))
+      yield* Effect.sleep(200)
+      const before = calls.roundTrips
+      const added = yield* run(texts.addMany(all))
+      expect(added.filter(({ outcome }) => outcome !== "added")).toEqual([])
+      expect(calls.roundTrips - before).toBeLessThan(all.length / 2)
+    })
+  )
+)
+
 it("waiting for a result costs nothing while other jobs run", () =>
   simulate(
     Effect.gen(function* () {
