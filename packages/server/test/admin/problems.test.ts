@@ -458,7 +458,9 @@ describe("the usual wait", () => {
   it.each([
     ["one outage", "++--++++---", "1 hour"],
     ["two outages on one day", "+---+---++---", "1 hour"],
-    ["three outages in two weeks", "++-++++-++++-++-", "20 hours"]
+    ["three outages in two weeks", "++-++++-++++-++-", "20 hours"],
+    ["an outage of days", "+---+-", "1 day"],
+    ["two outages of hours, a week apart", `+-${"+".repeat(20)}-++-`, "8 hours"]
   ] as const)("does not grow by %s", (_, steps, interval) =>
     simulate(
       Effect.map(Effect.andThen(play(steps, interval), late), (found) => {
@@ -497,12 +499,23 @@ describe("the usual wait", () => {
       })
     ))
 
-  it("is a week if cron starts the worker each week", () =>
+  it("is a week if cron starts the consumers each week", () =>
     simulate(
       Effect.gen(function* () {
-        const week = left(digests(2), "7 days")
-        const run = left(work(2, 0), 0)
+        const week = left(Effect.all([digests(2), uploads.offer(1), uploads.offer(2)]), "7 days")
+        const run = left(Effect.all([work(2, 0), uploads.take, uploads.take]), "5 minutes")
         yield* Effect.all([week, run, week, run, week])
+        expect(yield* late).toEqual([])
+      })
+    ))
+
+  it("is a weekend if cron starts the worker only on weekdays", () =>
+    simulate(
+      Effect.gen(function* () {
+        const weekday = Effect.andThen(left(digests(1), "1 day"), left(work(1, 0), 0))
+        const weekend = left(digests(1), "3 days")
+        const week = Effect.all([weekend, left(work(1, 0), 0), Effect.replicateEffect(weekday, 4)])
+        yield* Effect.all([week, week, weekend])
         expect(yield* late).toEqual([])
       })
     ))

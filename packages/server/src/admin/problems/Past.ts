@@ -85,6 +85,20 @@ const recurring = ({ days }: Track, waits: ReadonlyArray<number>, chances = Infi
   return waits.toSorted((a, b) => b - a).find(hasRecurred) ?? 0
 }
 
+const dayOf = ({ course }: Stats): number => Math.floor(course!.firstMillis / dayMillis)
+
+const isWeekApart = (earlier: Stats, later: Stats): boolean => dayOf(later) - dayOf(earlier) === 7
+
+/** Returns the longest wait of over a day that has come again a week later, or 0. Two weeks have only two weekends. */
+const weekendWait = ({ days }: Track): number => {
+  const waits = days.flatMap((day) =>
+    days
+      .filter((later) => isWeekApart(day, later))
+      .map((later) => Math.min(day.course!.waitMillis, later.course!.waitMillis))
+  )
+  return Math.max(0, ...waits.filter((millis) => millis > dayMillis))
+}
+
 /**
  * Returns how long jobs or messages usually wait for their handler, in milliseconds. They may wait for a worker that
  * cron starts, which shows in the stalls, or behind a daily backlog.
@@ -97,7 +111,7 @@ export const usualWait = (track: Track | undefined, nowMillis: number): number =
   const todayMillis = nowMillis - (nowMillis % dayMillis)
   const daily = track.days.flatMap(({ course }) => (course!.firstMillis < todayMillis ? [course!.waitMillis] : []))
   const forWorker = recurring(track, [firstWaitMillis, ...stallsMillis], Math.max(2, track.total.calls))
-  return Math.max(forWorker, recurring(track, daily))
+  return Math.max(forWorker, recurring(track, daily), weekendWait(track))
 }
 
 /**
@@ -116,5 +130,7 @@ export const usualItemWait = (offers: Track | undefined, takes: Track | undefine
     offers.days.some((day) => Math.abs(day.course![end] - course![end]) <= promptMillis)
   const promptDays = takes.days.filter((day) => isPrompt(day, "firstMillis") && isPrompt(day, "lastMillis"))
   if (2 * promptDays.length >= takes.days.length) return 0
-  return recurring(takes, takes.total.course!.stallsMillis, takes.total.calls - 1)
+  // Two weeks show only one pause of a consumer that runs weekly.
+  const isWeekly = takes.days.length === 2 && isWeekApart(takes.days[0]!, takes.days[1]!)
+  return recurring(takes, takes.total.course!.stallsMillis, isWeekly ? 1 : takes.total.calls - 1)
 }
