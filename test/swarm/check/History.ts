@@ -65,8 +65,11 @@ export interface Failure {
 
 export class History {
   readonly observations: Array<Observation> = []
-  /** The store's log from the start of the run. It may lack the end, unless `hasAllCommits`. */
-  readonly commits: Array<{ readonly record: CommitRecord; readonly millis: number }> = []
+  /**
+   * The store's log from the start of the run. It may lack the end, unless `hasAllCommits`. `isCopy` marks the commits to
+   * the target of a move that is still running.
+   */
+  readonly commits: Array<{ readonly record: CommitRecord; readonly millis: number; readonly isCopy?: boolean }> = []
   hasAllCommits = false
   readonly unknownTakes = new Map<KindName, number>()
   /** Those that need no model. */

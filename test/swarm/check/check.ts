@@ -84,7 +84,7 @@ const checkReturns = (history: History): void => {
     .sort((a, b) => a.millis - b.millis)
   const last = new Map<string, string>()
   const removedMillis = new Map<string, number>()
-  for (const { millis, record } of history.commits)
+  for (const { millis, record } of history.commits.filter(({ isCopy }) => isCopy !== true))
     for (const { after, key } of record.changes) {
       if (after === undefined) {
         removedMillis.set(key + last.get(key), millis)

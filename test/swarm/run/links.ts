@@ -14,6 +14,7 @@ import type { Faults } from "../../../packages/domain/testing/FaultyBackend.ts"
 import { withStoreClock } from "../../../packages/domain/testing/internal/withStoreClock.ts"
 import type { Prng } from "../../../packages/domain/testing/Prng.ts"
 import type { History } from "../check/History.ts"
+import type { Work } from "../kinds/Kind.ts"
 import { hasEvent, type Link, type Plan } from "../plan/Plan.ts"
 import { withGroupCommit } from "./withGroupCommit.ts"
 
@@ -23,7 +24,8 @@ export const simulatedStore = Effect.fnUntraced(function* (plan: Plan, history: 
     limits: Object.fromEntries(plan.limits.filter(([name]) => name !== "maxSnapshotBytes"))
   })
   const sync = memory.sync!
-  sync.watch((record) => history.commits.push({ record, millis: history.millis() }))
+  let isCopy = false
+  sync.watch((record) => history.commits.push({ record, millis: history.millis(), isCopy }))
   // Only a store on a disk can move.
   const store = Backend.of({
     ...memory,
@@ -60,6 +62,13 @@ export const simulatedStore = Effect.fnUntraced(function* (plan: Plan, history: 
 
   return {
     backend: (link: Link): Layer.Layer<Backend> => Layer.effect(Backend, connect(link)),
+    /** Runs a move to this store. Its commits repeat earlier ones. */
+    whileFilled: (move: Work) =>
+      Effect.acquireUseRelease(
+        Effect.sync(() => (isCopy = true)),
+        () => move,
+        () => Effect.sync(() => (isCopy = false))
+      ),
     raiseEpoch: () => store.raiseEpoch!(sync.version)
   }
 })

@@ -138,7 +138,7 @@ const makeStage = Effect.fnUntraced(function* (plan: Plan, history: History, wor
       move: () =>
         untilItSucceeds(
           actorOf(plan, history, "mover"),
-          Move.run({ from: origin.backend("file"), to: target.backend("file"), name: "target" })
+          target.whileFilled(Move.run({ from: origin.backend("file"), to: target.backend("file"), name: "target" }))
         ),
       killServer: Effect.fnUntraced(function* ({ forMillis }) {
         if (server?.isRunning !== true) return
