@@ -1,6 +1,8 @@
 /** Builds of indexes in several processes, beside requests with time limits, kills and pauses. Time is simulated. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
@@ -95,6 +97,42 @@ it("one process builds, and another one goes on where it has died", () =>
       expect(yield* timeToServe(other, 30)).toBeLessThan(1_000)
       expect([other.seen.has(1_999), other.seen.has(2_000)]).toEqual([false, true])
       expect(yield* other.run(other.first.by.same.count())).toBe(count + 1)
+    })
+  ))
+
+it("a run from before a clear stays out of a build that was begun from the same snapshot", () =>
+  inSim(
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const direct = yield* FarStore.openProcess(server)
+      yield* direct.run(fill(50))
+      /** Starts a build, and holds its commits from the first one that `mustWait`. */
+      const heldBuilder = Effect.fnUntraced(function* (mustWait: (keys: string, process: Process) => boolean) {
+        const [arrived, released] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+        const commit: typeof server.commit = (requests) =>
+          mustWait(
+            requests.flatMap(({ writes }) => writes.map((write) => ("key" in write ? write.key : ""))).join(),
+            process
+          )
+            ? Effect.andThen(arrived.open, Effect.andThen(released.await, server.commit(requests)))
+            : server.commit(requests)
+        const process: Process = yield* startProcess({ ...server, commit })
+        const built = yield* Effect.forkScoped(process.run(process.first.by.same.count()))
+        yield* arrived.await
+        return { released, built }
+      })
+      const builderAfterItsRead = heldBuilder((_, { seen }) => seen.size > 0)
+      // Leaves an index that is building, and has no progress.
+      const first = yield* builderAfterItsRead
+      yield* direct.run(Effect.andThen(plain.clear, fill(50)))
+      const late = yield* heldBuilder((keys, { seen }) => keys.includes("build") && seen.size === 0)
+      const early = yield* builderAfterItsRead
+      yield* direct.run(plain.clear)
+      const cleared = server.sync!.version
+      yield* late.released.open
+      yield* until(() => server.sync!.version > cleared, { pause: Effect.sleep(0.1), maxPauses: 100 })
+      yield* Effect.andThen(early.released.open, first.released.open)
+      expect(yield* Fiber.joinAll([early.built, late.built])).toEqual([0, 0])
     })
   ))
 

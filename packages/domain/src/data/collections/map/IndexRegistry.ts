@@ -68,8 +68,8 @@ export type DefaultHashes = Readonly<Record<string, number>>
 
 /** How far a build is. */
 export interface BuildProgress {
-  /** The version at which the build began. */
-  readonly began: number
+  /** Random, because two processes may begin from one snapshot, and commit before and after a `clear`. */
+  readonly id: string
   /** The suffix of the last entry that is indexed. */
   readonly after: Key
   readonly count: number

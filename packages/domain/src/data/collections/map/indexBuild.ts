@@ -71,13 +71,12 @@ const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
   // gets cells from both, and may fit neither. So no fingerprint counts as verified any more.
   if (index.verified !== "all") registry.amend(tx, index.id, { verifiedCode: [] })
   const stored = registry.progressOf(tx, index)
-  const progress = stored ?? { began: tx.version, after: "", count: 0 }
+  const progress = stored ?? { id: crypto.randomUUID(), after: "", count: 0 }
   if (stored === undefined) tx.set(index.progress, jsonValue(progress))
   const { epoch } = tx
   // A `clear`, an import, a drop and a restore remove entries without stale flags. Cells from a run that was read
   // before would then stay for ever. So each write of the run checks that the build and the epoch are still the same.
-  const isValid = (later: TxView) =>
-    registry.progressOf(later, index)?.began === progress.began && later.epoch === epoch
+  const isValid = (later: TxView) => registry.progressOf(later, index)?.id === progress.id && later.epoch === epoch
   return { index, isValid, ...progress }
 }
 
