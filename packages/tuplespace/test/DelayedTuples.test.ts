@@ -268,6 +268,23 @@ describe("in a store", () => {
       isDead = false
     }))
 
+  for (const [name, wait] of Object.entries<(space: Space) => Work>({
+    "a read": (space) => space.read(task),
+    "a read in a transaction": (space) => Tx.transact(space.read(task)),
+    "a take in a transaction": (space) => Tx.transact(space.take(task))
+  }))
+    test(`${name} gets the tuple of a dead process, although no process has a session`, (server) =>
+      Effect.gen(function* () {
+        let isDead = false
+        const there = Effect.suspend(() => (isDead ? Effect.sleep("1 hour") : Effect.void))
+        const dying = yield* openProcess(FarStore.remote(server, { there }))
+        const space = stored()
+        yield* dying.run(Effect.andThen(space.out(["task", 1]), space.takeLeased(task)))
+        isDead = true
+        expect(yield* Effect.timeoutOption(wait(space), "1 minute")).toEqual(Option.some(["task", 1]))
+        isDead = false
+      }))
+
   test("a tuple keeps its backoff through a backup and a move", (server) =>
     Effect.gen(function* () {
       const space = stored({ redeliverAfter: "1 minute" })

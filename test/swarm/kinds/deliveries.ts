@@ -4,7 +4,7 @@
  * one place.
  */
 import { Effect, Exit, Option } from "effect"
-import { DQueue } from "@weft/domain"
+import { DQueue, Tx } from "@weft/domain"
 import { any, type Leased } from "@weft/tuplespace/TupleSpace"
 import { storeMillis } from "../../../packages/domain/src/backend/time/storeTime.ts"
 import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
@@ -13,7 +13,7 @@ import { checksum } from "./details.ts"
 import { kind, rowsFor, type Work } from "./Kind.ts"
 import { textOf, toPlain, type Value } from "./schemas.ts"
 import { declareSpace, everything, type Tuple } from "./tuples.ts"
-import { waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
+import { recoveryMillis, waitsIfUnfinished, Witness, witnessed } from "./Witness.ts"
 
 interface Delivered {
   readonly value: Value
@@ -28,6 +28,8 @@ interface Queue {
   readonly offer: (value: Value, delay: number) => Work
   readonly process: (handle: Handler) => Work
   readonly takeLeased: (handle: Handler) => Work
+  /** Takes nothing, but makes the process look for dead consumers, as each take does. */
+  readonly lookForDead: Work
   readonly values: Work<ReadonlyArray<Value>>
   readonly size: Work<number>
   readonly deadLetters: Work<ReadonlyArray<{ readonly value: Option.Option<Value>; readonly deliveries: number }>>
@@ -129,9 +131,18 @@ const audit = Effect.fnUntraced(function* (h: Queue) {
   return [...new Set([...stored, ...done.map(([text]) => text)])].sort()
 })
 
+/** An item stays in flight until a consumer has watched its dead holder for a lease. The run may have no consumer left. */
+const auditAfterRecovery = Effect.fnUntraced(function* (h: Queue) {
+  const { mayLoseSessions, shared } = yield* Witness
+  const found = yield* audit(h)
+  if (!mayLoseSessions || found.length === shared(makeLedgers)[h.is].items.size) return found
+  yield* Tx.outside(Effect.andThen(h.lookForDead, Effect.sleep(recoveryMillis)))
+  return yield* Tx.outside(Tx.transact(audit(h)))
+})
+
 const { read, write } = rowsFor<Queue, Array<string>>()
 
-const contents = read([], audit, ({ data }) => data, { runsOnly: "inAudit" })
+const contents = read([], auditAfterRecovery, ({ data }) => data, { runsOnly: "inAudit" })
 
 const offerRow = (item: Argument<string, Value>, ...delays: Array<number>) =>
   write([item, oneOf(...delays)], offer, (m, value) => void (m.data = [...m.data, value].sort()), { needsStore: true })
@@ -147,6 +158,7 @@ export const failingQueue = kind<Queue, Array<string>>({
       offer: (value, delay) => queue.offer(value, { delay }),
       process: (handle) => queue.process((_, delivery) => handle(delivery)),
       takeLeased: (handle) => Effect.scoped(Effect.flatMap(queue.takeLeased, handle)),
+      lookForDead: Tx.explain(queue.poll),
       values: queue.values(),
       size: queue.size,
       deadLetters: queue.deadLetters()
@@ -183,6 +195,7 @@ export const failingSpace = kind<Queue, Array<string>>({
             Effect.andThen(handle(delivered(leased)), leased.done)
           )
         ),
+      lookForDead: space.takeIfPresent([1, any, any]),
       values: Effect.map(space.readAll(everything), (tuples) => tuples.map(valueOf)),
       size: space.count([0, 1, any]),
       deadLetters: Effect.map(space.deadLetters(), (letters) =>
