@@ -20,6 +20,7 @@ import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
+import type { Lane, Permit } from "../limits/Lane.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
 import type { PartitionWatch } from "../outages/PartitionWatch.ts"
 import { requireKnownPermissions } from "../outages/knownPermissions.ts"
@@ -128,7 +129,7 @@ const inStoreOf = <A>(
   work: Work,
   findWatch: Effect.Effect<PartitionWatch | undefined, never, any> | undefined,
   isRead: boolean,
-  start: (releasePermit: () => void) => Effect.Effect<A, StoreError, any>
+  start: (lane: Lane, permit: Permit) => Effect.Effect<A, StoreError, any>
 ): Effect.Effect<A, StoreError, any> => {
   if (findWatch === undefined) return workload.call(work, start)
   const found = workload.call({ ...work, lane: "wait", store: "unknown" }, () => findWatch)
@@ -172,17 +173,18 @@ export const guards = (limits: WorkLimits): Guards => {
         const counted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
           const work = workOf(name, lane, target?.storeKey, caller, payload, call)
-          const called = inStoreOf(workload, work, target?.watchOf?.(payload), isRead, (releasePermit) => {
+          const called = inStoreOf(workload, work, target?.watchOf?.(payload), isRead, (own, permit) => {
             const begun = handler(payload, call, permitOf(caller, target))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
+            if (target?.kind !== "function") return handled
+            if (call.pipelined !== undefined)
+              call.pipelined.whileHeldUp = (wait) => own.whileHeldUp(permit, fiber, wait)
             // The server can't know beforehand whether a function waits for data. If it does, it frees its place in the
             // lane and in its pipeline, because a call behind it may bring that data.
-            return target?.kind === "function"
-              ? Effect.provideService(handled, OnWait, () => {
-                  releasePermit()
-                  call.pipelined?.noteWait(fiber)
-                })
-              : handled
+            return Effect.provideService(handled, OnWait, () => {
+              own.leave(permit, fiber)
+              call.pipelined?.noteWait(fiber)
+            })
           })
           return caller._tag === "Administrator" ? called : Effect.tapError(called, reportError)
         })

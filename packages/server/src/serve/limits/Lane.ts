@@ -7,6 +7,9 @@
  * `targetMillis` (Little's law). The lane allows `spareCalls` more. So while the store is faster than the target, the
  * limit rises, and it stops rising when calls take about that long. Every lane has the same `spareCalls`, so users who
  * compete for a store end up with equal shares of it. FAST TCP shares a link in the same way.
+ *
+ * Calls that a slow function holds up (`calls/PipelinedCall.ts`) don't load the store. So they count only against the
+ * limit of their own connection, and the time that its queued calls lose by them is no sign of overload.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -71,6 +74,13 @@ export class Lane {
   /** When the oldest queued call has arrived. */
   private oldestSince: number | undefined
   private running = 0
+  /** The weight of each connection's calls that are held up. They are not in `running`. No number is 0. */
+  private readonly heldUp = new Map<object, number>()
+  /**
+   * The queues whose time has started anew after their connection was held up. That happens only once until a queue is
+   * empty. Otherwise calls that keep holding each other up would never be refused.
+   */
+  private readonly excused = new WeakSet<Set<Permit>>()
   private lastStarted: Permit | undefined
   /** How long calls have blocked the event loop since the lane's last pause. */
   private busyMillis = 0
@@ -124,13 +134,39 @@ export class Lane {
     if (this.queued > 0 || this.busyMillis >= sliceMillis) this.drainSoon(fiber)
   }
 
+  /** Runs the `wait` of a call that is held up. The call keeps its permit. */
+  whileHeldUp(permit: Permit, fiber: AnyFiber, wait: Effect.Effect<void>): Effect.Effect<void> {
+    if (permit.state !== "running") return wait
+    const count = (sign: 1 | -1) => Effect.sync(() => this.addHeldUp(permit, sign, fiber))
+    return Effect.acquireUseRelease(
+      count(1),
+      () => wait,
+      () => count(-1)
+    )
+  }
+
+  private addHeldUp(permit: Permit, sign: 1 | -1, fiber: AnyFiber): void {
+    const { connection, weight } = permit
+    const heldUp = (this.heldUp.get(connection) ?? 0) + sign * weight
+    this.running -= sign * weight
+    permit.sinceMillis = this.now()
+    this.drainSoon(fiber)
+    if (heldUp > 0) return void this.heldUp.set(connection, heldUp)
+    this.heldUp.delete(connection)
+    const queue = this.queues.get(connection)
+    if (queue === undefined || this.excused.has(queue)) return
+    this.excused.add(queue)
+    for (const queued of queue) queued.sinceMillis = permit.sinceMillis
+  }
+
   private now(): number {
     return Number(this.clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
-  private hasCapacity({ isQuiet }: Permit): boolean {
+  private hasCapacity({ connection, isQuiet }: Permit): boolean {
     if (this.busyMillis >= sliceMillis) return false
-    return !this.policy.limitsRunning || this.running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
+    const running = this.running + (this.heldUp.get(connection) ?? 0)
+    return !this.policy.limitsRunning || running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
   }
 
   private start(permit: Permit): void {
@@ -167,7 +203,8 @@ export class Lane {
     const { maxQueueMillis, maxWaitMillis } = this.backlog
     const latest = this.now() - (this.policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
     this.oldestSince = undefined
-    for (const queue of this.queues.values()) {
+    for (const [connection, queue] of this.queues) {
+      if (this.heldUp.has(connection) && !this.excused.has(queue)) continue
       for (const permit of queue) {
         if (permit.sinceMillis >= latest) {
           this.oldestSince = Math.min(this.oldestSince ?? permit.sinceMillis, permit.sinceMillis)

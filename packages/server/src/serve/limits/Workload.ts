@@ -138,11 +138,11 @@ export class Workload {
 
   /**
    * Runs a call when it has a permit. If the call is refused, `start` is never called. A call that begins to wait for
-   * data must call `releasePermit`, because the call that would bring this data may be queued behind it.
+   * data must `leave` its lane, because the call that would bring this data may be queued behind it.
    */
   call<A, E, R>(
     work: Work,
-    start: (releasePermit: () => void) => Effect.Effect<A, E, R>
+    start: (lane: Lane, permit: Permit) => Effect.Effect<A, E, R>
   ): Effect.Effect<A, E | StoreError, R> {
     return Effect.withFiber((fiber) => {
       let lane: Lane | undefined
@@ -156,10 +156,9 @@ export class Workload {
         const error = this.count(work, own, fiber)
         if (error !== undefined) return this.refuse(work.user, error)
         lane = own
-        const releasePermit = () => own.leave(permit, fiber)
-        if (own.enter(permit)) return start(releasePermit)
+        if (own.enter(permit)) return start(own, permit)
         return Effect.flatMap(own.wait(permit, fiber), (isStarted): Effect.Effect<A, E | StoreError, R> =>
-          isStarted ? start(releasePermit) : this.refuse(work.user, own.backlog.tooLate(work.name))
+          isStarted ? start(own, permit) : this.refuse(work.user, own.backlog.tooLate(work.name))
         )
       })
       return Effect.onExitPrimitive(counted, () => {

@@ -1,0 +1,83 @@
+/** The calls of a function behind a slow one. The servers have their default limits. */
+import { Array, Effect, Fiber, Option, Schema } from "effect"
+import { expect, it } from "vitest"
+import { DMap } from "@weft/domain"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import { type SimulatedApi, withApi } from "../support/simulatedApi.ts"
+
+const orders = DMap.make("orders", { key: Schema.Int, value: Schema.Int })
+
+let runs = 0
+
+/** Takes `millis`, and counts up one key. */
+const place = ServerFunction.make("place", {
+  payload: { key: Schema.Int, millis: Schema.Int },
+  success: Schema.Void,
+  run: Effect.fnUntraced(function* ({ key, millis }) {
+    runs++
+    const count = Option.getOrElse(yield* orders.get(key), () => 0)
+    yield* Effect.sleep(millis)
+    yield* orders.set(key, count + 1)
+  })
+})
+
+const api = { orders, place }
+const remote = Collections.remote(api)
+
+type Payload = Parameters<typeof place>[0]
+
+/** Starts a call every `gapMillis`. Returns the tags of the errors. */
+const errorsOf = Effect.fnUntraced(function* (
+  { start }: Effect.Success<ReturnType<SimulatedApi["connect"]>>,
+  gapMillis: number,
+  payloads: ReadonlyArray<Payload>
+) {
+  runs = 0
+  const calls = yield* Effect.forEach(payloads, (payload) =>
+    Effect.tap(start(Effect.result(remote.place(payload))), Effect.sleep(gapMillis))
+  )
+  return Array.getFailures(yield* Fiber.joinAll(calls)).map(({ reason }) => reason._tag)
+})
+
+/** Calls of 200 ms with different keys, but the one at index 10 is slow. */
+const withSlowCall = (count: number, slowMillis: number) =>
+  Array.makeBy(count, (key) => ({ key, millis: key === 10 ? slowMillis : 200 }))
+
+it.each([
+  ["in memory", undefined],
+  ["10 ms away", 10]
+])("on a store %s, the calls behind a slow one run again together, once", (_, storeMillis) =>
+  withApi(api, function* ({ connect, local, serve, sim }) {
+    yield* serve("server", storeMillis)
+    expect(yield* errorsOf(yield* connect("server"), 50, withSlowCall(70, 1400))).toEqual([])
+    // They have caught up with the last call.
+    expect(sim.elapsedMillis).toBeLessThan(70 * 50 + 500)
+    expect(runs).toBeLessThan(70 + 20)
+    const stored = yield* local(Effect.forEach(Array.range(0, 69), (key) => orders.getVersioned(key)))
+    const versions = Array.getSomes(stored).map(({ version }) => version)
+    expect(versions).toEqual(versions.toSorted((a, b) => a - b))
+  })
+)
+
+it("a call that takes longer than a burst may wait fails no later call, and none of another client", () =>
+  withApi(api, function* ({ connect, serve }) {
+    yield* serve("server")
+    const [slow, other] = [yield* connect("server"), yield* connect("server")]
+    const errors = yield* Effect.forkChild(errorsOf(slow, 100, withSlowCall(60, 15_000)))
+    yield* Effect.sleep(5000)
+    const burst = Effect.forEach(Array.range(100, 119), (key) => remote.orders.set(key, 0), { concurrency: 20 })
+    yield* Effect.timeout(other.use(burst), 1000)
+    expect(yield* Fiber.join(errors)).toEqual([])
+    // The calls that are held up still count against the limit of their own connection.
+    expect(runs).toBeLessThan(60 + 40)
+  }))
+
+it("slow calls that conflict with each other are still refused before their time is over", () =>
+  withApi(api, function* ({ connect, serve }) {
+    yield* serve("server")
+    const errors = yield* errorsOf(yield* connect("server"), 500, Array.replicate({ key: 0, millis: 1200 }, 60))
+    expect(new Set(errors)).toEqual(new Set(["Overloaded"]))
+    // They don't all run again for each commit.
+    expect(runs).toBeLessThan(5 * (60 - errors.length) + 10)
+  }))

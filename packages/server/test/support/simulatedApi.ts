@@ -1,0 +1,53 @@
+/** Real servers of one store and their typed clients, over the simulated network and in simulated time. */
+import { Effect, Layer, References, type Scope } from "effect"
+import { Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import * as FarStore from "@weft/domain/test/FarStore"
+import { Prng } from "@weft/domain/testing/Prng"
+import { Sim } from "@weft/domain/testing/Sim"
+import type { RemoteOptions } from "../../src/client/Remote.ts"
+import * as Collections from "../../src/Collections.ts"
+import { OpenPort } from "../../src/serve/net/listen.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { layerConnection } from "../client/simulation/connection.ts"
+import { Network } from "../client/simulation/Network.ts"
+import { World } from "../client/simulation/World.ts"
+import { layerOf } from "./clients.ts"
+
+const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}) {
+  const world = new World(sim, new Prng(1), yield* Effect.context<never>())
+  const network = new Network(world, { delay: 0, loss: 0 })
+  const store = MemoryBackend.make()
+  const open = (backend: Backend["Service"]) => Store.layer(layerOf(backend))
+  /** Starts a server. Without `storeMillis`, it has the store in its memory. */
+  const serve = Effect.fnUntraced(function* (name: string, storeMillis?: number) {
+    const backend = storeMillis === undefined ? store : FarStore.remote(store, { there: Effect.sleep(storeMillis) })
+    const host = world.addHost(name)
+    const server = Layer.provide(StoreServer.layerWith(api, {}), open(backend))
+    yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
+    yield* Effect.sleep(1)
+  })
+  const connect = Effect.fnUntraced(function* (server: string, options?: RemoteOptions, ofClient = api) {
+    const host = world.addHost(`client ${world.hosts.length}`)
+    const protocol = layerConnection(network, host, [server], () => {})
+    const use = Effect.provideContext(
+      yield* Layer.build(Layer.provide(Collections.layerRemote(ofClient, options), protocol))
+    )
+    const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
+      Effect.forkChild(use(call), { startImmediately: true })
+    return { host, start, use }
+  })
+  return { connect, local: Effect.provideContext(yield* Layer.build(open(store))), network, serve, sim }
+})
+
+export type SimulatedApi = Effect.Success<ReturnType<typeof setUp>>
+
+export const withApi = <A>(
+  api: {},
+  test: (given: SimulatedApi) => Effect.fn.Return<A, unknown, Scope.Scope>
+): Promise<A> => {
+  const sim = new Sim()
+  const tested = Effect.flatMap(setUp(sim, api), (given) => Effect.gen(() => test(given)))
+  return sim.run(Effect.provideService(Effect.scoped(tested), References.MinimumLogLevel, "None"))
+}
