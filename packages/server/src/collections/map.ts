@@ -11,15 +11,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { DMap, MapIndex, MapTotal, SetOptions, UniqueIndex } from "@weft/domain/DMap"
-import {
-  boundFields,
-  failIfMissing,
-  ifBounded,
-  removeByIndex,
-  removeByKeys,
-  removeFirstByIndex,
-  unlessUndefined
-} from "@weft/domain/internal/client"
+import { boundFields, failIfMissing, unlessUndefined } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import {
@@ -47,6 +39,7 @@ import {
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
 import { readFirst } from "./readFirst.ts"
+import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 /**
@@ -103,6 +96,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     ...updateTable(h, k, v),
     remove: readFirst(rpc("write", { key: k }, Schema.Option(v), (p) => h.remove(p.key))),
     removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (p) => h.removeMany(p.keys)),
+    removeFirst: removeFirstCall(k, h, h),
     ...rangeReadsTable(h, k, k, v),
     takeFirst: readFirst(rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range))),
     size: rpc("read", {}, Schema.Int, () => h.size),
@@ -119,9 +113,7 @@ type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 
 const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DMap<K, V, Remote> => {
   const { listen, name, send } = stub
-  const reads = rangeReadsHandle<K, K, V>(stub)
   const getVersioned = (key: K) => send("getVersioned", { key })
-  const removeMany = (given: Iterable<K>) => send("removeMany", { keys: Array.from(given) })
   /**
    * Reads an entry, applies `f` on the client, and writes the result if the entry is unchanged. Otherwise it starts
    * over. Returns the value that was replaced.
@@ -140,7 +132,7 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DM
     return Effect.map(retryUntilWritten(stub, getVersioned(key), write, key), valueOf)
   }
   return {
-    ...reads,
+    ...rangeReadsHandle<K, K, V>(stub),
     name,
     get: (key) => send("get", { key }),
     getMany: (keys) => send("getMany", { keys: Array.from(keys) }),
@@ -156,8 +148,8 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DM
       ),
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value, known }, options),
     remove: (key) => send("remove", { key }),
-    removeMany,
-    removeRange: (bounds) => ifBounded(bounds, removeByKeys({ keys: reads.keys, removeMany }, bounds)),
+    removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
+    removeRange: removeRangeOf<K>(send),
     update: (key, f, options) => failIfMissing(name, key, swap(key, Option.map(f), options)),
     modify: (key, f, options) => swap(key, Option.map(f), options),
     modifyAt: (key, f, options) => Effect.asVoid(swap(key, f, options)),
@@ -177,10 +169,7 @@ type AnyIndex<I, K, V, R> = Omit<MapIndex<I, K, V, R>, "get">
 /** The operations of the index `N` are `entries.N`, `count.N` and so on. */
 const indexTable = <I, K, V>(map: DMap<K, V, any>, h: AnyIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => ({
   ...rangeReadsTable(h, i, k, v),
-  /** One step of `removeRange`. */
-  removeFirst: rpc("write", { range: rangeOf(i), limit: Schema.Int }, Schema.Tuple([Schema.Int, Schema.Int]), (p) =>
-    ifBounded(p.range, removeFirstByIndex(h, map, { ...p.range, limit: p.limit }))
-  ),
+  removeFirst: removeFirstCall(i, h, map),
   follow: feed({ range: omittable(rangeOf(i)) }, followedIndexOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
 })
 
@@ -194,11 +183,7 @@ type UniqueTable<I, K, V> = IndexTable<I, K, V> & ReturnType<typeof uniqueTable<
 const indexHandle = <I, K, V>(stub: Stub<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
   ...rangeReadsHandle<I, K, V>(stub),
   get: (key) => stub.send("entries", { range: { equals: key } }),
-  removeRange: (range) =>
-    ifBounded(
-      range,
-      removeByIndex((limit) => stub.send("removeFirst", { range, limit }))
-    ),
+  removeRange: removeRangeOf<I>(stub.send),
   follow: (range) => stub.listen("follow", { range })
 })
 

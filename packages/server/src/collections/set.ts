@@ -1,14 +1,15 @@
 /** Sets (`DSet`) over RPC: the table of operations that a server runs, and the client's handle that calls them. */
 import * as Schema from "effect/Schema"
-import type { Range, SetOptions } from "@weft/domain/DMap"
+import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
-import { boundFields, ifBounded, removeByKeys, unlessUndefined } from "@weft/domain/internal/client"
+import { boundFields, unlessUndefined } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { readFirst } from "./readFirst.ts"
+import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
   const range = { range: omittable(rangeOf(value)) }
@@ -19,6 +20,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     addMany: rpc("write", { ...many, ...timeToLive }, Schema.Int, (p) => h.addMany(p.values, optionsOf(p))),
     remove: rpc("write", { value }, Schema.Boolean, (p) => h.remove(p.value)),
     removeMany: rpc("write", many, Schema.Int, (p) => h.removeMany(p.values)),
+    removeFirst: removeFirstCall(value, { keys: (range) => h.values(range) }, h),
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
     takeFirst: readFirst(rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range))),
@@ -41,10 +43,7 @@ const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote
   addMany: (values, options) => send("addMany", { values: Array.from(values) }, options),
   remove: (value) => send("remove", { value }),
   removeMany: (values) => send("removeMany", { values: Array.from(values) }),
-  removeRange: (bounds) => {
-    const keys = (range: Range<A>) => send("values", { range })
-    return ifBounded(bounds, removeByKeys({ keys, removeMany: (values) => send("removeMany", { values }) }, bounds))
-  },
+  removeRange: removeRangeOf<A>(send),
   values: (range) => send("values", { range }),
   first: (range) => send("first", { range }),
   takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),

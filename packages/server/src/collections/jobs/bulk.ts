@@ -6,11 +6,12 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import type { DJobs } from "@weft/domain/DJobs"
+import type { BulkOptions, DJobs } from "@weft/domain/DJobs"
 import type { JobsForClients } from "@weft/domain/internal"
 import { BulkAction, bulkActions, BulkStep, Criteria, type Search } from "@weft/domain/internal/client"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { inSteps } from "../../client/calls/HeldWrites.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { type Stub, rpc, type ServerCall } from "../Kind.ts"
 
@@ -48,9 +49,19 @@ export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<
   return where === undefined ? Effect.succeed(criteria) : Effect.fail(invalidInput(message))
 }
 
+/** With `onProgress`, an action holds up nothing, because that callback may take any time, or wait for a later write. */
+const inOrder = <M extends (filter: any, options?: BulkOptions<any, any>) => Effect.Effect<number, any, any>>(
+  method: M
+) =>
+  // `inSteps` changes no type.
+  ((filter, options) =>
+    options?.onProgress === undefined ? inSteps(method(filter, options)) : method(filter, options)) as M
+
 export const bulkHandle = <A>(
   send: Stub<ReturnType<typeof bulkTable>>["send"]
-): Pick<DJobs<A, unknown, Remote>, "cancelAll" | "removeAll" | "retryAll"> =>
-  bulkActions<A, Remote>((action, search, cursor) =>
+): Pick<DJobs<A, unknown, Remote>, "cancelAll" | "removeAll" | "retryAll"> => {
+  const { cancelAll, removeAll, retryAll } = bulkActions<A, Remote>((action, search, cursor) =>
     Effect.flatMap(sentCriteria(search), (criteria) => send("bulk", { action, criteria, cursor }))
   )
+  return { cancelAll: inOrder(cancelAll), removeAll: inOrder(removeAll), retryAll: inOrder(retryAll) }
+}

@@ -1,7 +1,7 @@
 /**
  * Removes a range of a collection or an index in steps: each step lists some keys, and removes them by `removeMany`.
- * This is `removeRange` of an index, and of the maps and sets of a server's clients. These clients load this file, so
- * it imports nothing of the engine.
+ * `removeByIndex` is `removeRange` of an index. A server's clients also use it for maps and sets, which are their own
+ * index. These clients load this file, so it imports nothing of the engine.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
