@@ -45,14 +45,15 @@ const withSlowCall = (count: number, slowMillis: number) =>
   Array.makeBy(count, (key) => ({ key, millis: key === 10 ? slowMillis : 200 }))
 
 it.each([
-  ["in memory", undefined],
-  ["10 ms away", 10]
-])("on a store %s, the calls behind a slow one run again together, once", (_, storeMillis) =>
+  ["on a store in memory", undefined, 50],
+  ["on a store 10 ms away", 10, 50],
+  ["if they don't fill their lane", undefined, 150]
+])("the calls behind a slow one run again together, once, %s", (_, storeMillis, gapMillis) =>
   withApi(api, function* ({ connect, local, serve, sim }) {
     yield* serve("server", storeMillis)
-    expect(yield* errorsOf(yield* connect("server"), 50, withSlowCall(70, 1400))).toEqual([])
+    expect(yield* errorsOf(yield* connect("server"), gapMillis, withSlowCall(70, 1400))).toEqual([])
     // They have caught up with the last call.
-    expect(sim.elapsedMillis).toBeLessThan(70 * 50 + 500)
+    expect(sim.elapsedMillis).toBeLessThan(70 * gapMillis + 500)
     expect(runs).toBeLessThan(70 + 20)
     const stored = yield* local(Effect.forEach(Array.range(0, 69), (key) => orders.getVersioned(key)))
     const versions = Array.getSomes(stored).map(({ version }) => version)
@@ -64,10 +65,11 @@ it("a call that takes longer than a burst may wait fails no later call, and none
   withApi(api, function* ({ connect, serve }) {
     yield* serve("server")
     const [slow, other] = [yield* connect("server"), yield* connect("server")]
-    const errors = yield* Effect.forkChild(errorsOf(slow, 100, withSlowCall(60, 15_000)))
+    const errors = yield* Effect.forkChild(errorsOf(slow, 100, withSlowCall(60, 19_000)))
     yield* Effect.sleep(5000)
-    const burst = Effect.forEach(Array.range(100, 119), (key) => remote.orders.set(key, 0), { concurrency: 20 })
-    yield* Effect.timeout(other.use(burst), 1000)
+    // They take 200 ms if all run at once.
+    const burst = Effect.forEach(Array.range(100, 107), (key) => remote.place({ key, millis: 200 }), { concurrency: 8 })
+    yield* Effect.timeout(other.use(burst), 350)
     expect(yield* Fiber.join(errors)).toEqual([])
     // The calls that are held up still count against the limit of their own connection.
     expect(runs).toBeLessThan(60 + 40)
