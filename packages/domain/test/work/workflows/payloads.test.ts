@@ -6,7 +6,7 @@ import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as Payload from "../../../src/work/workflows/stored/Payload.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, sleep, step, transactional } from "../../support/workflows/support.ts"
-import { all, aWhile, beside, type Code, law } from "./laws.ts"
+import { all, aWhile, beside, type Code, fails, law } from "./laws.ts"
 
 class Vault extends Context.Service<Vault, { iv: number }>()("Vault") {}
 const withVault = Effect.provideService(Vault, { iv: 0 })
@@ -43,7 +43,7 @@ const payroll = Effect.fnUntraced(function* (parent: () => Code, child: (cents: 
     removeChild: it.call(WeftWorkflow.remove(Salary, executionId)),
     isRefused: Effect.map(it.job, (job) => {
       assert.strictEqual(job?.state, "dead")
-      assert.match(job!.failure!, new RegExp(`"cents" differs.*weft workflow remove Salary ${executionId}.*step "tax"`))
+      assert.match(job!.failure!, new RegExp(`"cents" differs.*step "tax".*weft workflow remove Salary ${executionId}`))
     })
   }
 })
@@ -215,6 +215,18 @@ law("a resume keeps the payloads that differ as its failure says, and no others"
   assert.sameMembers(log, ["charge x", "charge y", "charge z", "x 1", "y 1"])
 })
 
+law("a long refusal loses none of its advice", function* ({ does }) {
+  const reserve = Effect.forEach(["the stock", "the truck", "the driver"], (what) => does(`reserve ${what}`))
+  let cents = 100
+  const it = yield* payroll(
+    () => salary(cents),
+    () => all(reserve, does("charge the card"), fails)
+  )
+  cents = 200
+  yield* it.anew
+  assert.match((yield* it.job)!.failure!, /"cents" differs.*\.\.\..*keepPayload.*remove Salary.*old idempotency keys/)
+})
+
 const amounts = new WeakMap<object, number>()
 
 /** Hides its amount, and equals any other. */
@@ -241,8 +253,10 @@ law("one field of a payload may contain both encrypted data and a class", functi
   const { differenceFrom } = yield* withVault(Payload.make(schema, { lines: [{ iban: 7, money: new Money(1) }] }))
   const line = { iban: "7 old", money: 1 }
   assert.isUndefined(yield* differenceFrom({ lines: [line] }))
-  for (const lines of [[], [line, line], [{ ...line, money: 2 }], [{ ...line, iban: "8 old" }]])
-    assert.strictEqual(yield* differenceFrom({ lines }), '"lines" differs')
+  for (const lines of [[], [line, line, line]])
+    assert.strictEqual(yield* differenceFrom({ lines }), '"lines.*" differs')
+  assert.strictEqual(yield* differenceFrom({ lines: [{ ...line, money: 2 }] }), '"lines.*.money" differs')
+  assert.strictEqual(yield* differenceFrom({ lines: [{ ...line, iban: "8 old" }] }), '"lines.*.iban" differs')
 })
 
 test.effect("payloads are compared field by field, under today's Schema", () =>

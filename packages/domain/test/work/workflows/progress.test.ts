@@ -46,7 +46,7 @@ const family = Effect.fnUntraced(function* (
         Effect.sync(() => (cents = 2)),
         anew
       )
-      return (yield* it.job)?.failure?.split("First check ")[1]
+      return (yield* it.job)?.failure?.match(/First check (.*?)\. /)?.[1]
     })
   }
 })

@@ -48,9 +48,9 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 
-/** Notes a refusal, and returns its message. A job keeps only the first and the last 250 characters of its failure. */
+/** Notes a refusal, and returns its message. A job drops the middle of a long failure, so the advice comes last. */
 const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string => {
-  const text = `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. To keep it, resume with --keep-payload (keepPayload). Nothing ran again. To replace it, run ${commandOf(shared.executions, "remove", child)}, and resume. That repeats its steps with the old idempotency keys. First check ${listOf(work)}`
+  const text = `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. First check ${listOf(work)}. Nothing ran again. To keep that payload, resume with --keep-payload (keepPayload). To replace it, run ${commandOf(shared.executions, "remove", child)}, and resume. That repeats its steps with the old idempotency keys`
   owned.refusals.push({ child, difference, text })
   return text
 }

@@ -36,6 +36,10 @@ const namesOf = (value: unknown) => Object.keys(Object(value)).sort()
 const hasFields = ({ decoded, encoded }: Forms): boolean =>
   isStructOrArray(decoded) && isStructOrArray(encoded) && isSameValue(namesOf(decoded), namesOf(encoded), "exact")
 
+/** Whether both are structs, or both are arrays. */
+const areAlike = (old: Forms, next: Forms): boolean =>
+  hasFields(old) && hasFields(next) && Array.isArray(old.decoded) === Array.isArray(next.decoded)
+
 /**
  * A field is the same if either of its forms is. An encrypted field has other JSON each time, and only the JSON shows the
  * private fields of a class. A struct or an array may contain both.
@@ -43,28 +47,29 @@ const hasFields = ({ decoded, encoded }: Forms): boolean =>
 const isSame = (old: Forms, next: Forms): boolean =>
   isSameValue(old.decoded, next.decoded, "asStored") ||
   (old.encoded !== undefined && isSameValue(old.encoded, next.encoded, "asStored")) ||
-  (hasFields(old) &&
-    hasFields(next) &&
-    Array.isArray(old.decoded) === Array.isArray(next.decoded) &&
-    changedFields(old, next).length === 0)
+  (areAlike(old, next) && changedFields(old, next).length === 0)
 
 const changedFields = (old: Forms, next: Forms): Array<string> =>
   [...new Set([...namesOf(old.decoded), ...namesOf(next.decoded)])].filter(
     (name) => !isSame(fieldOf(old, name), fieldOf(next, name))
   )
 
-/** Also names the fields inside structs. Otherwise an operator who expects a new time there would miss a new amount. */
+/**
+ * Also names the fields inside structs and arrays, with `*` for each index. Otherwise an operator who expects a new time
+ * there would miss a new amount.
+ */
 const changedPaths = (old: Forms, next: Forms): Array<string> =>
-  changedFields(old, next).flatMap((name) => {
-    const both = [fieldOf(old, name), fieldOf(next, name)] as const
-    const areStructs = both.every((it) => hasFields(it) && !Array.isArray(it.decoded))
-    return areStructs ? changedPaths(...both).map((inner) => `${name}.${inner}`) : name
+  changedFields(old, next).flatMap((field) => {
+    const both = [fieldOf(old, field), fieldOf(next, field)] as const
+    const name = Array.isArray(old.decoded) ? "*" : field
+    return areAlike(...both) ? changedPaths(...both).map((inner) => `${name}.${inner}`) : name
   })
 
 const difference = Effect.fnUntraced(
   function* (schema: Schema.Constraint, stored: Schema.Json, json: Schema.Json) {
     if (isSameValue(stored, json, "asStored")) return undefined
-    const paths = changedPaths(yield* read(schema, stored), yield* read(schema, json)).map((it) => JSON.stringify(it))
+    const changed = changedPaths(yield* read(schema, stored), yield* read(schema, json))
+    const paths = [...new Set(changed)].map((it) => JSON.stringify(it))
     return paths.length === 0 ? undefined : `${paths.join(", ")} ${paths.length === 1 ? "differs" : "differ"}`
   },
   Effect.orElseSucceed(() => "this code can't read the old one")
