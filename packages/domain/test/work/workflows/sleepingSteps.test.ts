@@ -3,13 +3,13 @@
  * compensation finishes, however long it sleeps.
  */
 import { assert } from "@effect/vitest"
-import { Effect, Logger, Option, Schedule } from "effect"
+import { Effect, Exit, Logger, Option, Schedule } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import * as Lock from "../../../src/data/locks/Lock.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
+import { executions, race, scenario, signal, sleep, step, transactional } from "../../support/workflows/support.ts"
 import { all, asChild, aWhile, beside, type Code, fails, law, millisOf } from "./laws.ts"
 
 const hour = 3_600_000
@@ -134,6 +134,31 @@ for (const [what, around] of Object.entries(endings))
     const it = yield* scenario(() => around(undone(Activity.retry(book, { times: 3 }), "cancel")))
     yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, Effect.exit(it.result))
     assert.deepStrictEqual(log, ["book", "refused"])
+  })
+
+for (const [what, around] of Object.entries(endings))
+  law(`after ${what}, a step finishes when its time limit beats a signal`, function* ({ log, note, undone }) {
+    const book = step("book", all(Effect.raceFirst(signal("confirmed"), nap), note("booked")))
+    const it = yield* scenario(() => around(undone(book, "cancel")))
+    yield* all(it.work, it.start, aWhile, what === "an interrupt" ? it.interrupt : Effect.void, Effect.sleep(70_000))
+    assert.deepStrictEqual([yield* it.state, log], ["ended", ["booked", "cancel"]])
+  })
+
+const slowly = step("book", Effect.sleep(50_000))
+const limited = Effect.raceFirst(signal("go"), sleep("limit", hour))
+const lastSteps: Record<string, readonly [book: Code, around: (room: Code) => Code, isUndone: boolean]> = {
+  sleeps: [step("book", nap), (room) => room, true],
+  "gets a signal": [step("book", limited), (room) => room, true],
+  "misses its deadline": [slowly, (room) => Effect.raceFirst(room, sleep("deadline", 30_000)), true],
+  "meets its deadline": [slowly, (room) => race(room, nap), false],
+  "follows a sleep and a signal": [slowly, (room) => all(soon, signal("early"), room), false]
+}
+for (const [what, [book, around, isUndone]] of Object.entries(lastSteps))
+  law(`an interrupt is ${isUndone ? "in time" : "too late"} for a last step that ${what}`, function* ({ log, undone }) {
+    const it = yield* scenario(() => around(undone(book, "cancel")))
+    yield* all(it.work, it.start, it.send("early"), aWhile, it.interrupt, aWhile, it.send("go"))
+    const exit = yield* Effect.exit(it.result)
+    assert.deepStrictEqual([Exit.isFailure(exit), log], [isUndone, isUndone ? ["cancel"] : []])
   })
 
 for (const how of ["interruptUnsafe", "force"])

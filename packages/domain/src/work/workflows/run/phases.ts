@@ -24,6 +24,7 @@ import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
+import { hasPassedInterrupt } from "./decisions/delivery.ts"
 import { awaitedLabels, dueOf, faultToReport } from "./decisions/waitStatus.ts"
 import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
@@ -129,7 +130,7 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   if (undo !== undefined)
     return yield* Effect.mapError(decodeExit(instance.workflow, undo.value), (it) => run.unreadable("its function", it))
   if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
-  if (Exit.isSuccess(exit)) return exit
+  if (Exit.isSuccess(exit)) return hasPassedInterrupt(run) ? Exit.interrupt() : exit
   const halted = haltedBy(run, exit.cause, false)
   const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
   // `escapes`: the failure does not become the execution's result, so the job fails and is retried.

@@ -33,10 +33,13 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | und
   return owned === "released" || owned === "stopping" ? undefined : drop
 }
 
-/** Returns the next move for the first cancelled wait that has one. */
+/**
+ * Returns the next move for the first cancelled wait that has one, the innermost first. A step whose own race has just
+ * ended would otherwise seem to wait only for the loser, and be cut off.
+ */
 export const cancelWaits = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
-  for (const wait of waits) {
-    const move = isCancelled(wait) ? cancelWait(run, wait, isLogged) : undefined
+  for (const wait of waits.filter(isCancelled).sort((a, b) => b.path.length - a.path.length)) {
+    const move = cancelWait(run, wait, isLogged)
     if (move !== undefined) return move
   }
   return undefined

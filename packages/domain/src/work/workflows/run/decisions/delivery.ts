@@ -2,7 +2,7 @@
  * Decides which outcome a fiber gets next. Steps come first, because they have already taken effect. Signals, timers
  * and the outcomes of children follow in the order of their times.
  */
-import { type Entry, isFailure, isTimer, labelOf } from "../../stored/entries.ts"
+import { type Entry, isFailure, isTimer, isWork, labelOf } from "../../stored/entries.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { fiberWaitMillis, waitsInMemory } from "./blockedFibers.ts"
@@ -59,6 +59,20 @@ const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
     return true
   if (_tag === "collecting") return false
   return at <= run.journal.get("interrupt")!.at || (isTimer(wait.name) && unfinishedSteps(run).length > 0)
+}
+
+/**
+ * Whether the function or a step has got a signal from outside, or has ended a sleep, after the interrupt of its execution.
+ * That interrupt was not too late, so the execution must not succeed.
+ */
+export const hasPassedInterrupt = ({ history, journal }: WorkflowRun): boolean => {
+  const at = journal.get("interrupt")?.at
+  if (at === undefined) return false
+  const later = [
+    ...[...journal.all("signal")].filter(([name, entry]) => entry.at > at && !isWork(labelOf("signal", name))),
+    ...[...journal.all("clock")].filter(([, { value }]) => value > at)
+  ]
+  return later.some(([name]) => history.wasGiven(labelOf("signal", name)))
 }
 
 /** Delivers the earliest of the signals, timers and outcomes of children that fibers wait for. */
