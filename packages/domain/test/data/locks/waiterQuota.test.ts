@@ -1,10 +1,13 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { countQuotas, unusedMillis, withinQuota } from "../../../src/data/locks/internal/WaiterQuota.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import * as FarStore from "../../support/FarStore.ts"
 
 it.effect("a process that waited for many locks once does not remember them", () =>
   Effect.gen(function* () {
@@ -26,3 +29,18 @@ it.effect("a process that waited for many locks once does not remember them", ()
     yield* wait(0)
   }).pipe(Effect.provide(Store.layerMemory))
 )
+
+it("a request that is interrupted while it reserves leaves no reservation, which would keep its session open", () =>
+  new Sim().run(
+    Effect.gen(function* () {
+      const { run } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))
+      const [{ engine }, session] = yield* run(Effect.all([Store, Sessions.current(Store)]))
+      const queue = { label: "lock", prefix: encode(["lock"]), store: Store, max: 10 }
+      const wait = withinQuota(queue, { engine, session }, ({ admit }) => admit)
+      for (const millis of [0.5, 1.5, 2.5, 3.5]) {
+        yield* run(Effect.timeoutOption(wait, millis))
+        yield* Effect.sleep(3 * unusedMillis)
+        assert.strictEqual(countQuotas(session), 0)
+      }
+    }).pipe(Effect.scoped)
+  ))

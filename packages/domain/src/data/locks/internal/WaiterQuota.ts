@@ -83,7 +83,7 @@ const counted = <A, E, Id>(
     const admit: Admission<Id>["admit"] = Effect.suspend(() =>
       tryAdmit() ? Effect.void : Effect.andThen(quota.reserve, admit)
     )
-    const leave = Effect.suspend(() => (isCounted ? quota.removeWaiter(engine) : Effect.void))
+    const leave = Effect.suspend(() => quota.leave(engine, isCounted))
     return Effect.ensuring(
       restore(wait({ tryAdmit, admit })),
       Effect.map(leave, () => {
@@ -141,9 +141,12 @@ class WaiterQuota<Id> {
     return this.changePermit.withPermit(this.grow)
   }
 
-  /** Ends the count of a waiter. Never fails: reservations are returned later, in the store's scope. */
-  removeWaiter(engine: Engine): Effect.Effect<void, never, Id> {
-    this.count--
+  /**
+   * Ends a request. One that was never counted may still have reserved, just before its interruption. Never fails:
+   * reservations are returned later, in the store's scope.
+   */
+  leave(engine: Engine, isCounted: boolean): Effect.Effect<void, never, Id> {
+    if (isCounted) this.count--
     if (this.isTrimming || !this.hasUnused) return Effect.void
     this.isTrimming = true
     return Effect.map(this.queue.store, (shape: StoreShape) => {
