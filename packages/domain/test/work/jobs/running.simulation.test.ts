@@ -285,7 +285,10 @@ class Program {
 const first = chooseSeed()
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 10))
 
-it.for(Array.from({ length: count }, (_, i) => first + i))(
+/** In this seed, a job that only waited for a busy worker's delay made the scheduler sleep past a delayed job. */
+const known = process.env["WEFT_HISTORIES"] === undefined ? [10_162] : []
+
+it.for([...Array.from({ length: count }, (_, i) => first + i), ...known])(
   "jobs start promptly, are spread, and leave nothing (WEFT_SEED=%i WEFT_HISTORIES=1)",
   (seed) =>
     simulate(

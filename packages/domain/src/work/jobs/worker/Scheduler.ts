@@ -41,7 +41,10 @@ import { maxSearchedJobs, type SetAsideJobs } from "./SetAsideJobs.ts"
  */
 const removalIntervalMillis = 1_000
 
-/** While jobs wait, the scheduler looks for new delayed jobs this often, in milliseconds. */
+/** A job that has waited for so many milliseconds shows a backlog. A younger one may only wait for a `TakeDelay`. */
+const backlogMillis = 100
+
+/** During a backlog, the scheduler looks for new delayed jobs this often, in milliseconds. */
 const busyIntervalMillis = 250
 
 /**
@@ -54,7 +57,7 @@ const maxLateMillis = 1_000
 interface NextTick {
   readonly isScheduler: boolean
   /**
-   * Whether jobs are waiting. Busy workers then commit all the time, and watching the store would report each of their
+   * Whether jobs have been waiting for a while. Busy workers then commit all the time, and watching the store would report each of their
    * commits. So the worker just sleeps until the next tick. Never set by a first tick, which runs beside the first take:
    * the job that has ended a rest still waits then, and is no sign of a backlog.
    */
@@ -157,6 +160,7 @@ export class Scheduler {
         hasSetAside: reply.cells[3] !== undefined && toCounter(reply.cells[3].value) !== 0,
         setAsideVersion: reply.cells[3]?.version ?? 0,
         isBusy: waiting !== undefined,
+        readyMillis: waiting === undefined ? Number.POSITIVE_INFINITY : cells.readyAt(waiting),
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
         inboxRow: heads.slice(timed.length).find((key) => key !== undefined),
@@ -228,7 +232,7 @@ export class Scheduler {
       else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
       if (look.hasSetAside && taker !== undefined && (yield* this.findSetAside(taker, session.id)))
         untilMillis = nowMillis
-      const hasBacklog = isBusy && !isNew
+      const hasBacklog = nowMillis - look.readyMillis >= backlogMillis && !isNew
       const { kept, setAsideVersion } = look
       return { isScheduler, hasBacklog, firstDelayed, kept, setAsideVersion, nowMillis, untilMillis }
     })
