@@ -22,11 +22,20 @@ interface Watched {
 /** How long a new stream of changes may need for its first one. */
 const maxResumeMillis = 200
 
-const consume = <A>(stream: Stream.Stream<A, unknown, any>, { lagMillis }: Watcher, handle: (item: A) => void): Work =>
-  Stream.runForEachArray(stream, (items) => {
+/** A consumer is slow only so often, so that it catches up before the run ends. */
+const maxLags = 50
+
+const consume = <A>(
+  stream: Stream.Stream<A, unknown, any>,
+  { lagMillis }: Watcher,
+  handle: (item: A) => void
+): Work => {
+  let lags = 0
+  return Stream.runForEachArray(stream, (items) => {
     items.forEach(handle)
-    return lagMillis === 0 ? Effect.void : Effect.sleep(lagMillis)
+    return lagMillis === 0 || ++lags > maxLags ? Effect.void : Effect.sleep(lagMillis)
   })
+}
 
 const show = (change: object): string => ("error" in change ? String(change.error) : JSON.stringify(toPlain(change)))
 
