@@ -126,7 +126,8 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
       ),
     mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0,
     mayRaiseEpoch: hasEvent(plan, "newEpoch", "move"),
-    mayKeepExpired: mayKeepExpired(plan)
+    // `size` counts expired items until the cleanup, which searches only the front of a queue (see GUARANTEES.md).
+    mayKeepExpired: mayKeepExpired(plan) || plan.constants.some(([name]) => name === "QueueCells.maxEvictedItems")
   }
   const hasOneClock = plan.processes.length === 1 && plan.events.length === 0 && plan.faults.length === 0
   const search = () => new Search({ circumstances, clockErrorMillis, hasOneClock, unknownTakes: history.unknownTakes })
