@@ -20,6 +20,7 @@ import { messageOf } from "../../../data/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../../stm/interop/compensations.ts"
 import { labelOf, type Repair } from "../stored/entries.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
+import { isUnfinished } from "../stored/progress.ts"
 import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import type { Coroutine } from "./Coroutine.ts"
@@ -156,8 +157,11 @@ const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit
   if (journal.has("undo")) return
   owned.releaseAll()
   const hasWork = finalizersOf(instance.scope).length > 0 || owned.namesIn("released", "stopping").length > 0
-  if (hasWork)
-    journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, ending) }, "now")
+  if (!hasWork) return
+  // This code has not come to these steps. After a rollback, the old code must not run them between two compensations.
+  for (const [name, { at }] of journal.all("begun"))
+    if (isUnfinished(journal, name)) journal.put("begun", name, { at, value: "cutOff" }, "now")
+  journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, ending) }, "now")
 })
 
 /** Runs the finalizers, the last one first, and takes each from the list. If one fails, the others still run. */

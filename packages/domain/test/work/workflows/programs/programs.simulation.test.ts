@@ -16,10 +16,13 @@ const first = chooseSeed()
  * outage cuts off a step before it asks for its signal. 6251: data comes for a step while an interrupt waits for another.
  * 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a compensation around the
  * start of a child has undone its steps. 123: a step with a compensation is cut off while it waits for a signal. 729, 913:
- * a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step.
+ * a forced interrupt, or a kill after a short sleep, leaves no trace of a child's step. 1000095: after a rollback, a
+ * step that the newer code had not reached ran during the undoing.
  */
 const knownSeeds =
-  process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913] : []
+  process.env["WEFT_HISTORIES"] === undefined
+    ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939, 123, 729, 913, 1000095]
+    : []
 
 it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
   for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
