@@ -3,67 +3,45 @@
  * night, in processes that are gone when somebody looks, unless they hang. In simulated time.
  */
 import { hostname } from "node:os"
-import { Array, Clock, Data, Duration, Effect, Layer, Logger, Random, Schedule, Schema } from "effect"
+import { Array, Clock, Data, Duration, Effect, Layer, Random, Schedule, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { describe, expect, it } from "vitest"
-import { DJobs, DMap, DQueue, DTopic, Lock, Migrations, Sessions, Store, Tenants, Tx } from "@weft/domain"
+import { DJobs, DMap, Lock, Migrations, Sessions, Store, Tenants, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
-import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { endSession, InspectProcesses } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import { openProcess, remote } from "@weft/domain/test/FarStore"
+import { remote } from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { Sim } from "@weft/domain/testing/Sim"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { statusOf } from "../../src/admin/status.ts"
-import { administrator } from "../../src/admin/Viewer.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
+import {
+  type Any,
+  backups,
+  digests,
+  inProcess,
+  left,
+  mails,
+  news,
+  nextNight,
+  nights,
+  problems,
+  simulate,
+  uploads
+} from "./problemsWorld.ts"
 
-type Any = Effect.Effect<unknown, unknown, any>
 type Body = Effect.Effect<void>
-
-const simulate = (program: Any) =>
-  new Sim({ seed: 1, idleIterations: 1 }).run(
-    // The cast is right, because each process provides its store.
-    Effect.scoped(program).pipe(
-      Effect.provideService(Backend, MemoryBackend.make()),
-      Effect.provideService(Sessions.Lease, "4 hours"),
-      Effect.provide(Logger.layer([]))
-    ) as Effect.Effect<void, unknown>
-  )
-
-const inProcess = <A, E>(self: Effect.Effect<A, E, any>) =>
-  Effect.scoped(
-    Effect.flatMap(
-      Effect.flatMap(Backend, (server) => openProcess(remote(server))),
-      ({ run }) => run(self)
-    )
-  )
 
 /** Starts a process, which ends with its work. */
 const start = (self: Any) => Effect.forkScoped(inProcess(self))
 
-const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
-const problems = inProcess(Effect.flatMap(Catalog.list, (all) => statusOf(administrator, all, [], noneLost))).pipe(
-  Effect.map((status) => status.problems)
-)
 const lines = Effect.map(problems, (all) => all.map(problemLine))
 
-const nextNight = Effect.flatMap(Clock.currentTimeMillis, (now) =>
-  Effect.sleep(86_400_000 - (now % 86_400_000) + 1_000)
-)
-
-const Mail = Schema.Union([Schema.TaggedStruct("Digest", {}), Schema.TaggedStruct("Welcome", {})])
-const mails = DJobs.make("mails", { value: Mail })
-const backups = DJobs.make("backups", { value: Schema.String })
-const uploads = DQueue.make("uploads", { value: Schema.Int })
-const news = DTopic.make("news", { value: Schema.Int })
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
 const space = StoreTupleSpace.make("render", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 const Payout = Workflow.make("Payout", { payload: { at: Schema.Number }, idempotencyKey: ({ at }) => String(at) })
@@ -156,18 +134,13 @@ describe.each(Object.keys(kinds))("%s", (words) => {
 
 const close = (body: Any) => Effect.exit(Tx.transactWith(body, { label: "close" }))
 const every = (interval: Duration.Input, self: Any) => Effect.repeat(Effect.exit(self), Schedule.spaced(interval))
-const left = (self: Any, time: Duration.Input = "9 hours") =>
-  Effect.andThen(inProcess(Effect.exit(self)), Effect.sleep(time))
 const running = (self: Any, time: Duration.Input = "3 minutes") => Effect.andThen(start(self), Effect.sleep(time))
-const nights = (count: number, self: Any) => Effect.replicateEffect(Effect.andThen(nextNight, inProcess(self)), count)
 const cron = (body: Body) => Lock.write("/cron").withLockIfFree(body)
 
 const endSessions = Effect.flatMap(
   InspectProcesses.sessions,
   Effect.forEach(({ session }) => endSession(Store, session))
 )
-
-const digests = (count: number) => Effect.replicateEffect(mails.add({ _tag: "Digest" }), count)
 
 /** Works off a backlog of 100, with a handler that becomes slow after the first 50. */
 const slowsDown = (add: Any, handle: (body: Body) => Any) => [
@@ -428,109 +401,6 @@ it("work that is done once a night may wait for that, when it is usual", () =>
       expect((yield* problems).map(({ collection }) => collection)).toEqual(["backups", "news", "uploads"])
     })
   ))
-
-describe("the usual wait", () => {
-  const subscribed = news.subscribe("archive")
-  const produce = Effect.all([backups.add("all"), news.publish(1), uploads.offer(1)])
-  const consume = Effect.all([
-    backups.process(() => Effect.void),
-    Effect.flatMap(subscribed, ({ take }) => take),
-    uploads.take
-  ])
-  const work = (count: number, time: Duration.Input) =>
-    Effect.replicateEffect(
-      mails.process(() => Effect.sleep(time)),
-      count
-    )
-  const late = Effect.map(problems, (all) => all.map(({ collection }) => collection))
-
-  /** Adds work at each step. At `+`, the consumers then do all that waits. At `-`, they are down. */
-  const play = Effect.fnUntraced(function* (steps: string, interval: Duration.Input) {
-    yield* inProcess(subscribed)
-    let waiting = 0
-    for (const step of steps) {
-      const count = step === "+" ? waiting + 1 : 0
-      waiting += 1 - count
-      yield* left(Effect.andThen(produce, Effect.replicateEffect(consume, count)), interval)
-    }
-  })
-
-  it.each([
-    ["one outage", "++--++++---", "1 hour"],
-    ["two outages on one day", "+---+---++---", "1 hour"],
-    ["three outages in two weeks", "++-++++-++++-++-", "20 hours"],
-    ["an outage of days", "+---+-", "1 day"],
-    ["two outages of hours, a week apart", `+-${"+".repeat(20)}-++-`, "8 hours"]
-  ] as const)("does not grow by %s", (_, steps, interval) =>
-    simulate(
-      Effect.map(Effect.andThen(play(steps, interval), late), (found) => {
-        expect(found).toEqual(["backups", "news", "uploads"])
-      })
-    )
-  )
-
-  it("does not grow by the slow backlog after an outage", () =>
-    simulate(
-      Effect.gen(function* () {
-        yield* left(digests(6), "2 hours")
-        yield* left(work(6, "2 minutes"), "1 day")
-        yield* left(digests(1), "10 minutes")
-        expect(yield* late).toEqual(["mails"])
-      })
-    ))
-
-  it("is an hour if cron starts the consumers each hour, also if these then stay for a while", () =>
-    simulate(
-      Effect.gen(function* () {
-        yield* inProcess(subscribed)
-        for (let hour = 0; hour < 5; hour++) {
-          yield* left(produce, "55 minutes")
-          if (hour > 3) expect(yield* late).toEqual([])
-          yield* left(
-            Effect.andThen(
-              consume,
-              Effect.replicateEffect(Effect.delay(Effect.andThen(produce, consume), "1 minute"), 4)
-            ),
-            "1 minute"
-          )
-        }
-        yield* left(produce, "2 hours")
-        expect(yield* late).toEqual(["backups", "news", "uploads"])
-      })
-    ))
-
-  it("is a week if cron starts the consumers each week", () =>
-    simulate(
-      Effect.gen(function* () {
-        const week = left(Effect.all([digests(2), uploads.offer(1), uploads.offer(2)]), "7 days")
-        const run = left(Effect.all([work(2, 0), uploads.take, uploads.take]), "5 minutes")
-        yield* Effect.all([week, run, week, run, week])
-        expect(yield* late).toEqual([])
-      })
-    ))
-
-  it("is a weekend if cron starts the worker only on weekdays", () =>
-    simulate(
-      Effect.gen(function* () {
-        const weekday = Effect.andThen(left(digests(1), "1 day"), left(work(1, 0), 0))
-        const weekend = left(digests(1), "3 days")
-        const week = Effect.all([weekend, left(work(1, 0), 0), Effect.replicateEffect(weekday, 4)])
-        yield* Effect.all([week, week, weekend])
-        expect(yield* late).toEqual([])
-      })
-    ))
-
-  it("is that of a backlog which comes each day", () =>
-    simulate(
-      Effect.gen(function* () {
-        const night = Effect.andThen(digests(12), work(12, "20 seconds"))
-        yield* Effect.all([nights(3, night), nextNight, left(digests(1), "5 minutes")])
-        expect(yield* late).toEqual([])
-        yield* Effect.sleep("5 minutes")
-        expect(yield* late).toEqual(["mails"])
-      })
-    ))
-})
 
 it("a process at maxBusy is a problem that names its oldest busy tenants, until it has room", () => {
   class Shared extends Store.named<Shared>()("shared") {}

@@ -1,0 +1,119 @@
+/** The usual wait of jobs, messages and items follows their rhythm, and not their outages. In simulated time. */
+import { type Duration, Effect } from "effect"
+import { describe, expect, it } from "vitest"
+import {
+  backups,
+  digests,
+  inProcess,
+  left,
+  mails,
+  news,
+  nextNight,
+  nights,
+  problems,
+  simulate,
+  uploads
+} from "./problemsWorld.ts"
+
+describe("the usual wait", () => {
+  const subscribed = news.subscribe("archive")
+  const produce = Effect.all([backups.add("all"), news.publish(1), uploads.offer(1)])
+  const consume = Effect.all([
+    backups.process(() => Effect.void),
+    Effect.flatMap(subscribed, ({ take }) => take),
+    uploads.take
+  ])
+  const work = (count: number, time: Duration.Input) =>
+    Effect.replicateEffect(
+      mails.process(() => Effect.sleep(time)),
+      count
+    )
+  const late = Effect.map(problems, (all) => all.map(({ collection }) => collection))
+
+  /** Adds work at each step. At `+`, the consumers then do all that waits. At `-`, they are down. */
+  const play = Effect.fnUntraced(function* (steps: string, interval: Duration.Input) {
+    yield* inProcess(subscribed)
+    let waiting = 0
+    for (const step of steps) {
+      const count = step === "+" ? waiting + 1 : 0
+      waiting += 1 - count
+      yield* left(Effect.andThen(produce, Effect.replicateEffect(consume, count)), interval)
+    }
+  })
+
+  it.each([
+    ["one outage", "++--++++---", "1 hour"],
+    ["two outages on one day", "+---+---++---", "1 hour"],
+    ["three outages in two weeks", "++-++++-++++-++-", "20 hours"],
+    ["an outage of days", "+---+-", "1 day"],
+    ["two outages of hours, a week apart", `+-${"+".repeat(20)}-++-`, "8 hours"]
+  ] as const)("does not grow by %s", (_, steps, interval) =>
+    simulate(
+      Effect.map(Effect.andThen(play(steps, interval), late), (found) => {
+        expect(found).toEqual(["backups", "news", "uploads"])
+      })
+    )
+  )
+
+  it("does not grow by the slow backlog after an outage", () =>
+    simulate(
+      Effect.gen(function* () {
+        yield* left(digests(6), "2 hours")
+        yield* left(work(6, "2 minutes"), "1 day")
+        yield* left(digests(1), "10 minutes")
+        expect(yield* late).toEqual(["mails"])
+      })
+    ))
+
+  it("is an hour if cron starts the consumers each hour, also if these then stay for a while", () =>
+    simulate(
+      Effect.gen(function* () {
+        yield* inProcess(subscribed)
+        for (let hour = 0; hour < 5; hour++) {
+          yield* left(produce, "55 minutes")
+          if (hour > 3) expect(yield* late).toEqual([])
+          yield* left(
+            Effect.andThen(
+              consume,
+              Effect.replicateEffect(Effect.delay(Effect.andThen(produce, consume), "1 minute"), 4)
+            ),
+            "1 minute"
+          )
+        }
+        yield* left(produce, "2 hours")
+        expect(yield* late).toEqual(["backups", "news", "uploads"])
+      })
+    ))
+
+  it("is a week if cron starts the consumers each week", () =>
+    simulate(
+      Effect.gen(function* () {
+        const week = left(Effect.all([digests(2), uploads.offer(1), uploads.offer(2)]), "7 days")
+        const run = left(Effect.all([work(2, 0), uploads.take, uploads.take]), "5 minutes")
+        yield* Effect.all([week, run, week, run, week])
+        expect(yield* late).toEqual([])
+      })
+    ))
+
+  it("is a weekend if cron starts the worker only on weekdays", () =>
+    simulate(
+      Effect.gen(function* () {
+        const weekday = Effect.andThen(left(digests(1), "1 day"), left(work(1, 0), 0))
+        const weekend = left(digests(1), "3 days")
+        const week = Effect.all([weekend, left(work(1, 0), 0), Effect.replicateEffect(weekday, 4)])
+        yield* Effect.all([week, week, weekend])
+        expect(yield* late).toEqual([])
+      })
+    ))
+
+  it("is that of a backlog which comes each day", () =>
+    simulate(
+      Effect.gen(function* () {
+        const night = Effect.andThen(digests(12), work(12, "20 seconds"))
+        yield* Effect.all([nights(3, night), nextNight, left(digests(1), "5 minutes")])
+        expect(yield* late).toEqual([])
+        yield* Effect.sleep("5 minutes")
+        expect(yield* late).toEqual(["mails"])
+      })
+    ))
+})
