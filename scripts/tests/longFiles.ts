@@ -71,6 +71,7 @@ const takingLong = [
   "packages/raft/test/node/node.test.ts",
   "packages/raft/test/replicated/places.test.ts",
   "packages/raft/test/tcp/tcp.test.ts",
+  "packages/server/test/admin/Past.test.ts",
   "packages/server/test/admin/manyCollections.test.ts",
   "packages/server/test/admin/maps.test.ts",
   "packages/server/test/admin/problems.test.ts",

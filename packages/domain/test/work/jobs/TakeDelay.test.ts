@@ -1,5 +1,5 @@
 /** Which worker gets a job, and what that choice costs. In simulated time. `running.simulation.test.ts` has the laws. */
-import { Clock, Effect, Latch, Queue } from "effect"
+import { Clock, Effect, Latch, Layer, Queue } from "effect"
 import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { DJobs, Store } from "../../../src/index.ts"
@@ -98,5 +98,5 @@ describe("a worker that runs several long jobs", () => {
         expect(yield* Queue.take(started)).toBe(name)
       }
       yield* isOver.open
-    }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.provide(TestClock.layer()), Effect.runPromise))
+    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layerMemory, TestClock.layer())), Effect.runPromise))
 })
