@@ -5,8 +5,10 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { fromCounter } from "../../src/core/values/Value.ts"
+import * as DMap from "../../src/data/collections/map/DMap.ts"
 import type { Store } from "../../src/stm/store/Store.ts"
 import { retry } from "../../src/stm/kernel/TxView.ts"
 import * as Tx from "../../src/stm/Tx.ts"
@@ -189,6 +191,25 @@ for (const setup of setups) {
           ])
           const winner = yield* Tx.transact(race)
           expect(yield* raw.keys("won/", "won0")).toEqual([`won/${winner}`])
+        })
+      ))
+
+    it("a key that a branch has set without a read is counted, although others have cleared and filled its map", () =>
+      run(
+        Effect.gen(function* () {
+          const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })
+          yield* map.setMany([[1, 1]])
+          const both = (...bodies: Array<Effect.Effect<unknown, unknown, Store>>) =>
+            Effect.forEach(bodies, (body) => Tx.transact(body), { concurrency: 2 })
+          const writes = both(
+            Effect.andThen(map.set(1, 2), Effect.sleep(300)),
+            Effect.delay(
+              map.getOrSet(0, () => 2),
+              200
+            )
+          )
+          yield* Tx.transact(both(writes, Effect.delay(map.clear, 100)))
+          expect([yield* map.keys(), yield* map.size]).toEqual([[0, 1], 2])
         })
       ))
 

@@ -31,7 +31,7 @@ import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import { TransactionEnded } from "./defects.ts"
 import { Draws } from "./Draws.ts"
 import { type Abort, conflictOn, newEpoch } from "./Ending.ts"
-import type { EngineParts, ReadSource } from "./EngineParts.ts"
+import type { EngineParts, ReadSource, WakeFilter } from "./EngineParts.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import { mayReturn } from "./Participant.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
@@ -49,13 +49,6 @@ import { hasEndedByBailout, hasBailout, restart, restartExit, suspend, Bailout }
 import type { ReadPoint, Snapshot } from "./Snapshot.ts"
 import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
-
-/**
- * Chooses which changes end a wait. It is called, in order, for each commit after the snapshot that changes something
- * that the attempt has read. `keys` are the changed keys that were read. It returns `true` to end the wait. It may be
- * called synchronously from within that commit.
- */
-export type WakeFilter = (version: Version, keys: ReadonlyArray<Key>) => boolean
 
 /** What a branch reads from: its parent, or an earlier state of that (`FrozenRanges.ts`). */
 export type BranchBase = Pick<Attempt, "getUnchecked" | "rangeUnchecked" | "prefetchUnchecked">
@@ -407,6 +400,9 @@ export class Attempt implements TxView, TransactionHandle {
     const parent = this.parent!
     parent.check()
     this.catchUpWithParent(parent, parent.lastAppendIndex)
+    // A concurrent branch has set or deleted a counter to which the store should add (`setCounted`).
+    if (this.journal.entries.some((entry) => isUncounted(entry) && parent.determines(entry.counter!.key)))
+      this.abandon(conflictOn({ keys: [], ranges: [] }, true))
     if (this.journal.hasWrites) {
       parent.journal.beginOperation()
       const failed = parent.journal.merge(this.journal)

@@ -15,6 +15,7 @@ import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { LineUp, OutdatedRead } from "./Ending.ts"
@@ -133,3 +134,10 @@ export interface Guard {
 
 /** What a `Committer` returns if the commit has succeeded without a wait. */
 export const committed = Exit.succeed(true)
+
+/**
+ * Chooses which changes end a wait. It is called, in order, for each commit after the snapshot that changes something
+ * that the attempt has read. `keys` are the changed keys that were read. It returns `true` to end the wait. It may be
+ * called synchronously from within that commit.
+ */
+export type WakeFilter = (version: Version, keys: ReadonlyArray<Key>) => boolean

@@ -7,7 +7,7 @@
 import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { WakeFilter } from "../kernel/Attempt.ts"
+import type { WakeFilter } from "../kernel/EngineParts.ts"
 
 /** A waiting transaction. */
 export interface Waiter {

@@ -3,7 +3,8 @@
  * changes the read set runs the operation again, which may cost a read from the store only to find that it must wait
  * on.
  */
-import { asAttempt, type WakeFilter } from "../kernel/Attempt.ts"
+import { asAttempt } from "../kernel/Attempt.ts"
+import type { WakeFilter } from "../kernel/EngineParts.ts"
 import { retry, type TxView } from "../kernel/TxView.ts"
 
 /**
