@@ -258,7 +258,11 @@ export class RunningCall {
     const isRequeued = isInterrupted && first && rowOf(first).takes?.isUndone && !mayEndFirst
     const isRefused =
       error instanceof StoreError ? !error.reason.mayHaveTakenEffect : modifier === "timeout" || modifier === "schedule"
-    if (isRefused || isRequeued) this.recordRefusal()
+    // The release of a lock comes after a take has returned its items. An interruption then requeues nothing.
+    const hasReturned =
+      isRequeued && this.call.modifiers.includes("underLock") && this.attempt.results[first.id]?.startsWith("[")
+    if (hasReturned) this.record({ ending: "done", results: this.attempt.results })
+    else if (isRefused || isRequeued) this.recordRefusal()
     else if (this.commitHooks > 0) this.record({ ending: "done", results: this.attempt.results })
     else this.abandon(isInterrupted || tagOf(error) === "LockLost")
   }
