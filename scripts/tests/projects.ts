@@ -56,12 +56,27 @@ export const cheap = {
 export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
 
 /**
+ * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. `test/swarm` checks the
+ * results of the same operations, with the same kinds of Schema.
+ */
+const leftToAll = [
+  "packages/domain/test/data/collections/longPrograms.simulation.test.ts",
+  "packages/domain/test/data/collections/schemaKinds.test.ts",
+  "packages/domain/test/stm/verify/opacity.simulation.test.ts",
+  "packages/tuplespace/test/schemaKinds.test.ts",
+  "test/engine/lostUpdates.integration.test.ts",
+  "test/linear/law.simulation.test.ts",
+  "test/reruns/law.simulation.test.ts"
+]
+
+/**
  * The slow projects of CI as one, for `vitest --mode=combined`. A worker serves only one project, and each new worker
  * must load and optimize all code again. Also, simulations use the cores while other files wait for servers.
  */
 export const combined = {
   name: "combined",
   include: slow.filter(({ name }) => slowProjectsOfCi.includes(name)).flatMap(({ include }) => include),
+  exclude: leftToAll,
   execArgv,
   testTimeout
 }

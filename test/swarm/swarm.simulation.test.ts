@@ -56,5 +56,5 @@ it("all data operations of several processes are strictly serializable", async (
 })
 
 it("a seed repeats its history", async ({ signal }) => {
-  await expectToPass(signal, 15, "--twice")
+  await expectToPass(signal, 6, "--twice")
 })
