@@ -97,12 +97,14 @@ export const eventLaws: ReadonlyArray<Law> = [
     name: "events tell the death of an expired job whose id is added again, and of its next job, once each",
     run: Effect.gen(function* () {
       const jobs = make("law-expired-events")
-      const add = (id: string) => jobs.add(0, { id, startWithin: 150 })
+      // A job that SQL has added has no event before it leaves the inbox, which `get` causes.
+      const add = (id: string, options?: DJobs.AddOptions) =>
+        Effect.tap(jobs.add(0, { id, startWithin: 150, ...options }), jobs.get(id))
       const steps = Effect.gen(function* () {
         yield* Effect.andThen(add("both"), Effect.flip(jobs.process(() => Effect.flip(add("both")))))
         yield* Effect.all([add("alone"), TestClock.adjust(151), add("both"), add("alone")])
         // The first of these leaves the job dead, because its `uniqueFor` drops the new value.
-        yield* Effect.all([jobs.add(0, { id: "kept", startWithin: 1, uniqueFor: 10 }), TestClock.adjust(2)])
+        yield* Effect.all([add("kept", { startWithin: 1, uniqueFor: 10 }), TestClock.adjust(2)])
         yield* Effect.all([add("kept"), TestClock.adjust(10), add("kept")])
       })
       const events = yield* eventsDuring(jobs, steps)
