@@ -24,6 +24,11 @@ import { anHour, endsRunIn, minute, none, type Process, second, simulate, type W
 const oneWayMillis = [0.15, 0.6, 1]
 /** The delay of a busy worker, and ten round trips for a take that conflicts. */
 const promptMillis = 50 + 10 * 2
+/**
+ * A job that has waited for `millis` shows a backlog. The scheduler then polls for new delayed jobs, because a watch would
+ * report each commit of each worker to it.
+ */
+const backlog = { millis: 100, pollMillis: 250 }
 const backoffMillis = 700
 /** A dead process keeps its jobs for a lease and a half, and a new process watches it for another. */
 const recoveryMillis = 30 * second
@@ -49,6 +54,8 @@ interface Job {
   readonly failsOnce: boolean
   /** From when it can start. `Infinity` while it runs, waits for its group, or is done. */
   readyAt: number
+  /** By when the scheduler must know of it, if it was added with a delay beside a backlog. */
+  noticedAt?: number
   runs: number
   isDone: boolean
 }
@@ -80,6 +87,7 @@ class Program {
   private readonly arrivals: Array<number> = []
   /** Until then, the laws of time don't hold because of a fault. */
   private troubleUntil = 0
+  private lastBacklogAt = 0
 
   constructor(world: World, clock: Clock.Clock, seed: number) {
     this.world = world
@@ -108,9 +116,10 @@ class Program {
 
   /** Runs before each change of a job or a worker, so it sees each wait at its longest. */
   private checkPrompt(): void {
-    for (const { n, queue, readyAt } of this.jobs)
+    if (this.jobs.some(({ readyAt }) => this.now - readyAt >= backlog.millis)) this.lastBacklogAt = this.now
+    for (const { n, noticedAt = 0, queue, readyAt } of this.jobs)
       for (const { hasCapacitySince } of this.workersOf(queue)) {
-        const millis = this.now - Math.max(readyAt, hasCapacitySince, this.troubleUntil)
+        const millis = this.now - Math.max(readyAt, noticedAt, hasCapacitySince, this.troubleUntil)
         this.require(millis <= promptMillis, `job ${n} has waited for ${millis} ms beside a worker with capacity`)
         situations.note("a job waits for the delay of a busy worker", millis > 24)
       }
@@ -251,7 +260,9 @@ class Program {
       return { n, queue, millis, group, failsOnce: kind === "flaky", readyAt: Infinity, runs: 0, isDone: false }
     })
     this.note(`add ${added.map(({ n }) => n).join(", ")} to queue ${queue} (${kind})`)
+    this.checkPrompt()
     for (const job of added) {
+      if (delay > 0) job.noticedAt = this.lastBacklogAt + backlog.pollMillis
       const isBlocked = group !== undefined && this.jobs.some((it) => it.group === group && !it.isDone)
       if (!isBlocked) this.makeReady(job, this.now + delay)
       this.jobs.push(job)
