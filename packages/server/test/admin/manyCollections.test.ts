@@ -283,17 +283,17 @@ simulate("a queue's refused jobs are found behind very many other inboxes", func
 })
 
 simulate("only an administrator is told of a nearly full server, and of dropped names", function* (server) {
-  const levelsAt = (viewer: Viewer, usedBytes: number, mayEvict = false) => {
-    const memory = Effect.succeed({ usedBytes, maxBytes: 100, mayEvict })
-    const limited = { ...server, capabilities: { ...server.capabilities, memory } }
+  const levelsAt = (viewer: Viewer, ...levels: ReadonlyArray<"error" | "warning">) => {
+    const problems = Effect.succeed(levels.map((level) => ({ level, message: "It is nearly full" })))
+    const limited = { ...server, capabilities: { ...server.capabilities, problems } }
     return Effect.map(on(limited, lookAt(viewer, [], [], noneLost)), (found) =>
       found.problems.map(({ level }) => level)
     )
   }
-  const levels = [levelsAt(administrator, 89), levelsAt(administrator, 90), levelsAt(administrator, 90, true)]
+  const levels = [levelsAt(administrator), levelsAt(administrator, "error"), levelsAt(administrator, "warning")]
   expect(yield* Effect.all(levels)).toEqual([[], ["error"], ["warning"]])
   yield* on(server, setCell(droppedNames, fromCounter(manyNames)))
-  expect(yield* levelsAt(reader, 90)).toEqual([])
+  expect(yield* levelsAt(reader, "error")).toEqual([])
 })
 
 simulate("a dropped name keeps its history in a backup, and takes it back when it is used again", function* (server) {

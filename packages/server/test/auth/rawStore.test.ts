@@ -77,7 +77,7 @@ const payloads: Readonly<Record<string, unknown>> = {
   "Store.commit": { requests: [{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [wipe] }] },
   "Store.outcome": { id },
   "Store.raiseEpoch": { above: 0 },
-  "Store.memory": undefined,
+  "Store.problems": undefined,
   "Store.changes": { request: { from: 0, values: true } },
   "Members.remove": { id: "a" },
   "Members.transfer": {}
@@ -167,15 +167,15 @@ it("an administrator reaches the raw store, and others do with the option", () =
 it("only an administrator learns how full the server of the store is", () =>
   run(
     Effect.gen(function* () {
-      const [store, memory] = [MemoryBackend.make(), { usedBytes: 1, maxBytes: 2, mayEvict: false }]
-      const limited = { ...store, capabilities: { ...store.capabilities, memory: Effect.succeed(memory) } }
+      const [store, problems] = [MemoryBackend.make(), [{ level: "error", message: "It is nearly full" } as const]]
+      const limited = { ...store, capabilities: { ...store.capabilities, problems: Effect.succeed(problems) } }
       const { at } = yield* serve({ rawStore: true, token, users: { ada } }, Layer.succeed(Backend, limited))
       const seenWith = (own: Redacted.Redacted) =>
         Effect.provide(
-          Backend.use(({ capabilities }) => capabilities.memory!),
+          Backend.use(({ capabilities }) => capabilities.problems!),
           RemoteStore.layer({ url: `weft://${at}`, token: own })
         )
-      expect([yield* seenWith(token), yield* seenWith(ada)]).toEqual([memory, undefined])
+      expect([yield* seenWith(token), yield* seenWith(ada)]).toEqual([problems, []])
     })
   ))
 

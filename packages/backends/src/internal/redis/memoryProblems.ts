@@ -1,6 +1,13 @@
-/** Warns that the server of a store is near its limit of memory, before the store refuses commits. */
-import type { Memory } from "@weft/domain/Backend"
-import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
+/** Warns that a Redis server is near its limit of memory, before the store refuses commits. */
+import type { Problem } from "@weft/domain/Backend"
+
+export interface Memory {
+  readonly usedBytes: number
+  /** At or above this usage, the store refuses new data. */
+  readonly maxBytes: number
+  /** Whether the server may first make room by evicting the data of other programs. */
+  readonly mayEvict: boolean
+}
 
 /** A server is nearly full from this share of its limit. */
 const maxUsedShare = 0.9
@@ -17,8 +24,6 @@ export const memoryProblems = (memory: Memory | undefined): ReadonlyArray<Proble
   const when = mayEvict ? "When it is full and has no key left to evict" : "When it is full"
   return [
     {
-      kind: "failing",
-      subject: "store",
       level: mayEvict ? "warning" : "error",
       message: `The store's server uses ${megabytes(usedBytes)} MB of its maxmemory of ${megabytes(maxBytes)} MB. ${when}, the store refuses new data. Delete data, or raise maxmemory`
     }
