@@ -156,3 +156,15 @@ tests:
           - exp_labels: { job: weft, severity: warning }
             exp_annotations:
               summary: "No server can check the store in time, so the alerts on its problems are blind. Run weft problems."
+  - input_series:
+      - { series: 'weft_raft_near_limit{instance="host",node="b",limit="heap"}', values: 0 0 1x20 }
+      - { series: 'weft_raft_near_limit{instance="host",node="b",limit="certificate"}', values: 0x22 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftRaftNodeNearLimit, eval_time: 1m }
+      - alertname: WeftRaftNodeNearLimit
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: host, node: b, limit: heap, severity: warning }
+            exp_annotations:
+              summary: "Raft node b at host is near the limit of its heap, which will stop it. Read its log, or run weft problems."

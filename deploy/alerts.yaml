@@ -31,6 +31,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy CPU or a bad network."
+      # The limit is `heap`, `container` or `certificate`. A process that embeds a node exports this metric, too.
+      - alert: WeftRaftNodeNearLimit
+        expr: weft_raft_near_limit > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Raft node {{ $labels.node }} at {{ $labels.instance }} is near the limit of its {{ $labels.limit }}, which will stop it. Read its log, or run weft problems."
       - alert: WeftCommitsRefused
         expr: time() - weft_server_last_refusal_seconds < 300 and weft_server_last_refusal_seconds > 0
         for: 1m

@@ -23,6 +23,7 @@ import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Predicate from "effect/Predicate"
 import * as Random from "effect/Random"
@@ -45,8 +46,10 @@ import {
 import { type Driver, type DriverOptions, type Probe, startDriver } from "./driver/Driver.ts"
 import { type LogStorage, LogStorageFactory } from "./LogStorage.ts"
 import { LogStorageError } from "./LogStorageError.ts"
+import type { NearLimit } from "./node/AdminRequest.ts"
 import { type ClockObserver, LeaderClock } from "./node/LeaderClock.ts"
 import { answerRequest, join } from "./node/Membership.ts"
+import { type LimitWatch, nearLimitsOfCluster, watchLimits } from "./node/nearLimits.ts"
 import { type NodeEvent, NodeEvents } from "./node/NodeEvents.ts"
 import { inRealTime, NodeRequests, withoutSession } from "./node/NodeRequests.ts"
 import { type NodeStatus, nodeStatus } from "./node/NodeStatus.ts"
@@ -144,6 +147,12 @@ export interface RaftNode {
   // For frequent calls: callbacks instead of effects.
   /** @internal */
   readonly driver: Driver
+  // Asks the members which of their limits they are near.
+  /** @internal */
+  readonly nearLimits: Effect.Effect<ReadonlyArray<NearLimit>>
+  // Waits until a leader has said that this node is no longer a member.
+  /** @internal */
+  readonly removed: Effect.Effect<void>
   /**
    * Replicates a command, applies it, and returns the response of the state machine. The log keeps the bytes
    * themselves, so never change them afterwards.
@@ -314,6 +323,7 @@ interface Running {
   driver?: Driver
   finder?: PeerFinder
   requests?: NodeRequests
+  limitWatch?: LimitWatch
   /** Set by a graceful shutdown: the last work on the log. */
   beforeClose?: Effect.Effect<void>
 }
@@ -343,7 +353,10 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
     answer: (request, identity) => answerRequest(running, request, identity)
   })
+  const limitWatch = yield* watchLimits(id, connections)
+  running.limitWatch = limitWatch
   const tick = (): void => {
+    limitWatch.tick()
     running.driver?.tick()
     if (running.driver !== undefined) leaderClock.tick(running.driver)
   }
@@ -351,7 +364,7 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
     Effect.sync(() => setInterval(tick, tickMillis)),
     (timer) => Effect.sync(() => clearInterval(timer))
   )
-  return { connections, net: leaderClock.around(connections), storage }
+  return { connections, limitWatch, net: leaderClock.around(connections), storage }
 })
 
 /** Joins the cluster, or announces a new address. A node that was removed does not return by itself. */
@@ -437,12 +450,11 @@ const open = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Omit<RaftNode, "step" | "stop">, RaftError | LogStorageError, Scope.Scope> {
   const { cluster = "weft", id, machine, members } = options
   const times = yield* timesOf(options)
-  const { leaderWaitMillis, tickMillis } = times
-  const clock = systemClock(tickMillis, yield* NodeClockSources)
+  const clock = systemClock(times.tickMillis, yield* NodeClockSources)
   const now = clock.ticks()
   const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
   const running: Running = {}
-  const { connections, net, storage } = yield* openResources({ ...options, ...times }, cluster, running)
+  const { connections, limitWatch, net, storage } = yield* openResources({ ...options, ...times }, cluster, running)
   const events = new NodeEvents()
   const stopped = yield* Deferred.make<void, RaftError>()
   let stopReason = "the node was stopped. Start it again, or use another node"
@@ -470,18 +482,19 @@ const open = Effect.fnUntraced(function* (
     // A node that has failed saves nothing.
     if (yield* Deferred.succeed(stopped, undefined)) running.beforeClose = save
   })
-  const raft = raftOptions(options, { cluster, seed })
-  const resources = { net, storage, clock, probe, ...portsOf(options, stepper) }
-  const driver = yield* Effect.acquireRelease(startDriverOf({ raft, machine, ...resources }), stop)
+  const parts = { raft: raftOptions(options, { cluster, seed }), machine, net, storage, clock, probe }
+  const driver = yield* Effect.acquireRelease(startDriverOf({ ...parts, ...portsOf(options, stepper) }), stop)
   const finder = yield* meetOthers(driver, connections, { ...options, ...times }, running, { warn, stop: probe.fatal })
-  const requests = new NodeRequests(driver, connections, { tickMillis, leaderWaitMillis, stopReason: () => stopReason })
+  const requests = new NodeRequests(driver, connections, { ...times, stopReason: () => stopReason })
   running.requests = requests
   yield* Effect.forkScoped(becomeMember(driver, connections, finder, options))
-  yield* Effect.forkScoped(requests.awaitRemoval(members))
+  const removal = yield* Effect.forkScoped(requests.awaitRemoval(members))
   yield* Effect.forkScoped(Effect.andThen(Effect.eventually(requests.read("readIndex")), events.publishReady))
   return {
     id,
     driver,
+    nearLimits: inRealTime(nearLimitsOfCluster(driver, connections, limitWatch)),
+    removed: Fiber.join(removal),
     propose: (data, session = withoutSession) => requests.propose({ kind: "command", ...session, data }),
     append: (data, session = withoutSession) => requests.append({ kind: "command", ...session, data }),
     awaitAll: requests.awaitAll(),
@@ -491,7 +504,7 @@ const open = Effect.fnUntraced(function* (
       nodeStatus(driver, connections, {
         problems: finder.problems,
         supports: options.supports ?? 0,
-        uptimeMillis: (clock.ticks() - now) * tickMillis
+        uptimeMillis: (clock.ticks() - now) * times.tickMillis
       })
     ),
     events: events.stream(() => currentEvents(driver)),

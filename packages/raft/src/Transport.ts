@@ -51,6 +51,9 @@ export interface Connections extends NetPort {
    * Returns the addresses at which nodes may be now: the seeds, what their names resolve to, and any that it can find.
    */
   readonly discover?: (seeds: ReadonlyArray<string>) => Effect.Effect<ReadonlyArray<string>>
+  // When this node's certificate expires, in milliseconds since 1970. `Infinity` if it has none.
+  /** @internal */
+  readonly certificateExpiry?: () => number
 }
 
 /** Connects nodes. One transport may serve several nodes, or only one: see the implementation. */

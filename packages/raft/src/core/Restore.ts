@@ -9,6 +9,7 @@ import {
   decodeConfiguration,
   emptyConfiguration,
   encodeConfiguration,
+  membersOf,
   normalConfiguration
 } from "./membership/Configurations.ts"
 import { appendToLog } from "./replication/Persistence.ts"
@@ -16,7 +17,7 @@ import { invariant } from "./invariant.ts"
 import { corruptedEntry, entryBytes, Log, makeEntry, TERM_UNKNOWN } from "./replication/Log.ts"
 import { resetElectionTimer } from "./election/Role.ts"
 import { State } from "./State.ts"
-import { RECOVER_UNKNOWN, type RaftOptions, type Restored } from "./Types.ts"
+import { RECOVER_UNKNOWN, type NodeId, type RaftOptions, type Restored } from "./Types.ts"
 
 /**
  * True if the disk was never used. A node that has begun to join has only `recoverTo` on its disk. It does not count as
@@ -47,6 +48,10 @@ export const restore = (options: RaftOptions, restored: Restored): State => {
   s.cluster = s.configurations.inForce.configuration.cluster ?? options.cluster
   return s
 }
+
+/** Returns the members that a node would start with, by its disk alone. None if the disk has no configuration. */
+export const storedMembers = (id: NodeId, restored: Restored): ReadonlyArray<NodeId> =>
+  membersOf(restore({ id, seed: 0 }, restored).configurations.inForce.configuration)
 
 /** Starts from an empty disk: writes the first entry of a new cluster, or waits for a leader. */
 const startEmpty = (s: State, options: RaftOptions): void => {

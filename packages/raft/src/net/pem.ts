@@ -1,7 +1,8 @@
 /**
- * Compares lists of certificate authorities in PEM format. A process that gets new certificates uses this to find out
- * whether it has stopped trusting an authority, and so must close its connections.
+ * Reads lists of certificates in PEM format. A process that gets new certificates uses this to find out whether it has
+ * stopped trusting an authority, and so must close its connections, and when they expire.
  */
+import { X509Certificate } from "node:crypto"
 
 /** Returns each certificate, without white space. */
 export const certificatesIn = (pem: string): ReadonlyArray<string> =>
@@ -11,4 +12,30 @@ export const certificatesIn = (pem: string): ReadonlyArray<string> =>
 export const dropsAuthority = (before: string, after: string): boolean => {
   const kept = new Set(certificatesIn(after))
   return certificatesIn(before).some((certificate) => !kept.has(certificate))
+}
+
+/** Leaves out what is no certificate, as TLS does in a list of authorities. */
+const parse = (pem: string): ReadonlyArray<X509Certificate> =>
+  certificatesIn(pem).flatMap((base64) => {
+    try {
+      return [new X509Certificate(Buffer.from(base64, "base64"))]
+    } catch {
+      return []
+    }
+  })
+
+/**
+ * Returns when a certificate stops being accepted, in milliseconds since 1970. That is when it expires, or an issuer
+ * above it does. `chain` begins with the certificate. Other authorities don't count, such as the old one in a rotation.
+ */
+export const expiryOf = (chain: string, authority: string): number => {
+  const [own, ...intermediates] = parse(chain)
+  const through = (certificate: X509Certificate, others: ReadonlyArray<X509Certificate>): number => {
+    const issuers = others.filter((other) => certificate.checkIssued(other) && certificate.verify(other.publicKey))
+    const above = others.filter((other) => !issuers.includes(other))
+    // An authority that was renewed with its key is listed twice, and the later one counts.
+    const ofIssuers = issuers.length === 0 ? Infinity : Math.max(...issuers.map((issuer) => through(issuer, above)))
+    return Math.min(Date.parse(certificate.validTo), ofIssuers)
+  }
+  return own === undefined ? Infinity : through(own, [...intermediates, ...parse(authority)])
 }

@@ -31,6 +31,12 @@ const Transfer = Schema.TaggedStruct("Transfer", { to: Schema.optionalKey(Schema
  */
 const CatchUp = Schema.TaggedStruct("CatchUp", {})
 
+/** Asks a member which of its limits it is near (`nearLimits.ts`). It answers this request itself. */
+const NearLimits = Schema.TaggedStruct("NearLimits", {})
+
+const NearLimit = Schema.Struct({ level: Schema.Literals(["error", "warning"]), message: Schema.String })
+export type NearLimit = typeof NearLimit.Type
+
 /** What a node says about itself. */
 const Profile = Schema.Struct({
   id: Schema.String,
@@ -58,7 +64,7 @@ export type Profile = typeof Profile.Type
 /** Asks a node who it is. Any node answers with its own profile, also to a node of another cluster. */
 const Identify = Schema.TaggedStruct("Identify", { profile: Profile })
 
-export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp, Identify])
+export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp, NearLimits, Identify])
 export type AdminRequest = typeof AdminRequest.Type
 
 /** The request has succeeded. `changed` is false if everything was already as requested. */
@@ -66,7 +72,8 @@ const Done = Schema.TaggedStruct("Done", {
   changed: Schema.Boolean,
   leader: Schema.optionalKey(Schema.String),
   addresses: Schema.Record(Schema.String, Schema.String),
-  profile: Schema.optionalKey(Profile)
+  profile: Schema.optionalKey(Profile),
+  nearLimits: Schema.optionalKey(Schema.Array(NearLimit))
 })
 
 /** `leader`: address of the node to ask instead, if known. */

@@ -12,6 +12,7 @@ import { Refused, type Unreachable } from "../RaftError.ts"
 import type { Connections } from "../Transport.ts"
 import { type AdminReply, type AdminRequest, requestedChange } from "./AdminRequest.ts"
 import { answerWhenCaughtUp } from "./awaitOthers.ts"
+import type { LimitWatch } from "./nearLimits.ts"
 import type { PeerFinder } from "./PeerFinder.ts"
 
 type Denied = Extract<AdminReply, { readonly _tag: "Denied" }>
@@ -42,14 +43,15 @@ const replyTo = (driver: Driver, request: LeaderRequest, outcome: AdminOutcome):
 export interface Responder {
   readonly driver?: Driver
   readonly finder?: PeerFinder
+  readonly limitWatch?: LimitWatch
 }
 
 /**
- * Answers a request of another node. Any node answers `Identify` and `CatchUp`. The other requests are refused unless
- * this node leads. `identity` is that of the caller's cluster.
+ * Answers a request of another node. Any node answers `Identify`, `CatchUp` and `NearLimits`. The other requests are
+ * refused unless this node leads. `identity` is that of the caller's cluster.
  */
 export const answerRequest = (
-  { driver, finder }: Responder,
+  { driver, finder, limitWatch }: Responder,
   request: AdminRequest,
   identity: number | undefined
 ): Effect.Effect<AdminReply> =>
@@ -60,10 +62,12 @@ export const answerRequest = (
       return Effect.succeed({ _tag: "Done", changed: false, addresses: {}, profile: finder.profile })
     }
     if (areDifferent(identity, driver?.raft.lineage?.identity)) return Effect.succeed(denialOf(driver, "OtherCluster"))
+    if (request._tag === "NearLimits")
+      return Effect.succeed({ _tag: "Done", changed: false, addresses: {}, nearLimits: limitWatch?.near() ?? [] })
     return request._tag === "CatchUp" ? answerWhenCaughtUp(driver) : answerAsLeader(driver, request)
   })
 
-type LeaderRequest = Exclude<AdminRequest, { readonly _tag: "CatchUp" | "Identify" }>
+type LeaderRequest = Exclude<AdminRequest, { readonly _tag: "CatchUp" | "Identify" | "NearLimits" }>
 
 const answerAsLeader = (driver: Driver | undefined, request: LeaderRequest): Effect.Effect<AdminReply> =>
   Effect.callback((resume) => {

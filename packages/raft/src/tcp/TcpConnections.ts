@@ -72,6 +72,10 @@ export class TcpConnections implements Connections {
     })
   }
 
+  certificateExpiry(): number {
+    return this.options.security.certificateExpiry?.() ?? Infinity
+  }
+
   isConnected(peer: NodeId): boolean {
     return this.peers.get(peer)?.isConnected === true
   }
