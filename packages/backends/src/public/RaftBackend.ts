@@ -30,7 +30,7 @@ const load = Effect.promise(() => import("../RaftBackend.ts"))
  * is a voter. A new cluster waits for all its `members`, unless `founding` is `majority`.
  *
  * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
- *   `Unavailable` if the node can't start or finds no majority.
+ *   `Unavailable` if the node can't start or finds no majority. `Closed` if it was removed from its cluster.
  * - Cost: all data in the memory of each node. A batch of commits is a round trip from the leader to a majority, and a
  *   sync of their logs.
  */
@@ -41,7 +41,7 @@ export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreErr
  * Starts a node and opens the store on it, until the scope closes.
  *
  * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
- *   `Unavailable` if the node can't start or finds no majority.
+ *   `Unavailable` if the node can't start or finds no majority. `Closed` if it was removed from its cluster.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Context.Context<Backend | Replica>, StoreError, Scope.Scope> =>

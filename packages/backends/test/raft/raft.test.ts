@@ -10,6 +10,7 @@ import * as DCounter from "@weft/domain/DCounter"
 import * as DQueue from "@weft/domain/DQueue"
 import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import * as Tx from "@weft/domain/Tx"
 import * as Prng from "@weft/domain/testing/Prng"
@@ -388,6 +389,30 @@ describe("the store on Raft", () => {
         RaftBackend.make({ ...optionsOf("c"), id: "c", leaderWaitTimeout: 100, openTimeout: 100 })
       )
       assert.match(error.message, /was removed/)
+      if (when === "just now") assert.strictEqual(error.reason._tag, "Closed")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live.each([
+    { role: "follower", consistency: "linearizable" },
+    { role: "leader", consistency: "quorum" }
+  ] as const)("a running $role that was removed fails with Closed, with $consistency reads", ({ consistency, role }) =>
+    Effect.gen(function* () {
+      const { nodes } = yield* cluster({ consistency })
+      const replicas = nodes.map((node) => Context.get(node, Replica).node)
+      const at = replicas.findIndex(({ driver }) => (driver.raft.role === "leader") === (role === "leader"))
+      const stores = yield* storesOf(nodes)
+      const backend = Context.get(nodes.at(at)!, Backend)
+      const reasonOf = <A, R>(call: Effect.Effect<A, StoreError, R>) =>
+        Effect.map(Effect.flip(Effect.provideContext(call, stores.at(at)!)), ({ reason }) => reason._tag)
+      yield* Effect.provideContext(count.addAndGet(1), stores.at(at)!)
+      const waiting = yield* Effect.forkChild(reasonOf(DQueue.make("empty", { value: Schema.Int }).take))
+      yield* Effect.retry(replicas.at(at - 1)!.remove(ids.at(at)!), Schedule.spaced(10))
+      assert.strictEqual(yield* Fiber.join(waiting), "Closed")
+      assert.strictEqual(yield* reasonOf(count.get), "Closed")
+      assert.strictEqual(yield* reasonOf(backend.read({ keys: [], ranges: [] })), "Closed")
+      assert.strictEqual(yield* reasonOf(backend.commit([setting(1, "late")])), "Closed")
+      assert.strictEqual(yield* Effect.provideContext(count.addAndGet(1), stores.at(at - 1)!), 2)
     }).pipe(Effect.scoped)
   )
 

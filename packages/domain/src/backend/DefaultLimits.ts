@@ -14,7 +14,7 @@ export const DefaultLimits = Context.Reference<Partial<Limits>>("@weft/domain/De
   defaultValue: () => ({})
 })
 
-/** Set while a tenant's store opens, for the defaults that only one kind of store lowers. */
+/** Set while a tenant's store opens, for the defaults and rules that only one kind of store has. */
 export const IsTenant = Context.Reference<boolean>("@weft/domain/IsTenant", { defaultValue: () => false })
 
 type Counts = { readonly [N in keyof Omit<Limits, "recentMillis">]?: number | undefined }

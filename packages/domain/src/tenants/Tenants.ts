@@ -85,8 +85,8 @@ export interface Tenants<out E, out R, out D> {
   /**
    * Creates a tenant and its store. Does nothing if the tenant exists. If it fails or is killed, call it again.
    *
-   * - Errors: `InvalidInput` if the store has data or another tenant's marker. `Denied` with the code `NoSuchTenant`
-   *   for a removed name. `LimitExceeded` for a name of more than 255 characters.
+   * - Errors: `InvalidInput` if the store has data, another tenant's marker, or several Raft nodes. `Denied` with the
+   *   code `NoSuchTenant` for a removed name. `LimitExceeded` for a name of more than 255 characters.
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: opens the store. 1 commit there, and 2 in the directory.
    */

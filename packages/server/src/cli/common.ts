@@ -20,7 +20,7 @@ import { FileMode, splitUrl } from "@weft/backends/unstable"
 import { Store } from "@weft/domain"
 import { refuseIfMoved } from "@weft/domain/internal"
 import { Backend } from "@weft/domain/Backend"
-import { hasCode, invalidInput } from "@weft/domain/internal/errors"
+import { hasCode, invalidInput, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { revealIf } from "../admin/secrets.ts"
 import { defaultPort } from "../protocol/connection/url.ts"
@@ -148,6 +148,16 @@ const howToCreate = "`weft set --create` creates a new store."
 const withHowToCreate = (error: StoreError): StoreError =>
   hasCode(error, "NoStore") ? invalidInput(`${error.reason.message} ${howToCreate}`, { code: "NoStore" }) : error
 
+export const howToServe = "If the nodes run inside your application, add `StoreServer.layer()` to it."
+
+/** Explains why a command has called a server that the user has not named, and that may not exist. */
+const withHowToServe = Effect.fnUntraced(function* (store: string, error: StoreError) {
+  const given = yield* Effect.orDie(Config.withDefault(Config.String("WEFT_STORE"), store))
+  if (!error.isOutage || given === store || inEnvironment(given) !== store) return yield* error
+  const message = `${error.reason.message}. WEFT_STORE names a Raft node, so the command called its server, ${store}. ${howToServe} For a single node that is stopped, pass its URL in --store.`
+  return yield* unavailable(message, { cause: error })
+})
+
 /** Returns the Layer that opens the store of a command. */
 export const backendOf = Effect.fnUntraced(function* ({ create = false, store, ...credentials }: Target) {
   const path = fileOf(store)?.path
@@ -155,7 +165,9 @@ export const backendOf = Effect.fnUntraced(function* ({ create = false, store, .
   if (path !== undefined && !create && !(yield* Effect.orElseSucceed(fs.exists(path), () => true)))
     return yield* refuse(`There is no file ${path}. Nothing was created. ${howToCreate}`)
   return isServer(store)
-    ? RemoteStore.layer({ ...connectionTo(store, credentials), timeout })
+    ? RemoteStore.layer({ ...connectionTo(store, credentials), timeout }).pipe(
+        Layer.catch((error) => Layer.effect(Backend, withHowToServe(store, error)))
+      )
     : Backends.layer(store).pipe(
         Layer.provide([Layer.succeed(MayCreate, create), Layer.succeed(LogsSettings, false)]),
         Layer.catch((error) => Layer.effect(Backend, Effect.fail(withHowToCreate(error))))

@@ -4,6 +4,7 @@
  */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
+import { IsCommand } from "@weft/backends/internal"
 import { find } from "./data/find.ts"
 import { list } from "./data/list.ts"
 import { lock } from "./data/lock.ts"
@@ -61,5 +62,6 @@ export const weft = Command.make("weft").pipe(
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, move, check, compact] }
   ]),
-  Command.provideEffect(Console.Console, escapingConsole)
+  Command.provideEffect(Console.Console, escapingConsole),
+  Command.provideSync(IsCommand, true)
 )

@@ -135,11 +135,13 @@ const propose = (
 
 const isUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUnknown"
 
+/** Whether the node will never serve a request again. */
+const isFinal = ({ reason }: RaftError): boolean =>
+  reason._tag === "Stopped" || (reason._tag === "Refused" && reason.because === "Removed")
+
 /** Turns an error of Raft into a `StoreError`. Use it only if nothing was written. */
-export const fromRaftError = (error: Error): StoreError.StoreError => {
-  const hasStopped = RaftError.is(error) && error.reason._tag === "Stopped"
-  return (hasStopped ? closed : unavailable)(`${error.message}.`, { cause: error })
-}
+export const fromRaftError = (error: Error): StoreError.StoreError =>
+  (RaftError.is(error) && isFinal(error) ? closed : unavailable)(`${error.message}.`, { cause: error })
 
 const unknownCommit = (requests: ReadonlyArray<CommitRequest>, cause?: RaftError): StoreError.StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id

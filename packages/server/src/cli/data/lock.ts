@@ -55,7 +55,8 @@ const run = Command.make(
       spawn(ChildProcess.make(file!, args, { stdin: "inherit", stdout: "inherit", stderr: "inherit" }))
     )
     const exitCode = yield* onStore(
-      { ...options, create: true },
+      // Only one process can open a Raft log, so a lock in a new one would exclude no other.
+      { ...options, create: !options.store.startsWith("raft:") },
       lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
     ).pipe(
       Effect.catchTags({

@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Command from "effect/cli/Command"
+import { IsCommand } from "@weft/backends/internal"
 import { showStoreError } from "../common.ts"
 import { options } from "./serveOptions.ts"
 
@@ -15,6 +16,8 @@ export const serve = Command.make("serve", options, (given) =>
   Effect.promise(() => import("./serving.ts")).pipe(
     Effect.flatMap(({ run }) => run(given)),
     Effect.scoped,
+    // A server keeps running, so it may be a node of a Raft cluster.
+    Effect.provideService(IsCommand, false),
     Effect.provide(given.json ? jsonLogs : Layer.empty),
     showStoreError
   )

@@ -9,7 +9,7 @@ import { completeUrl, locationName } from "@weft/backends/internal"
 import { copyName } from "@weft/domain/core/MoveCells"
 import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
-import { backendOf, credentials, refuse, refuseUnusedTls, showStoreError, type Target } from "../common.ts"
+import { backendOf, credentials, howToServe, refuse, refuseUnusedTls, showStoreError, type Target } from "../common.ts"
 import { json, optional, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
 import { progress } from "../progress.ts"
@@ -45,7 +45,9 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
  */
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
-    return yield* refuse("The CLI can't be a Raft node. Nothing was changed. Name the servers: weft://HOST,HOST.")
+    return yield* refuse(
+      `The CLI can't be a Raft node. Nothing was changed. Name the servers: weft://HOST,HOST. ${howToServe}`
+    )
   return yield* backendOf({ ...target, store: yield* completeUrl(target.store) })
 })
 

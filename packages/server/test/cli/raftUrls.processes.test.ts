@@ -1,0 +1,130 @@
+/** What the commands do with the URL of a Raft node, and how they reach nodes that run inside an application. */
+import * as fs from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { afterEach, beforeEach, expect, it } from "vitest"
+import * as RaftBackend from "@weft/backends/RaftBackend"
+import { makeCluster } from "@weft/backends/test/raftCluster"
+import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import type { Transport } from "@weft/raft/Transport"
+import { runWeft } from "../support/runWeft.ts"
+import { run, serve } from "../support/served.ts"
+
+let folder: string
+beforeEach(() => void (folder = fs.mkdtempSync(join(tmpdir(), "weft-raft-urls-"))))
+afterEach(() => fs.rmSync(folder, { recursive: true }))
+
+/** `~` stands for the test's folder. */
+const weft = (line: string, environment = {}) => runWeft(environment)(...line.replaceAll("~", folder).split(" "))
+
+const failure = (text: string) => ({ exitCode: 1, errors: expect.stringContaining(text) })
+const noNode = failure("A command can't be a node of a Raft cluster")
+const joining = "raft://?id=d&listen=127.0.0.1:0&join=127.0.0.1:1"
+
+const makeBackup = async () => {
+  await weft("set --create notes a b --store file:~/source")
+  await weft("backup ~/backup --store file:~/source")
+}
+
+it.each([
+  joining,
+  `${joining}&observer=true`,
+  `${joining}&replaces=b`,
+  "raft://:secret@?id=d&multicast=on",
+  "raft://:secret@?id=d&multicast.ttl=1",
+  "raft://a=127.0.0.1:0,b=127.0.0.1:1?id=a",
+  "raft://?id=a&members.a=127.0.0.1:0&members.b=127.0.0.1:1&founding=majority"
+])("no command opens %s", async (url) => {
+  fs.writeFileSync(join(folder, "backup"), "")
+  for (const command of ["list", "problems", "backup ~/new", "restore ~/backup", "set --create notes a b"])
+    expect(await weft(`${command} --store ${url}&path=~/log`), command).toMatchObject(noNode)
+  expect(fs.readdirSync(folder)).toEqual(["backup"])
+})
+
+it("only a command that creates stores founds a cluster, which has one node and a log", async () => {
+  await makeBackup()
+  const store = "--store raft://a=127.0.0.1:1?id=a&path=~/log"
+  for (const command of [`list ${store}`, `backup ~/new ${store}`, `lock run ${store} /a -- true`])
+    expect(await weft(command), command).toMatchObject(failure("does not exist"))
+  expect(fs.existsSync(join(folder, "log"))).toBe(false)
+  expect(await weft("restore ~/backup --store raft:?id=a")).toMatchObject(failure("has no `path`"))
+  expect(await weft(`restore ~/backup ${store}`)).toMatchObject({ exitCode: 0 })
+  expect(await weft(`backup ~/new ${store}`)).toMatchObject({ exitCode: 0 })
+  expect(await weft(`get notes a ${store}`)).toMatchObject({ printed: "b" })
+})
+
+it("a command founds no cluster on the log of a node that has never joined its own", async () => {
+  const options = { transport: new LocalNetwork(), openTimeout: 0, leaderWaitTimeout: 0 }
+  await run(Effect.flip(RaftBackend.make({ ...options, id: "a", join: ["b"], path: join(folder, "log") })))
+  expect(await weft("list --store raft:?id=a&path=~/log")).toMatchObject(failure("does not exist"))
+})
+
+it("a command opens no port, so no cluster can call its node", () =>
+  run(
+    Effect.gen(function* () {
+      const line = `set --create notes a b --store raft://a=127.0.0.1:${yield* serve({})}?id=a&path=~/log`
+      expect(yield* Effect.promise(() => weft(line))).toMatchObject({ exitCode: 0 })
+    })
+  ))
+
+it("a command refuses a log that is in use, or that other nodes have joined", async () => {
+  const list = () => weft("list --store raft://a=a?id=a&path=~/log")
+  await run(
+    Effect.gen(function* () {
+      const options = { transport: new LocalNetwork(), tickInterval: 10 }
+      yield* RaftBackend.make({ ...options, id: "a", path: join(folder, "log") })
+      expect(yield* Effect.promise(list)).toMatchObject(failure("StoreServer.layer()"))
+      yield* RaftBackend.make({ ...options, id: "b", join: ["a"] })
+    })
+  )
+  expect(await list()).toMatchObject(failure('The log of node "a" has the members a, b'))
+})
+
+it("a command joins no cluster that a module names", async () => {
+  const source = (name: string) => JSON.stringify(import.meta.resolve(name))
+  fs.writeFileSync(
+    join(folder, "tenants.mjs"),
+    `import { Store, Tenants } from ${source("@weft/domain")}
+    import * as Backends from ${source("@weft/backends/Backends")}
+    class Shared extends Store.named()("shared") {}
+    export class Orgs extends Tenants.Service()("Orgs", { directory: Shared, backend: () => Backends.layer("memory") }) {}
+    export const layer = Shared.layer(Backends.layer("${joining}"))`
+  )
+  expect(await weft("backup ~/new --module ~/tenants.mjs")).toMatchObject(noNode)
+})
+
+it("a command follows a move to the servers of a cluster, but not as its node", () =>
+  run(
+    Effect.gen(function* () {
+      const [node] = yield* makeCluster(["a", "b", "c"], () => ({ tickInterval: 10 }))
+      const server = `weft://127.0.0.1:${yield* serve({}, Layer.succeedContext(node!))}`
+      yield* Effect.promise(async () => {
+        await makeBackup()
+        expect(await weft(`move file:~/source ${server} --known-as ${joining}`)).toMatchObject({ exitCode: 0 })
+        expect(await weft("get notes a --store file:~/source", { WEFT_NEXT_STORE: joining })).toMatchObject(noNode)
+        expect(await weft(`get notes a --store ${server}`)).toMatchObject({ printed: "b" })
+      })
+    })
+  ))
+
+it("a server inside one node's process serves a backup, and lists the limits that any node is near", () =>
+  run(
+    Effect.gen(function* () {
+      const network = new LocalNetwork()
+      const expired: Transport = {
+        open: (endpoint) => Effect.map(network.open(endpoint), (all) => ({ ...all, certificateExpiry: () => 0 }))
+      }
+      const optionsOf = (id: string) => ({ tickInterval: 10, transport: id === "c" ? expired : network })
+      const [node] = yield* makeCluster(["a", "b", "c"], optionsOf)
+      const store = `--store weft://127.0.0.1:${yield* serve({}, Layer.succeedContext(node!))}`
+      yield* Effect.promise(async () => {
+        expect(await weft(`backup ~/new ${store}`)).toMatchObject({ exitCode: 0 })
+        expect(await weft(`problems ${store}`)).toMatchObject({
+          exitCode: 3,
+          printed: expect.stringMatching(/^error .*certificate of Raft node "c".* expired [^\n]*$/)
+        })
+      })
+    })
+  ))
