@@ -44,6 +44,13 @@ const errorsOf = Effect.fnUntraced(function* (
 const withSlowCall = (count: number, slowMillis: number) =>
   Array.makeBy(count, (key) => ({ key, millis: key === 10 ? slowMillis : 200 }))
 
+/** Expects that the first `count` keys were written in their order. */
+const expectOrder = Effect.fnUntraced(function* (local: SimulatedApi["local"], count: number) {
+  const stored = yield* local(Effect.forEach(Array.range(0, count - 1), (key) => orders.getVersioned(key)))
+  const versions = Array.getSomes(stored).map(({ version }) => version)
+  expect(versions).toEqual(versions.toSorted((a, b) => a - b))
+})
+
 it.each([
   ["on a store in memory", undefined, 50],
   ["on a store 10 ms away", 10, 50],
@@ -55,9 +62,7 @@ it.each([
     // They have caught up with the last call.
     expect(sim.elapsedMillis).toBeLessThan(70 * gapMillis + 500)
     expect(runs).toBeLessThan(70 + 20)
-    const stored = yield* local(Effect.forEach(Array.range(0, 69), (key) => orders.getVersioned(key)))
-    const versions = Array.getSomes(stored).map(({ version }) => version)
-    expect(versions).toEqual(versions.toSorted((a, b) => a - b))
+    yield* expectOrder(local, 70)
   })
 )
 
@@ -71,8 +76,38 @@ it("a call that takes longer than a burst may wait fails no later call, and none
     const burst = Effect.forEach(Array.range(100, 107), (key) => remote.place({ key, millis: 200 }), { concurrency: 8 })
     yield* Effect.timeout(other.use(burst), 350)
     expect(yield* Fiber.join(errors)).toEqual([])
-    // The calls that are held up still count against the limit of their own connection.
+    // The calls that are held up still count against the limit of their own pipeline.
     expect(runs).toBeLessThan(60 + 40)
+  }))
+
+it("the calls behind a slow one whose commit conflicts run again together", () =>
+  withApi(api, function* ({ connect, local, serve }) {
+    yield* serve("server", 10)
+    const client = yield* connect("server")
+    yield* client.use(remote.orders.size)
+    // The server has no time to hear of this write before it sends the commit of the slow call.
+    yield* Effect.forkChild(Effect.delay(local(orders.set(10, 5)), 10 * 50 + 1400 + 15))
+    expect(yield* errorsOf(client, 50, withSlowCall(100, 1400))).toEqual([])
+    expect(yield* local(orders.get(10))).toEqual(Option.some(6))
+  }))
+
+it("the calls that queue behind a slow one keep their order, and hold up no other write of their client", () =>
+  withApi(api, function* ({ connect, local, serve }) {
+    yield* serve("server")
+    const client = yield* connect("server")
+    const errors = yield* Effect.forkChild(errorsOf(client, 20, withSlowCall(60, 8000)))
+    for (let i = 0; i < 8; i++)
+      yield* client.use(remote.orders.set(-1, i)).pipe(Effect.timeout(1500), Effect.delay(500))
+    expect(yield* Fiber.join(errors)).toEqual([])
+    yield* expectOrder(local, 60)
+  }))
+
+it("a burst of slow calls that conflict is refused, although some of them are always held up", () =>
+  withApi(api, function* ({ connect, serve }) {
+    yield* serve("server", 10)
+    const errors = yield* errorsOf(yield* connect("server"), 0, Array.replicate({ key: 0, millis: 2000 }, 40))
+    // Those that have got a permit run until their client gives up.
+    expect(errors.filter((tag) => tag === "Overloaded").length).toBeGreaterThanOrEqual(20)
   }))
 
 it("slow calls that conflict with each other are still refused before their time is over", () =>

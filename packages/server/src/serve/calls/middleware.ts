@@ -152,6 +152,7 @@ const workIn = (workload: Workload) => {
       lane,
       store: store ?? Store.key,
       connection,
+      pipeline: call.pipelined?.pipeline,
       user,
       bytes: payloadBytes(payload, max) + payloadBytes(call.headers, max),
       weight: 1
@@ -177,8 +178,10 @@ export const guards = (limits: WorkLimits): Guards => {
             const begun = handler(payload, call, permitOf(caller, target))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
             if (target?.kind !== "function") return handled
-            if (call.pipelined !== undefined)
+            if (call.pipelined !== undefined) {
               call.pipelined.whileHeldUp = (wait) => own.whileHeldUp(permit, fiber, wait)
+              call.pipelined.onEarly = () => own.restartTime(permit)
+            }
             // The server can't know beforehand whether a function waits for data. If it does, it frees its place in the
             // lane and in its pipeline, because a call behind it may bring that data.
             return Effect.provideService(handled, OnWait, () => {

@@ -9,7 +9,8 @@
  * compete for a store end up with equal shares of it. FAST TCP shares a link in the same way.
  *
  * Calls that a slow function holds up (`calls/PipelinedCall.ts`) don't load the store. So they count only against the
- * limit of their own connection, and the time that its queued calls lose by them is no sign of overload.
+ * limit of their own pipeline. Its later calls get a queue of their own, which the other calls of the connection pass.
+ * The time that they lose there is no sign of overload.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -30,8 +31,10 @@ const queuedCalls = Metric.gauge("weft_server_queued_calls", { description: "Cal
 
 /** One call in a lane. */
 export interface Permit {
-  /** Calls of the same connection start in order. */
+  /** Calls of the same connection start in order, unless one is in a pipeline that is held up. */
   readonly connection: object
+  /** Calls of the same pipeline always start in order. */
+  readonly pipeline?: object | undefined
   /** How many calls it counts as, such as the commits of a batch. */
   readonly weight: number
   /**
@@ -67,17 +70,17 @@ export class Lane {
   bytes = 0
   private readonly policy: Policy
   private readonly clock: Clock.Clock
-  /** The queue of each connection, in the order in which they are served. None is empty. */
+  /** The queues by their owner (`ownerOf`), in the order in which they are served. None is empty. */
   private readonly queues = new Map<object, Set<Permit>>()
   private queued = 0
   private queuedQuiet = 0
   /** When the oldest queued call has arrived. */
   private oldestSince: number | undefined
   private running = 0
-  /** The weight of each connection's calls that are held up. They are not in `running`. No number is 0. */
+  /** The weight of each pipeline's calls that are held up. They are not in `running`. No number is 0. */
   private readonly heldUp = new Map<object, number>()
   /**
-   * The queues whose time has started anew after their connection was held up. That happens only once until a queue is
+   * The queues whose time has started anew after their pipeline was held up. That happens only once until a queue is
    * empty. Otherwise calls that keep holding each other up would never be refused.
    */
   private readonly excused = new WeakSet<Set<Permit>>()
@@ -96,7 +99,8 @@ export class Lane {
   /** Returns whether the call may run at once. If not, call `wait`. In both cases, call `leave` when it has ended. */
   enter(permit: Permit): boolean {
     this.backlog.arrive(permit.weight)
-    const isBehind = this.queued > 0 && (!permit.isQuiet || this.queuedQuiet > 0 || this.queues.has(permit.connection))
+    const isBehind =
+      this.queued > 0 && (!permit.isQuiet || this.queuedQuiet > 0 || this.queues.has(this.ownerOf(permit)))
     if (isBehind || !this.hasCapacity(permit)) return false
     this.start(permit)
     return true
@@ -108,9 +112,7 @@ export class Lane {
       permit.state = "queued"
       permit.sinceMillis = this.now()
       permit.resume = (isStarted) => resume(Effect.succeed(isStarted))
-      const queue = this.queues.get(permit.connection)
-      if (queue === undefined) this.queues.set(permit.connection, new Set([permit]))
-      else queue.add(permit)
+      this.addTo(this.ownerOf(permit), permit)
       this.queued++
       if (permit.isQuiet) this.queuedQuiet++
       this.oldestSince ??= permit.sinceMillis
@@ -146,26 +148,60 @@ export class Lane {
   }
 
   private addHeldUp(permit: Permit, sign: 1 | -1, fiber: AnyFiber): void {
-    const { connection, weight } = permit
-    const heldUp = (this.heldUp.get(connection) ?? 0) + sign * weight
+    const { connection, pipeline = connection, weight } = permit
+    if (this.ownerOf(permit) !== pipeline) this.separate(connection, pipeline)
+    const heldUp = (this.heldUp.get(pipeline) ?? 0) + sign * weight
     this.running -= sign * weight
     permit.sinceMillis = this.now()
     this.drainSoon(fiber)
-    if (heldUp > 0) return void this.heldUp.set(connection, heldUp)
-    this.heldUp.delete(connection)
-    const queue = this.queues.get(connection)
+    if (heldUp > 0) return void this.heldUp.set(pipeline, heldUp)
+    this.heldUp.delete(pipeline)
+    this.restartTime(permit)
+  }
+
+  /**
+   * Starts the time in the queue of a pipeline that was held up. Also call this when its calls turn out to conflict.
+   * Some of those may always be held up, and then the queued ones would never be refused.
+   */
+  restartTime({ pipeline }: Permit): void {
+    const queue = pipeline && this.queues.get(pipeline)
     if (queue === undefined || this.excused.has(queue)) return
     this.excused.add(queue)
-    for (const queued of queue) queued.sinceMillis = permit.sinceMillis
+    const now = this.now()
+    for (const queued of queue) queued.sinceMillis = now
+  }
+
+  /** Moves the calls of a pipeline from the queue of their connection to one of their own. */
+  private separate(connection: object, pipeline: object): void {
+    for (const permit of this.queues.get(connection) ?? []) {
+      if (permit.pipeline !== pipeline) continue
+      this.removeFrom(connection, permit)
+      this.addTo(pipeline, permit)
+    }
+  }
+
+  /** Returns in whose queue a call waits. A pipeline that was held up keeps its queue until that is empty. */
+  private ownerOf({ connection, pipeline = connection }: Permit): object {
+    return this.heldUp.has(pipeline) || this.queues.has(pipeline) ? pipeline : connection
+  }
+
+  private addTo(owner: object, permit: Permit): void {
+    this.queues.set(owner, (this.queues.get(owner) ?? new Set<Permit>()).add(permit))
+  }
+
+  private removeFrom(owner: object, permit: Permit): void {
+    const queue = this.queues.get(owner)!
+    queue.delete(permit)
+    if (queue.size === 0) this.queues.delete(owner)
   }
 
   private now(): number {
     return Number(this.clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
-  private hasCapacity({ connection, isQuiet }: Permit): boolean {
+  private hasCapacity({ connection, isQuiet, pipeline = connection }: Permit): boolean {
     if (this.busyMillis >= sliceMillis) return false
-    const running = this.running + (this.heldUp.get(connection) ?? 0)
+    const running = this.running + (this.heldUp.get(pipeline) ?? 0)
     return !this.policy.limitsRunning || running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
   }
 
@@ -177,9 +213,7 @@ export class Lane {
   }
 
   private dequeue(permit: Permit): void {
-    const queue = this.queues.get(permit.connection)!
-    queue.delete(permit)
-    if (queue.size === 0) this.queues.delete(permit.connection)
+    this.removeFrom(this.ownerOf(permit), permit)
     permit.state = "outside"
     if (permit.isQuiet) this.queuedQuiet--
     if (--this.queued === 0) this.oldestSince = undefined
@@ -203,8 +237,8 @@ export class Lane {
     const { maxQueueMillis, maxWaitMillis } = this.backlog
     const latest = this.now() - (this.policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
     this.oldestSince = undefined
-    for (const [connection, queue] of this.queues) {
-      if (this.heldUp.has(connection) && !this.excused.has(queue)) continue
+    for (const [owner, queue] of this.queues) {
+      if (this.heldUp.has(owner) && !this.excused.has(queue)) continue
       for (const permit of queue) {
         if (permit.sinceMillis >= latest) {
           this.oldestSince = Math.min(this.oldestSince ?? permit.sinceMillis, permit.sinceMillis)
@@ -218,13 +252,13 @@ export class Lane {
 
   private startNext(fiber: AnyFiber): void {
     const endMillis = this.now() + sliceMillis
-    // A connection that was served is moved to the end of the map. The loop then reaches it again, which makes it
+    // A queue that was served is moved to the end of the map. The loop then reaches it again, which makes it
     // round-robin.
-    for (const [connection, queue] of this.queues) {
+    for (const [owner, queue] of this.queues) {
       const permit = queue.values().next().value!
       if (!this.hasCapacity(permit)) continue
       this.dequeue(permit)
-      if (this.queues.delete(connection)) this.queues.set(connection, queue)
+      if (this.queues.delete(owner)) this.queues.set(owner, queue)
       this.start(permit)
       permit.resume!(true)
       // `resume` has run the call up to its first wait, which may have used up the time of this slice.

@@ -99,6 +99,8 @@ export interface Work {
   /** Names the store that it waits for, if there may be several. */
   readonly store?: string | undefined
   readonly connection: InFlight
+  /** Identifies the pipeline of the call, if it is in one. */
+  readonly pipeline?: object | undefined
   /** `undefined` for an administrator. */
   readonly user: string | undefined
   /** Bytes of the payload. */
@@ -146,9 +148,17 @@ export class Workload {
   ): Effect.Effect<A, E | StoreError, R> {
     return Effect.withFiber((fiber) => {
       let lane: Lane | undefined
-      const { connection, weight } = work
+      const { connection, pipeline, weight } = work
       const isQuiet = connection.of(work.store).calls[work.lane] < quietCalls
-      const permit: Permit = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
+      const permit: Permit = {
+        connection,
+        pipeline,
+        weight,
+        isQuiet,
+        sinceMillis: 0,
+        state: "outside",
+        resume: undefined
+      }
       // The counting is inside `suspend`, so that it happens only after the finalizer below is in place. Otherwise an
       // interruption between the two would leave the call counted for ever.
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
