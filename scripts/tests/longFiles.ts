@@ -102,6 +102,7 @@ const takingLong = [
   "packages/server/test/partitions/functions.test.ts",
   "packages/server/test/partitions/pages.test.ts",
   "packages/server/test/protocol/declarations.test.ts",
+  "packages/server/test/serve/PipelinedCall.test.ts",
   "packages/server/test/serve/clientMemory.test.ts",
   "packages/tuplespace/test/DelayedTuples.test.ts",
   "packages/tuplespace/test/LocalTupleSpace.test.ts",
