@@ -68,3 +68,15 @@ it.live("in a process whose iterations are long, a commit waits for few of them"
     assert.isBelow(iterations, 12)
   })
 )
+
+it.live("a lone caller seldom waits for new connections", () =>
+  Effect.gen(function* () {
+    const { run } = yield* onSlowDisk()
+    const commits = 64
+    let iterations = 0
+    const count = Effect.forever(Effect.map(Effect.yieldNow, () => iterations++))
+    const write = Effect.promise(() => run(notes.set(0, "alone")))
+    yield* Effect.raceFirst(Effect.replicateEffect(write, commits), count)
+    assert.isBelow(iterations / commits, 4)
+  })
+)

@@ -69,6 +69,13 @@ const wholeBatches = 256
 const quietIterations = 24
 const slowSyncMillis = 1
 
+/**
+ * For a lone caller these iterations are wasted, and allocate more than its commit. So once this many waits in a row
+ * have brought no commit, only one batch in `batchesPerProbe` waits, until a wait brings a commit again.
+ */
+const maxVainWaits = 4
+const batchesPerProbe = 16
+
 /** The most labels in `writingLabels`. With more, it forgets all. */
 const maxLabels = 1024
 
@@ -89,6 +96,8 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
+  /** How many calls of `waitWhileAccepting` in a row have brought no commit. */
+  private vainWaits = 0
   /** The number of turns whose members still run. Their commits are about to join the queue. */
   gatheringTurns = 0
   /** The labels whose last transaction has written, and a listener for each response (`reads/ReadsInStep.ts`). */
@@ -351,8 +360,10 @@ export class GroupCommit {
    * transactions share a batch.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
-    if (this.isDue && this.isSyncSlow)
+    if (this.isDue && this.isSyncSlow && this.mayWaitPay) {
+      this.vainWaits++
       return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietIterations)
+    }
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
@@ -386,6 +397,10 @@ export class GroupCommit {
     return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
+  private get mayWaitPay(): boolean {
+    return this.vainWaits < maxVainWaits || this.engine.stats.batches % batchesPerProbe === 0
+  }
+
   /**
    * Yields until `quietIterations` iterations in a row have brought no commit. Iterations are long in a busy process,
    * so this also ends after the time of two batches.
@@ -393,7 +408,9 @@ export class GroupCommit {
   private waitWhileAccepting(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
-      const left = this.queue.length > before ? quietIterations : iterations - 1
+      const hasGrown = this.queue.length > before
+      if (hasGrown) this.vainWaits = 0
+      const left = hasGrown ? quietIterations : iterations - 1
       const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
       return left === 0 || isLate ? Effect.void : this.waitWhileAccepting(startMillis, left)
     })
