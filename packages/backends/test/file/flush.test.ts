@@ -94,6 +94,26 @@ describe("unflushed cells", () => {
     )
   )
 
+  inDirectory("a key that was read as absent is found once this process or another has flushed it", (file) =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const here = yield* FileBackend.make({ path: file, flushCells: 3 })
+        const there = yield* FileBackend.make({ path: file, flushCells: 3 })
+        for (const [key, writer] of [
+          ["a", here],
+          ["b", there]
+        ] as const) {
+          const isPresent = Effect.map(here.read({ keys: [key], ranges: [] }), ({ cells }) => cells[0] !== undefined)
+          assert.isFalse(yield* isPresent)
+          const { set } = client(writer)
+          for (const suffix of ["", ..."1234567"]) yield* set(key + suffix, "1")
+          assert.include(keysInTable(file), key)
+          assert.isTrue(yield* isPresent)
+        }
+      })
+    )
+  )
+
   inDirectory("a deletion deletes the row that another process has flushed", (file) =>
     Effect.scoped(
       Effect.gen(function* () {

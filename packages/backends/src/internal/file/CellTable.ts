@@ -22,10 +22,18 @@ const blockShare = 1 / 4
  */
 const largeCellBytes = 512
 
+/** Most keys in `absent`. With more, it forgets all. */
+const maxAbsentKeys = 1024
+
 export class CellTable {
   private readonly database: Database
   private readonly cells: CellCache
   private readonly blocks: BlockCache
+  /**
+   * Keys that the table lacks. Each writer of a map reads the same few, such as its list of indexes, and would scan a
+   * block for them. They are not in `cells`, because a bulk load would then fill it: it finds each new key absent first.
+   */
+  private readonly absent = new Set<Key>()
 
   constructor(database: Database, cacheBytes: number) {
     this.database = database
@@ -36,7 +44,7 @@ export class CellTable {
   /** The cell of a key, `undefined` if it is absent, or `"unknown"` if the caches can't tell. */
   cachedCell(key: Key): Cell | "unknown" | undefined {
     const cell = this.cells.get(key)
-    if (cell !== undefined) return cell
+    if (cell !== undefined || this.absent.has(key)) return cell
     const block = this.blocks.at(key)
     return block === undefined ? "unknown" : this.cellIn(block, key)
   }
@@ -63,6 +71,7 @@ export class CellTable {
   private cellIn(block: Block, key: Key): Cell | undefined {
     const cell = block.find(key)
     if (cell !== undefined) this.cells.set(key, cell)
+    else if (this.absent.add(key).size > maxAbsentKeys) this.absent.clear()
     return cell
   }
 
@@ -108,6 +117,7 @@ export class CellTable {
     for (const write of writes) {
       const { key } = write
       this.blocks.forget(key)
+      this.absent.delete(key)
       // Cells that were never read stay out of the cache, so a bulk load does not fill it.
       if (this.cells.has(key)) this.cells.set(key, write.cell)
     }
@@ -125,6 +135,7 @@ export class CellTable {
   clear(): void {
     this.cells.clear()
     this.blocks.clear()
+    this.absent.clear()
   }
 }
 

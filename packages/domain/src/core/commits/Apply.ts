@@ -377,8 +377,22 @@ const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, results: Res
   }
   const planned = plan(state, state.view.limits, writes, results)
   if (!(planned instanceof Map)) return planned
-  for (const [key, value] of planned) addChange(state, changes, key, value, results.deleted?.get(key))
-  return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
+  planned.forEach((value, key) => addChange(state, changes, key, value, results.deleted?.get(key)))
+  return sortByKey(changes)
+}
+
+/** `sort` allocates 1 kB even for two changes. So up to this many are sorted by insertion. */
+const maxInsertedChanges = 8
+
+const sortByKey = (changes: Array<KeyChange>): Array<KeyChange> => {
+  if (changes.length > maxInsertedChanges) return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
+  for (let i = 1; i < changes.length; i++) {
+    const change = changes[i]!
+    let at = i
+    for (; at > 0 && changes[at - 1]!.key > change.key; at--) changes[at] = changes[at - 1]!
+    changes[at] = change
+  }
+  return changes
 }
 
 const addChange = (

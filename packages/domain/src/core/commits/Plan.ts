@@ -156,12 +156,15 @@ const firstCells = (
   const end = prefixEnd(start)
   const cells: Array<readonly [Key, Value]> = []
   let hidden = 0
-  for (const [key, value] of planned) {
-    if (key < start || key >= end) continue
+  planned.forEach((value, key) => {
+    if (key < start || key >= end) return
     if (value === undefined) hidden++
     else cells.push([key, value])
-  }
+  })
+  // The stored cells are in order, and usually the request has added none.
+  const isSorted = cells.length === 0
   for (const { cell, key } of state.entries(start, end, limit + hidden))
     if (!planned.has(key)) cells.push([key, cell.value])
-  return cells.sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, limit)
+  if (!isSorted) cells.sort(([a], [b]) => (a < b ? -1 : 1))
+  return cells.length > limit ? cells.slice(0, limit) : cells
 }

@@ -44,6 +44,8 @@ export const isSimple = ({ ranges, writes }: CommitRequest): boolean => {
 
 /** With many writes, the keys must differ and none may be an append. */
 const isSimpleBulk = (writes: ReadonlyArray<Write>): boolean => {
+  // A worker's take comes after the deletions of its jobs, whose keys would be collected in vain.
+  if (writes.at(-1)!._tag === "Take") return false
   const keys = new Set<Key>()
   for (const write of writes) {
     if (write._tag === "Append" || write._tag === "DeleteRange" || write._tag === "Take") return false

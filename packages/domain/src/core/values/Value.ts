@@ -9,7 +9,7 @@
  * them, and a log can copy a string directly (`ascii`). This saves a byte array, which takes 232 bytes of heap for the
  * 11 bytes of a number. Above 64 bytes, making one takes about 300 ns.
  */
-import { encodeNumber, encodeString, headerBytes, maxSchemaNumber } from "./ValueCodec.ts"
+import { encodeNumber, encodeString, headerBytes, maxSchemaNumber, writeNumber } from "./ValueCodec.ts"
 
 /** A codec whose values can be encoded later. */
 export interface LateEncoder {
@@ -97,10 +97,12 @@ export class Value {
   }
 
   /**
-   * Copies the bytes into `target`. A struct that has no bytes yet is encoded directly into `target`, and the bytes are
-   * not kept. Encoding it again later costs less than allocating an array.
+   * Copies the bytes into `target`. A number or a struct that has no bytes yet is encoded directly into `target`, and the
+   * bytes are not kept. Encoding it again later costs less than allocating an array.
    */
   copyTo(target: Uint8Array, at: number): void {
+    if (this.encoded === undefined && typeof this.decoded === "number" && this.codec !== counterTag)
+      return writeNumber(target, at, this.decoded, this.header)
     const late =
       this.encoded === undefined && typeof this.decoded === "object" ? (this.codec as LateEncoder) : undefined
     if (late?.writeTo === undefined) target.set(this.bytes, at)

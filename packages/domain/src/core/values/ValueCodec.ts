@@ -64,10 +64,16 @@ export const withHeader = (codec: number, schema: number, body: Uint8Array): Uin
 }
 
 export const encodeNumber = (n: number, schema: number): Uint8Array => {
-  const bytes = header(new Uint8Array(headerBytes + 8), codecBytes.number, schema)
-  scratch.setFloat64(0, n)
-  for (let i = 0; i < 8; i++) bytes[headerBytes + i] = scratchBytes[i]!
+  const bytes = new Uint8Array(headerBytes + 8)
+  writeNumber(bytes, 0, n, schema)
   return bytes
+}
+
+/** Writes a number with its header at `at`. */
+export const writeNumber = (bytes: Uint8Array, at: number, n: number, schema: number): void => {
+  writeTextHeader(bytes, at, schema, codecBytes.number)
+  scratch.setFloat64(0, n)
+  for (let i = 0; i < 8; i++) bytes[at + headerBytes + i] = scratchBytes[i]!
 }
 
 const beyondAscii = /[\u0080-\uffff]/
