@@ -20,7 +20,7 @@ type Label = keyof typeof maxLabelNames
 const removedShare = 1 / 8
 
 /** The names of each label in a registry, the least recently used first. */
-type Names = Partial<Record<Label, Set<string>>>
+type Names = Partial<Record<Label, { readonly names: Set<string>; last?: string }>>
 
 const namesIn = sharedByCopies("metricNames", () => new WeakMap<Metric.MetricRegistry, Names | "unlimited">())
 
@@ -36,7 +36,10 @@ export const useLabel = (context: Context.Context<never>, label: Label, name: st
   let all = namesIn.get(registry)
   if (all === "unlimited") return
   if (all === undefined) namesIn.set(registry, (all = {}))
-  const names = (all[label] ??= new Set())
+  const used = (all[label] ??= { names: new Set() })
+  if (used.last === name) return
+  used.last = name
+  const { names } = used
   names.delete(name)
   names.add(name)
   if (names.size <= maxLabelNames[label]) return

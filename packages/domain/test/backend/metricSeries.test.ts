@@ -103,11 +103,7 @@ it.each(["runs", "gauges"])("the longest unused queue goes: %s", (kind) =>
     const counts = Effect.succeed(yield* mails.counts)
     const use = (name: string) =>
       kind === "runs"
-        ? new RunObserver(name).observe(
-            job,
-            () => Effect.void,
-            () => false
-          )
+        ? new RunObserver(name).observe(job, Effect.void, {})
         : DJobs.reportMetrics({ name, counts, oldestAgeMillis: Effect.succeed(0) })
     for (let i = 0; i <= maxLabelNames.queue; i++) yield* Effect.andThen(use(`queue ${i}`), use("queue 0"))
     const names = yield* namesOf("queue")

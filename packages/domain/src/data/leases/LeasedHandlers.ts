@@ -147,6 +147,8 @@ interface HandleOptions<H> {
    * instead. `handle` then fails with that error.
    */
   readonly refusalOf?: (held: H) => StoreError | undefined
+  /** Wraps the wait for the fiber of the handler. */
+  readonly aroundRun?: (held: H, run: Effect.Effect<any, any, any>) => typeof run
 }
 
 /** Nothing was taken, because this session has ended. */
@@ -302,11 +304,11 @@ export class LeasedHandlers<H extends LeasedItem> {
     take: Take<H>,
     handler: (held: H) => Effect.Effect<B, E, R>,
     end: EndDelivery<H, B, E>,
-    { graceMillis, refusalOf }: HandleOptions<H>
+    { aroundRun = (_, run) => run, graceMillis, refusalOf }: HandleOptions<H>
   ): Effect.Effect<B, E | StoreError, any> {
     return Effect.uninterruptibleMask((restore) => {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(this.take(take, restore), (held) =>
-        Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
+        Effect.flatMap(exitWithinGrace(aroundRun(held, runWhileLeased(held, handler)), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
             Effect.flatMap(this.finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
               const refusal = refusalOf?.(held)

@@ -173,25 +173,23 @@ export const SimulatedTimeSlices = Context.Reference<TimeSlices | undefined>(
  * Returns the time slices for a fiber. Under a `TestClock` there are none, unless a simulation provides them. Leases
  * don't pass in real time there, and tests must be repeatable.
  */
-export const timeSlicesOf = (fiber: AnyFiber): TimeSlices | undefined => {
-  const clock = fiber.getRef(Clock.Clock)
-  return hasHostTimers(clock) ? hostSlices : fiber.getRef(SimulatedTimeSlices)
-}
+export const timeSlicesOf = ({ context }: Pick<AnyFiber, "context">): TimeSlices | undefined =>
+  hasHostTimers(Context.get(context, Clock.Clock)) ? hostSlices : Context.get(context, SimulatedTimeSlices)
 
-/** The scheduler of one handler, and of the fibers that it forks. */
+/** The scheduler of one handler or of all handlers of a worker, and of the fibers that they fork. */
 class HandlerScheduler implements Scheduler.Scheduler {
   static readonly is = typeId(this, "HandlerScheduler")
   readonly executionMode = "async"
   readonly inner: Scheduler.Scheduler
-  private readonly slices: TimeSlices
+  readonly slices: TimeSlices
   private newestFiberId: number
   /** Whether `shouldYield` has just stopped a fiber. The next task that is scheduled continues it. */
   private hasStopped = false
 
-  constructor(slices: TimeSlices, fiber: AnyFiber) {
-    this.inner = fiber.cache.scheduler
+  constructor(slices: TimeSlices, inner: Scheduler.Scheduler, newestFiberId: number) {
+    this.inner = inner
     this.slices = slices
-    this.newestFiberId = fiber.id
+    this.newestFiberId = newestFiberId
   }
 
   shouldYield(fiber: AnyFiber): boolean {
@@ -222,22 +220,36 @@ class HandlerScheduler implements Scheduler.Scheduler {
   }
 }
 
-/** Runs a handler that shares time slices with the other handlers of this process, and with its heartbeats. */
+/**
+ * Returns a context whose fibers share time slices with the other handlers of this process, and with its heartbeats.
+ * Each handler in it must begin with `startInTimeSlice`. If a running fiber gets the context, pass its id.
+ */
+export const withTimeSlices = <R>(context: Context.Context<R>, fiberId = 0): Context.Context<R> => {
+  const scheduler = Context.get(context, Scheduler.Scheduler)
+  const slices = timeSlicesOf({ context })
+  if (slices === undefined || scheduler.executionMode === "sync" || HandlerScheduler.is(scheduler)) return context
+  return Context.add(context, Scheduler.Scheduler, new HandlerScheduler(slices, scheduler, fiberId))
+}
+
+/** Starts a handler under `withTimeSlices`, after the handlers that already wait for their start. */
+export const startInTimeSlice = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.withFiber(({ cache: { scheduler } }) =>
+    HandlerScheduler.is(scheduler) && scheduler.slices.mustWaitToStart()
+      ? Effect.callback<A, E, R>((resume) => scheduler.slices.startLater(() => resume(handler)))
+      : handler
+  )
+
+/** Runs one handler in time slices. A worker instead calls `withTimeSlices` once, for all its handlers. */
 export const inTimeSlices = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.withFiber((fiber) => {
-    const { scheduler } = fiber.cache
-    const slices = timeSlicesOf(fiber)
-    if (slices === undefined || scheduler.executionMode === "sync") return handler
-    if (HandlerScheduler.is(scheduler)) {
-      // This is a part of another handler, so it does not wait behind those that have not started.
-      return slices.mustWait()
-        ? Effect.callback<A, E, R>((resume) => slices.resumeLater(() => resume(handler)))
-        : handler
-    }
-    const scheduled = Effect.provideService(handler, Scheduler.Scheduler, new HandlerScheduler(slices, fiber))
-    return slices.mustWaitToStart()
-      ? Effect.callback<A, E, R>((resume) => slices.startLater(() => resume(scheduled)))
-      : scheduled
+  Effect.withFiber(({ cache: { scheduler }, id }) => {
+    if (!HandlerScheduler.is(scheduler))
+      return Effect.updateContext(startInTimeSlice(handler), (context: Context.Context<R>) =>
+        withTimeSlices(context, id)
+      )
+    // This is a part of another handler, so it does not wait behind those that have not started.
+    return scheduler.slices.mustWait()
+      ? Effect.callback<A, E, R>((resume) => scheduler.slices.resumeLater(() => resume(handler)))
+      : handler
   })
 
 /**

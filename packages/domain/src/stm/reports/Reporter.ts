@@ -65,6 +65,8 @@ export class Reporter {
   private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
   /** The tallies of the parts of collections. */
   private readonly breakdowns = new Map<string, Tally>()
+  /** Jobs in a row often have one name. Comparing it is cheaper than building its key in `breakdowns`. */
+  private lastBreakdown: Tally | undefined = undefined
   /** The tallies that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
   private sinceMillis = 0
@@ -107,10 +109,13 @@ export class Reporter {
    */
   breakdown(kind: Stats.Kind, collection: string, name: string | undefined): Tally {
     if (name === undefined) return this.tally(kind, collection)
+    const last = this.lastBreakdown
+    if (last?.job === name && last.name === collection && last.kind === kind) return last
     const id = `${kind} ${collection.length} ${collection}${name}`
     let tally = this.breakdowns.get(id)
     if (tally === undefined && this.breakdowns.size < maxNames)
       this.breakdowns.set(id, (tally = new Tally(kind, collection, this.onActive, name)))
+    this.lastBreakdown = tally
     return tally ?? this.tally(kind, collection)
   }
 
@@ -193,6 +198,7 @@ export class Reporter {
     }
     for (const byName of [this.breakdowns, ...this.others.values()])
       for (const [name, { isActive }] of byName) isActive || byName.delete(name)
+    this.lastBreakdown = undefined
     const moment = { process, atMillis: Math.floor(this.engine.nowMillis()), monotonicMillis: monotonicMillis(clock) }
     const [atMillis, tallies] = [Math.floor(this.sinceMillis), this.active.splice(0)]
     const stats = tallies.flatMap((tally) => tally.take(moment) ?? [])

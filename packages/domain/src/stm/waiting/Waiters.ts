@@ -70,13 +70,14 @@ export class Waiters {
   /** Called after a commit, with all keys that it touched, or those of them that `feed` follows. */
   notify(version: Version, keys: ReadonlyArray<Key>, feed?: object): void {
     if (this.all.size === 0) return
-    const filtered = new Map<Waiter, Array<Key>>()
+    let filtered: Map<Waiter, Array<Key>> | undefined
     const touch = (waiter: Waiter, key: Key): void => {
       if (version <= waiter.version) return
       if (waiter.wakes === undefined) return this.wakeNow(waiter)
       // A waiter's filter (`wakes`) must see each commit exactly once, in order, and with all keys that the waiter has
       // read. Only the waiter's own feed guarantees that. Another feed may be further ahead, or have begun later.
       if (waiter.feed !== feed) return
+      filtered ??= new Map()
       const touched = filtered.get(waiter)
       if (touched === undefined) filtered.set(waiter, [key])
       else if (touched.at(-1) !== key) touched.push(key)
@@ -86,6 +87,7 @@ export class Waiters {
       if (entry !== undefined) for (const waiter of entry) touch(waiter, key)
       for (const waiter of this.byRange.at(key)) touch(waiter, key)
     }
+    if (filtered === undefined) return
     for (const [waiter, touched] of filtered) if (waiter.wakes!(version, touched)) this.wakeNow(waiter)
   }
 

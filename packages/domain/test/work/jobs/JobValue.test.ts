@@ -30,6 +30,11 @@ describe("a stored job", () => {
     expect(again({ metadata, value: undefined })).toEqual({ metadata, value: undefined })
   })
 
+  it("has its own metadata after a job whose metadata is alike", () => {
+    for (const name of ["ab", "ab", "ac", "acd", "ac"])
+      expect(again({ metadata: { name }, value }).metadata).toEqual({ name })
+  })
+
   it("is not read from other bytes", () => {
     expect(() => decodeJob(value)).toThrow("codec byte 3 where 8 was expected")
   })

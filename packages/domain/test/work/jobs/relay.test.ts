@@ -1,10 +1,11 @@
 /** The relay of the inbox in simulated time. Its rows come as from a restore. `inbox.laws.test.ts` adds them by SQL. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Latch, Logger, Schema, type Scope } from "effect"
+import { Effect, Fiber, Latch, Logger, Schema, type Scope } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
 import * as InboxCells from "../../../src/core/InboxCells.ts"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
+import { OnWait } from "../../../src/stm/waiting/OnWait.ts"
 import { Operation } from "../../../src/unstable.ts"
 import { DJobs, Store } from "../../../src/index.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
@@ -57,5 +58,23 @@ it("a row that is too large to be refused stays, and does not end the worker", (
     yield* Effect.sleep("10 seconds")
     assert.include(logs.join(), "can neither add nor refuse")
     assert.deepStrictEqual(sent, ["later"])
+    assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
+  }).pipe(simulated))
+
+it("`process` relays a row that arrives while it waits, and still tells its caller of the wait", () =>
+  Effect.gen(function* () {
+    // Like the rows of a restore, these rows come without a notification.
+    const inbox = { call: () => ({ strings: [], values: [] }), watch: () => Effect.void }
+    const { run } = yield* openProcess({ ...remote(MemoryBackend.make()), inbox })
+    let waits = 0
+    const next = Effect.provideService(mails.process(Effect.succeed), OnWait, () => void waits++)
+    const taken = yield* Effect.forkScoped(run(next))
+    yield* Effect.sleep("1 second")
+    assert.strictEqual(waits, 1)
+    yield* run(addRow("late"))
+    assert.strictEqual(yield* Effect.timeout(Fiber.join(taken), "1 second"), "late")
+    // The relay has ended with the take.
+    yield* run(addRow("left"))
+    yield* Effect.sleep("1 second")
     assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
   }).pipe(simulated))

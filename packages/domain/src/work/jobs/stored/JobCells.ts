@@ -22,7 +22,7 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import { CancelledRuns } from "./CancelledRuns.ts"
-import { firstPosition, idWithout } from "./generatedIds.ts"
+import { firstPosition } from "./generatedIds.ts"
 import { GroupCells, type Writes } from "./GroupCells.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
 import {
@@ -121,10 +121,6 @@ export interface WorkerName {
   readonly session: string
   readonly id: string
 }
-
-/** Whether a job can't be found by its id alone. */
-const needsLocator = ({ id, metadata }: StoredJob): boolean =>
-  !isTaken(metadata.state) || idWithout(id, metadata) === undefined
 
 /** Whether a job has the same locator before and after a change, under the same key. */
 const isLocatedAlike = (before: JobMetadata, after: JobMetadata): boolean => {
@@ -302,11 +298,12 @@ export class JobCells extends JobKeys {
 
   /**
    * Like `jobWithKey`, for a run of this process. If the entry is still the one that the process has taken, this reuses
-   * the metadata that was decoded then.
+   * its key, and the metadata that was decoded then.
    */
-  activeJobOf(tx: TxView, { entry, id, key, metadata }: TakenJob): StoredJob | undefined {
+  activeJobOf(tx: TxView, taken: TakenJob): StoredJob | undefined {
+    const { entry, id, key, metadata } = taken
     const isSame = entry !== undefined && tx.get(key) === entry.value
-    return isSame ? { id, value: decodeJob(entry.value).value, metadata } : this.jobWithKey(tx, key)
+    return isSame ? { id, metadata, value: decodeJob(entry.value).value, found: taken } : this.jobWithKey(tx, key)
   }
 
   /** Returns the value of a job that is stored, wherever that value is. */
@@ -344,14 +341,14 @@ export class JobCells extends JobKeys {
    */
   replace(tx: TxView, before: StoredJob | undefined, given: StoredJob): void {
     const after = this.storeValue(tx, before, given)
-    const from = before === undefined ? undefined : this.listKey(before.id, before.metadata)
+    const from = before && this.keyOf(before)
     const to = this.listKey(after.id, after.metadata)
     const { state } = after.metadata
     if (from !== undefined && from !== to) tx.delete(from)
     tx.set(to, entryOf(after))
     if (before === undefined || !isLocatedAlike(before.metadata, after.metadata)) {
-      if (before !== undefined && needsLocator(before)) tx.delete(this.locatorKey(before))
-      if (needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(placeOf(after.metadata)))
+      if (before !== undefined && this.needsLocator(before)) tx.delete(this.locatorKey(before))
+      if (this.needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(placeOf(after.metadata)))
     }
     this.failures.trim(tx, after.id, before?.metadata.logged, after.metadata.logged)
     this.updateIndexes(tx, before, after)
@@ -385,7 +382,7 @@ export class JobCells extends JobKeys {
    * (`rebuildDerived.ts`).
    */
   writeDerived(tx: Writes, job: StoredJob): void {
-    if (needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(placeOf(job.metadata)))
+    if (this.needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(placeOf(job.metadata)))
     if (job.metadata.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)
     this.updateIndexes(tx, undefined, job)
     this.adjustCount(tx, job.metadata.state, 1)
@@ -425,8 +422,8 @@ export class JobCells extends JobKeys {
   /** Deletes the cells that `replace` has written. */
   protected erase(tx: TxView, job: StoredJob): void {
     const { id, metadata } = job
-    tx.delete(this.listKey(id, metadata))
-    if (needsLocator(job)) tx.delete(this.locatorKey(job))
+    tx.delete(this.keyOf(job))
+    if (this.needsLocator(job)) tx.delete(this.locatorKey(job))
     if (metadata.valueBytes !== undefined) tx.delete(this.valueKey(id, metadata.serial))
     this.updateIndexes(tx, job, undefined)
     if (metadata.schedule !== undefined) tx.delete(this.schedules + encodePart(id))

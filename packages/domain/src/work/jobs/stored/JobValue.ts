@@ -215,6 +215,22 @@ class JobValue extends Value {
 /** Makes the value of a job. The metadata must not change afterwards. */
 export const encodeJob = (content: JobContent): Value => new JobValue(content)
 
+/** Jobs in a row often have the same short metadata, such as only a name. Comparing it is cheaper than parsing it. */
+let lastParsed = { bytes: new Uint8Array(0), metadata: plainMetadata }
+const maxComparedBytes = 64
+
+/** Several jobs may share the result, so it must never be changed. */
+const parseMetadata = (bytes: Uint8Array, start: number, end: number): JobContent["metadata"] => {
+  const last = lastParsed.bytes
+  let same = 0
+  if (last.length === end - start) while (same < last.length && last[same] === bytes[start + same]) same++
+  if (same > 0 && same === last.length) return lastParsed.metadata
+  const text = bytes.subarray(start, end)
+  const metadata: JobContent["metadata"] = JSON.parse(decoder.decode(text))
+  if (text.length <= maxComparedBytes) lastParsed = { bytes: new Uint8Array(text), metadata }
+  return metadata
+}
+
 /** Returns the content of a job's value. Throws `RangeError` or `SyntaxError` for other bytes. */
 export const decodeJob = (stored: Value): JobContent => {
   if (stored.codec === jobTag) return stored.decoded as JobContent
@@ -226,8 +242,7 @@ export const decodeJob = (stored: Value): JobContent => {
   const end = start + length
   if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its metadata`)
   // The only JSON object of two bytes is `{}`.
-  const metadata: JobContent["metadata"] =
-    length === 2 ? plainMetadata : JSON.parse(decoder.decode(bytes.subarray(start, end)))
+  const metadata = length === 2 ? plainMetadata : parseMetadata(bytes, start, end)
   // The job's value gets a copy of its bytes. A view would keep the whole response of the store in memory.
   const content = { metadata, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
   stored.codec = jobTag

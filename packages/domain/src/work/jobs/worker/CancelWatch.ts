@@ -9,6 +9,7 @@ import * as Fiber from "effect/Fiber"
 import { untraced } from "../../../backend/untraced.ts"
 import { inBackground } from "../../../backend/time/timers.ts"
 import type { Session } from "../../../data/sessions/sessionContext.ts"
+import { outsideTimeSlices } from "../../../data/sessions/TimeSlices.ts"
 import { type Cancellations, runName } from "../stored/Cancellations.ts"
 import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 
@@ -65,7 +66,7 @@ class SessionWatch<S extends AnySession> {
     if (!this.isRunning) {
       this.isRunning = true
       // The cast is right, because the context of a handler has the store.
-      Effect.runForkWith(fiber.context)(untraced(this.whileRuns as Effect.Effect<void>))
+      Effect.runForkWith(fiber.context)(outsideTimeSlices(untraced(this.whileRuns as Effect.Effect<void>)))
     }
     return true
   }
@@ -148,25 +149,20 @@ export class CancelWatch<S extends AnySession> {
    * Runs a handler in the current fiber. A cancel interrupts that whole fiber, so the caller must give each handler its
    * own.
    */
-  run<A, E, R>(
-    { id, session, started }: Cancellable<S>,
-    handler: () => Effect.Effect<A, E, R>
-  ): Effect.Effect<A, E, R> {
-    return Effect.withFiber((fiber) => (this.of(session).add(id, started, fiber) ? handler() : Effect.interrupt))
+  run<A, E, R>({ id, session, started }: Cancellable<S>, handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    return Effect.withFiber((fiber) => (this.of(session).add(id, started, fiber) ? handler : Effect.interrupt))
   }
 
-  /**
-   * Like `run`, for a caller that waits for the handler. Runs the handler in its own fiber, and fails with `LeaseLost` if
-   * a cancel interrupts it.
-   */
-  runOrFail<A, E, R>(run: Cancellable<S>, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E | LeaseLost, R> {
-    const { id, session, started } = run
-    const message = `${this.label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
-    return Effect.catchCauseIf(
-      // A race of one effect serves to run the handler in a fiber of its own.
-      Effect.raceAllFirst([this.run(run, handler)]),
-      (cause) => Cause.hasInterruptsOnly(cause) && this.of(session).hasCancelled(id, started),
-      () => Effect.fail(new LeaseLost({ id, message }))
-    )
+  /** Fails with `LeaseLost` if a cancel has interrupted a handler. `ended` waits for the fiber in which `run` runs it. */
+  failIfCancelled<A, E, R>(
+    { id, session, started }: Cancellable<S>,
+    ended: Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E | LeaseLost, R> {
+    return Effect.catchCause(ended, (cause): Effect.Effect<never, E | LeaseLost> => {
+      const isCancelled = Cause.hasInterruptsOnly(cause) && this.of(session).hasCancelled(id, started)
+      if (!isCancelled || session.isLost()) return Effect.failCause(cause)
+      const message = `${this.label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
+      return Effect.fail(new LeaseLost({ id, message }))
+    })
   }
 }

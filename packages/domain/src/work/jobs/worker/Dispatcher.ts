@@ -54,12 +54,15 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
+import { withTimeSlices } from "../../../data/sessions/TimeSlices.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { addHolderSession } from "../../../stm/client/cutOff.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
 import { despiteOutages } from "../../../stm/context/patiently.ts"
-import { type Versioned, versionedOf } from "../../../stm/operations/withVersion.ts"
+import * as Operation from "../../../stm/operations/Operation.ts"
+import { transact } from "../../../stm/run/runTransaction.ts"
+import { type Versioned, versionedOf, versionedOperation } from "../../../stm/operations/withVersion.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import { maxTakenJobs, maxTimedJobs } from "../stored/JobCells.ts"
 import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
@@ -87,6 +90,7 @@ export interface Dispatched<A, B> {
   readonly permits: SharedPermits | undefined
   /** A priority that more urgent jobs must not starve (`SharingOptions`). */
   readonly fairPriority: number | undefined
+  /** Builds the effect that runs a job, which begins with `startInTimeSlice`. It must not call the user's code yet. */
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
   readonly open: (
@@ -249,7 +253,7 @@ export class Dispatcher<A, B> {
       isOpen: ask((tx) => !limits.isLimited(tx))
     })
     this.delay = new TakeDelay(Context.get(context, Clock.Clock))
-    const ofHandlers = Context.add(context, LendPlace, this.lent.lend)
+    const ofHandlers = withTimeSlices(Context.add(context, LendPlace, this.lent.lend))
     this.fork = Effect.runForkWith(context)
     this.forkUnder = memoize((session: Sessions.Session): Fork =>
       Effect.runForkWith(addHolderSession(ofHandlers, session))
@@ -323,11 +327,13 @@ export class Dispatcher<A, B> {
     if (this.session !== session) this.session = undefined
   }
 
+  private readonly operation = <C>(label: string, run: (tx: TxView) => C) => this.queue.base.operation(label, run)
+
   /** Commits a dispatch, and with it the opening or closing of its session. */
   private commit(dispatch: Dispatch<A, B>): Effect.Effect<Versioned<DispatchResult<A, B>>, StoreError, any> {
     const { base } = this.queue
-    const { count, mayClose, session, succeeded } = dispatch
-    const transact = (closeIf?: Sessions.CloseIf) => {
+    const { count, looksFirst, mayClose, session, succeeded } = dispatch
+    const counted = (closeIf?: Sessions.CloseIf) => {
       const write = base.operation("worker.take", (tx) => {
         const result = this.write(tx, dispatch)
         closeIf?.(tx, result.allowed === 0 && mayRiskConflict(tx, dispatch.attempts))
@@ -338,11 +344,14 @@ export class Dispatcher<A, B> {
     if (!("open" in session)) {
       this.pin(mayClose ? undefined : session)
       session.countJobs?.(count)
-      if (!mayClose) return transact()
+      // A single operation is cheaper. But in memory it may run twice, so it can't count its attempts.
+      if (!mayClose && !looksFirst)
+        return versionedOperation(base.store, "worker.take", this.operation, (tx) => this.write(tx, dispatch))
+      if (!mayClose) return counted()
       const ownJobs = count + succeeded.filter(({ job }) => job.session === session).length
-      return Sessions.withClosing(base.store, session, ownJobs, transact)
+      return Sessions.withClosing(base.store, session, ownJobs, counted)
     }
-    return Effect.flatMap(transact(), (committed) => {
+    return Effect.flatMap(counted(), (committed) => {
       if (committed.value.allowed === 0) return Effect.succeed(committed)
       return Effect.map(session.confirm(committed.version, count), (opened) => {
         dispatch.session = opened
@@ -397,8 +406,11 @@ export class Dispatcher<A, B> {
     const { cells, limits } = this.queue
     const { count, looksFirst, mayClose, session, succeeded } = dispatch
     const jobs = succeeded.map(({ job }) => job)
-    const keys = [...(count > 0 ? [session.existsKey, limits.controls] : []), ...jobs.map(({ key }) => key)]
-    for (const job of jobs) if (job.entry !== undefined) assume(tx, job.key, job.entry)
+    const keys = count > 0 ? [session.existsKey, limits.controls] : []
+    for (const { entry, key } of jobs) {
+      keys.push(key)
+      if (entry !== undefined) assume(tx, key, entry)
+    }
     if ("open" in session || looksFirst || mayClose) prefetchWithoutTicks(tx, cells, keys, dispatch)
     else {
       if (count > 0 && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
@@ -549,7 +561,7 @@ export class Dispatcher<A, B> {
   }
 
   private start(job: ActiveJob<A>): void {
-    const handler = this.tracked(Effect.suspend(() => this.queue.handler(job)))
+    const handler = this.tracked(this.queue.handler(job))
     const fiber = this.forkUnder(job.session)(handler) as Fiber.Fiber<B, unknown>
     this.running.set(fiber, job.id)
     const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
@@ -601,10 +613,15 @@ export class Dispatcher<A, B> {
   /** Waits in the background until the worker's cell among the idle workers is deleted, which is its wake-up. */
   private awaitWakeUp(session: Sessions.Session, key: Key): void {
     let hasWaited = false
-    const woken = this.queue.base.operation("worker.idle", (tx) => {
+    const { opening, store } = this.queue.base
+    const wait = (tx: TxView) => {
       // The only change of this cell is its deletion, so a second read after the wait would only delay the job.
       if (!hasWaited && tx.get(key) !== undefined) throw retry
-    })
+    }
+    // A throw is slow. `base.operation` would catch `retry` for its codecs and throw it again, and in memory a single
+    // operation would do all that twice.
+    const operation = Operation.make(store, "worker.idle", wait, opening)
+    const woken: typeof operation = transact(operation, store, { isOneOperation: true })
     // The operation may run several times before it really waits, so it can't set the flag itself. The engine calls
     // `onWait` when the wait begins.
     const onWait = () => void (hasWaited = true)

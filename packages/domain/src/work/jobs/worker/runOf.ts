@@ -4,6 +4,7 @@
  * In an outage, an error of such a call would fail the handler, and its work would be done again. So these calls wait
  * for the end of the outage, at most until the lease ends.
  */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { millisOf } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -27,60 +28,95 @@ const jobLost = (queue: string, { id, label }: HeldJob): LeaseLost => {
   return new LeaseLost({ id, message })
 }
 
+const mayNeedEscape = /[^\w.-]/
+
+/** Each run makes a key, and the test is several times faster than an escape that changes nothing. */
+const escaped = (part: string): string => (mayNeedEscape.test(part) ? encodeURIComponent(part) : part)
+
 /** Other systems store these keys, so the format must never change. The escapes keep the parts apart, and fit a header. */
 export const idempotencyKeyOf = (queue: string, { id, metadata: { prefix } }: HeldJob): string => {
-  const key = `${encodeURIComponent(queue)}:${encodeURIComponent(id)}`
+  const key = `${escaped(queue)}:${escaped(id)}`
   return prefix === undefined ? key : `${prefix}:${key}`
 }
 
+type Step<C> = (tx: TxView, stored: StoredJob) => C
+
+/** The calls of one run. They keep the store that has the job, because a handler may provide another, such as a tenant's. */
+class RunCalls<A> {
+  private readonly queue: JobQueue<A>
+  private readonly store: StoreShape
+  private readonly job: HeldJob
+
+  constructor(queue: JobQueue<A>, store: StoreShape, job: HeldJob) {
+    this.queue = queue
+    this.store = store
+    this.job = job
+  }
+
+  private inOwnStore<C>(call: Effect.Effect<C, StoreError, any>) {
+    const { store } = this.queue.base
+    return Effect.provideService(patiently(store, call), store, this.store)
+  }
+
+  complete(call: Effect.Effect<boolean, StoreError, any>) {
+    const { job, queue } = this
+    return Effect.flatMap(this.inOwnStore(call), (isOurs) => {
+      job.isCompleted = isOurs
+      return isOurs ? Effect.void : Effect.fail(jobLost(queue.cells.name, job))
+    })
+  }
+
+  whileOurs<C>(label: string, step: Step<C>) {
+    const { job, queue } = this
+    const { base, cells } = queue
+    const call = base.operation(label, (tx): Effect.Effect<C, LeaseLost> => {
+      const stored = cells.jobWithKey(tx, job.key)
+      // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
+      const isOurs = stored !== undefined && stored.metadata.cancel === undefined && !job.session.isOutdated()
+      return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(jobLost(cells.name, job))
+    })
+    return Effect.flatten(this.inOwnStore(call))
+  }
+
+  change(label: string, fields: Step<Partial<JobMetadata>>) {
+    return this.whileOurs(label, (tx, stored) => {
+      this.job.entry = undefined
+      this.queue.cells.move(tx, stored, { ...stored.metadata, ...fields(tx, stored) })
+    })
+  }
+}
+
 /**
- * `store` has the job. The run keeps it, because its handler may provide another one, such as a tenant's. `complete`
- * completes the job, and returns `false` if the job no longer belongs to this run.
+ * Most handlers never use their run, so this builds no operation in advance. The run is a plain object, which a handler
+ * may spread or destructure. `context` has the job's store. `complete` completes the job, and returns `false` if the job
+ * no longer belongs to this run.
  */
 export const runOf = <A, B>(
-  { base, cells }: JobQueue<A>,
-  store: StoreShape,
+  queue: JobQueue<A>,
+  context: Context.Context<never>,
   checkpoints: Outputs<any> | undefined,
   job: HeldJob,
-  complete: (result: B) => Effect.Effect<boolean, StoreError, any>
+  complete: (job: HeldJob, result: B) => Effect.Effect<boolean, StoreError, any>
 ): Run<B, any, any> => {
-  const inOwnStore = <C>(call: Effect.Effect<C, StoreError, any>) =>
-    Effect.provideService(patiently(base.store, call), base.store, store)
-  const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
-    Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(cells.name, job))))
-  const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
-    Effect.flatten(
-      inOwnStore(
-        base.operation(label, (tx): Effect.Effect<C, LeaseLost> => {
-          const stored = cells.jobWithKey(tx, job.key)
-          // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
-          const isOurs = stored !== undefined && stored.metadata.cancel === undefined && !job.session.isOutdated()
-          return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(jobLost(cells.name, job))
-        })
-      )
-    )
-  const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobMetadata>) =>
-    whileOurs(label, (tx, stored) => {
-      job.entry = undefined
-      cells.move(tx, stored, { ...stored.metadata, ...fields(tx, stored) })
-    })
+  const calls = new RunCalls(queue, Context.getUnsafe(context, queue.base.store), job)
   return {
-    queue: cells.name,
+    queue: queue.cells.name,
     id: job.id,
-    idempotencyKey: idempotencyKeyOf(cells.name, job),
+    idempotencyKey: idempotencyKeyOf(queue.cells.name, job),
     name: job.metadata.name,
     attempts: attemptsOf(job.metadata),
     scheduledMillis: job.metadata.scheduled,
-    complete: (...[result]: ReadonlyArray<unknown>) =>
-      failIfLost(Effect.map(inOwnStore(complete(result as B)), (isOurs) => (job.isCompleted = isOurs))),
-    check: whileOurs("check", () => {}),
-    checkpoint: whileOurs("checkpoint", (tx, { id, metadata }) => optionOf(tx, checkpoints, id, metadata.checkpoint)),
+    complete: (...[result]: ReadonlyArray<unknown>) => calls.complete(complete(job, result as B)),
+    check: Effect.suspend(() => calls.whileOurs("check", () => {})),
+    checkpoint: Effect.suspend(() =>
+      calls.whileOurs("checkpoint", (tx, { id, metadata }) => optionOf(tx, checkpoints, id, metadata.checkpoint))
+    ),
     saveCheckpoint: (given) =>
-      change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
-    progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
+      calls.change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
+    progress: (progress) => calls.change("progress", () => ({ progress: encodeProgress(progress) })),
     postpone: (delay) =>
       Effect.map(
-        change("postpone", (tx, { metadata }) => ({
+        calls.change("postpone", (tx, { metadata }) => ({
           postponements: (metadata.postponements ?? 0) + 1,
           postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)),
           delayedAt: tx.nowMillis()

@@ -1,0 +1,18 @@
+import { expect, it } from "vitest"
+import { idSuffix } from "../../../src/work/jobs/stored/generatedIds.ts"
+import { JobKeys } from "../../../src/work/jobs/stored/JobKeys.ts"
+import type { JobMetadata } from "../../../src/work/jobs/stored/JobValue.ts"
+
+const keys = new JobKeys("mails")
+const metadata: JobMetadata = { state: "active", priority: 0, added: 5, ready: 5, session: "s", started: 7 }
+
+it.each([
+  ["generated", `a${idSuffix(metadata)}`, false],
+  ["given", "a", true]
+])("a job with a %s id uses the key that it was found at only until its metadata changes", (_, id, needsLocator) => {
+  const key = keys.listKey(id, metadata)
+  const job = { id, metadata, value: undefined, found: { key, metadata } }
+  expect([keys.keyOf(job), keys.needsLocator(job)]).toEqual([key, needsLocator])
+  const moved = { ...job, metadata: { ...metadata, state: "waiting" as const, ready: 9 } }
+  expect([keys.keyOf(moved), keys.needsLocator(moved)]).toEqual([keys.listKey(id, moved.metadata), true])
+})
