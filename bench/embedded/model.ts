@@ -7,9 +7,11 @@ import { below, range } from "../support/callers.ts"
  * - `transfer` moves 1 between two random accounts, and `hot transfer` always between the same two.
  * - `get` and `set` use a random user.
  * - `queue` and `tuple` add one item, and take one.
+ * - `worker` adds all its jobs, and then a worker with a handler for each caller runs them.
+ * - `process` adds one job, and runs one.
  * - `mutex` holds the lock that all callers share, and yields meanwhile.
  */
-export type Work = "transfer" | "hot transfer" | "get" | "set" | "queue" | "tuple" | "mutex"
+export type Work = "transfer" | "hot transfer" | "get" | "set" | "queue" | "tuple" | "worker" | "process" | "mutex"
 
 /** So many callers together repeat a work `count` times. */
 export interface Load {

@@ -28,6 +28,9 @@ const cases: ReadonlyArray<Case> = [
       { work: "set", callers: 1, count: 3000, attempts: 1, bytes: 3900 },
       { work: "queue", callers: 1, count: 1000, attempts: 2, bytes: 13_700 },
       { work: "tuple", callers: 1, count: 600, attempts: 2, bytes: 19_600 },
+      { work: "worker", callers: 16, count: 960, attempts: 1.15, bytes: 30_500 },
+      { work: "worker", callers: 1, count: 500, attempts: 3, bytes: 51_200 },
+      { work: "process", callers: 1, count: 300, attempts: 3, bytes: 61_600 },
       { work: "mutex", callers: 16, count: 320, attempts: 3, bytes: 48_000 }
     ]
   },
@@ -53,15 +56,16 @@ it.each(cases)("$system: operations stay within their attempts and bytes", ({ lo
   withSubject({ system, nodeOptions: ["--max-opt=1"] }, async (run) => {
     for (const load of loads) {
       const max = { attempts: load.attempts + 0.1, bytes: load.bytes * margin }
+      const name = `${load.work} by ${load.callers}`
       let [attempts, bytes] = [Infinity, Infinity]
       for (let round = 0; round < maxRounds && (attempts > max.attempts || bytes > max.bytes); round++) {
         const counts = await run(load)
         attempts = counts["attempts"]!
         bytes = counts["allocatedBytes"]!
       }
-      expect.soft(attempts, `attempts of ${load.work}`).toBeLessThanOrEqual(max.attempts)
-      expect.soft(bytes, `bytes of ${load.work}`).toBeLessThanOrEqual(max.bytes)
-      expect.soft(bytes, `bytes of ${load.work}: record the lower figure`).toBeGreaterThan(load.bytes / 2)
+      expect.soft(attempts, `attempts of ${name}`).toBeLessThanOrEqual(max.attempts)
+      expect.soft(bytes, `bytes of ${name}`).toBeLessThanOrEqual(max.bytes)
+      expect.soft(bytes, `bytes of ${name}: record the lower figure`).toBeGreaterThan(load.bytes / 2)
     }
   })
 )
