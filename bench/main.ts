@@ -1,6 +1,6 @@
 /**
- * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals]`: runs
- * benchmarks (`all` runs every one) and prints a table, or one JSON object per line.
+ * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals] [--readme]`:
+ * runs benchmarks (`all` runs every one) and prints a table, or one JSON object per line.
  * The exit code is 1 if a result misses its floor or bound. `--list` lists them.
  *
  * Each figure is the median of the repetitions, with its range. Each subject of a repetition runs in processes of its own.
@@ -14,7 +14,7 @@ import { installPeers } from "./install.ts"
 import { keep, lastOf } from "./latest.ts"
 import type { Measure, Part, Parts, Subject, Workload } from "./lib.ts"
 import { changeLine, collect, passes, table, type Repetition } from "./report.ts"
-import { rows } from "./summary.ts"
+import { readmeRows, type Row, rows } from "./summary.ts"
 import { withCompileCache } from "./support/children.ts"
 
 /** Time limit for one subject in seconds, including warm-up and preparation. Adding a million jobs takes minutes. */
@@ -27,6 +27,7 @@ const { positionals, values: options } = parseArgs({
   options: {
     workload: { type: "string", multiple: true, default: [""] },
     goals: { type: "boolean", default: false },
+    readme: { type: "boolean", default: false },
     json: { type: "boolean", default: false },
     list: { type: "boolean", default: false },
     reps: { type: "string", default: "3" },
@@ -106,10 +107,14 @@ const repeat = async (id: string, chosen: Chosen): Promise<ReadonlyArray<Repetit
   return repetitions
 }
 
-/** `--goals` also chooses the workloads of the guide's table. */
+const isInTable = (shown: ReadonlyArray<Row>, id: string, name: string): boolean =>
+  shown.some((row) => row.benchmark === id && row.workloads.includes(name))
+
+/** `--goals` also chooses the workloads of the guide's table. `--readme` chooses only those of the README's. */
 const isChosen = (id: string, { goal, name }: Workload): boolean =>
   options.workload.some((text) => name.includes(text)) &&
-  (!options.goals || goal !== undefined || rows.some((row) => row.benchmark === id && row.workloads.includes(name)))
+  (!options.goals || goal !== undefined || isInTable(rows, id, name)) &&
+  (!options.readme || isInTable(readmeRows, id, name))
 
 /** Repetitions are the outer loop, so that a shared subject alternates with all the others. */
 const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): Promise<boolean> => {
@@ -146,7 +151,7 @@ process.once("SIGTERM", () => process.exit(1))
 if (options.subject !== undefined) await measureHere(options.subject)
 if (options.list || positionals.length === 0) {
   console.log(
-    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals]\n${list}`
+    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals] [--readme]\n${list}`
   )
   process.exit(0)
 }
@@ -158,7 +163,7 @@ for (const name of positionals.includes("all") ? Object.keys(benchmarks) : posit
   const workloads = await benchmarkOf(name).load()
   if (workloads.some((workload) => isChosen(name, workload))) loaded.set(name, workloads)
 }
-if (loaded.size === 0) fail("No workload of these benchmarks fits --workload and --goals.")
+if (loaded.size === 0) fail("No workload of these benchmarks fits --workload, --goals and --readme.")
 const lacking = [...loaded.keys()].flatMap((name) =>
   (benchmarkOf(name).needs ?? []).flatMap((needed) => missing(needed) ?? []).map((reason) => `${name}: ${reason}`)
 )

@@ -40,6 +40,12 @@ const idle = (store: string, peer: string): Row =>
 
 const rowLocks = "plain SQL with row locks"
 
+const eachCall = "SQLite, with a transaction for each call"
+const groupCommit = "SQLite, with a hand-written group commit"
+
+/** Returns the workload of `embedded` whose peer is `eachCall`. */
+const besideEachCall = (load: string): string => `a file, ${load}, beside a transaction for each call`
+
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
@@ -50,7 +56,12 @@ export const rows: ReadonlyArray<Row> = [
   ),
   row(["16 fibers share a mutex", "memory", "`TxReentrantLock`"], "embedded", "memory, mutex, 16 callers"),
   row(
-    ["transactions: transfers by 1 caller; by 64", "a file", "plain SQLite"],
+    ["transactions: transfers by 1 caller; by 64", "a file", eachCall],
+    "embedded",
+    ...["transfer", "transfer, 64 callers"].map(besideEachCall)
+  ),
+  row(
+    ["transactions: transfers by 1 caller; by 64", "a file", groupCommit],
     "embedded",
     "a file, transfer",
     "a file, transfer, 64 callers"
@@ -104,7 +115,13 @@ export const rows: ReadonlyArray<Row> = [
   ),
   row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
   row(
-    ["4 workers run jobs: their first 20,000; after 60,000", "Redis", "BullMQ"],
+    ["a worker runs jobs: with 1 handler; with 16", "Redis", "BullMQ"],
+    "jobs",
+    "Redis, a backlog, 1 worker with 1 handler",
+    "Redis, a backlog, 1 worker with 16 handlers"
+  ),
+  row(
+    ["4 workers with 16 handlers each run jobs: their first 20,000; after 60,000", "Redis", "BullMQ"],
     "jobs",
     "Redis, the first 20,000 jobs of 4 workers",
     "Redis, a backlog, 4 workers"
@@ -124,10 +141,11 @@ export const rows: ReadonlyArray<Row> = [
 ]
 
 /** A selection of the workloads of `rows`, wins and losses alike. Each row has one figure. */
-const readmeRows: ReadonlyArray<Row> = [
+export const readmeRows: ReadonlyArray<Row> = [
   row(["transfers, 1 caller", "memory", "`Effect.tx`"], "embedded", "memory, transfer"),
-  row(["transfers, 1 caller", "a file", "plain SQLite"], "embedded", "a file, transfer"),
-  row(["transfers, 64 callers", "a file", "plain SQLite"], "embedded", "a file, transfer, 64 callers"),
+  row(["transfers, 1 caller", "a file", eachCall], "embedded", besideEachCall("transfer")),
+  row(["transfers, 64 callers", "a file", eachCall], "embedded", besideEachCall("transfer, 64 callers")),
+  row(["transfers, 64 callers", "a file", groupCommit], "embedded", "a file, transfer, 64 callers"),
   row(
     ["transfers, 100,000 accounts", "PostgreSQL", rowLocks],
     "transfers",
@@ -140,7 +158,16 @@ const readmeRows: ReadonlyArray<Row> = [
     "typed calls, set, 64 callers"
   ),
   row(["adding jobs, 16 callers", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
-  row(["running jobs, 4 warm workers", "Redis", "BullMQ"], "jobs", "Redis, a backlog, 4 workers")
+  row(
+    ["running jobs, 1 handler (the default)", "Redis", "BullMQ, with 1 handler"],
+    "jobs",
+    "Redis, a backlog, 1 worker with 1 handler"
+  ),
+  row(
+    ["running jobs, 16 handlers", "Redis", "BullMQ, with 16 handlers"],
+    "jobs",
+    "Redis, a backlog, 1 worker with 16 handlers"
+  )
 ]
 
 /** The rows of each document, by its path in the repository. */

@@ -1,6 +1,6 @@
 /**
- * `DJobs` beside BullMQ. One process adds jobs, and each worker process has 16 handlers that do nothing. Every job must
- * run exactly once. Redis syncs its file once a second, as is usual for BullMQ.
+ * `DJobs` beside BullMQ. One process adds jobs, and each worker process has 16 handlers that do nothing, unless a
+ * workload says otherwise. Every job must run exactly once. Redis syncs its file once a second, as is usual for BullMQ.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"
@@ -11,10 +11,11 @@ import { CALLERS, rateOfCallers, withCounts } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
 import { type Counts, growth, now, sum } from "../support/counts.ts"
 import { onSystem, type Options, postgresQueues, type System } from "../support/systems.ts"
-import type { Api } from "./jobsChild.ts"
+import type { Api, Settings } from "./jobsChild.ts"
 
 /** A worker has reached its speed after so many jobs, because V8 has then optimized its code. */
 const WARM_UP_JOBS = 15_000
+const HANDLERS = 16
 const LIGHT_JOBS_PER_SECOND = 10
 const IDLE_SECONDS = 2
 
@@ -115,17 +116,21 @@ const addingBy =
 
 const program = join(import.meta.dirname, "jobsChild.ts")
 
-const measuring = (scenario: Scenario, workers: number, options: Options) => (seconds: number, scale: number) =>
-  onSystem(options, ({ address, counts }) =>
-    withChildren<Api, Measure>({ program, settings: address, count: 1 + workers }, ([producer, ...others]) =>
-      scenario({ producer: producer!, workers: others, serverCounts: counts }, seconds, scale)
+const measuring =
+  (scenario: Scenario, workers: number, options: Options, handlers = HANDLERS) =>
+  (seconds: number, scale: number) =>
+    onSystem(options, ({ address, counts }) =>
+      withChildren<Api, Measure>(
+        { program, settings: { address, handlers } satisfies Settings, count: 1 + workers },
+        ([producer, ...others]) =>
+          scenario({ producer: producer!, workers: others, serverCounts: counts }, seconds, scale)
+      )
     )
-  )
 
-const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" = "Redis") => {
+const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" = "Redis", handlers = HANDLERS) => {
   // A file syncs each commit, so its peer must, too.
   const appendfsync = system === "file" ? "always" : "everysec"
-  const on = (options: Options) => measuring(scenario, workers, options)
+  const on = (options: Options) => measuring(scenario, workers, options, handlers)
   return {
     ours: { name: "DJobs", run: on({ system, appendfsync }) },
     peer: { name: `BullMQ, appendfsync ${appendfsync}`, run: on({ system: "BullMQ", appendfsync }) }
@@ -133,7 +138,8 @@ const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" 
 }
 
 export const workloads: ReadonlyArray<Workload> = [
-  { name: "Redis, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1) },
+  { name: "Redis, a backlog, 1 worker with 1 handler", unit: "perSecond", ...subjects(backlog, 1, "Redis", 1) },
+  { name: "Redis, a backlog, 1 worker with 16 handlers", unit: "perSecond", ...subjects(backlog, 1) },
   { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4), goal: 1.3 },
   {
     name: "Redis, the first 20,000 jobs of 4 workers",

@@ -7,13 +7,11 @@ import type { Address, System } from "../support/systems.ts"
 import type { Jobs, Mail } from "./jobsModel.ts"
 import { graphileWorker, pgBoss } from "./jobsPostgres.ts"
 
-/** In each worker process. */
-const HANDLERS = 16
 const BATCH = 500
 
 const total = (byState: object): number => Object.values(byState).reduce((sum: number, n) => sum + Number(n), 0)
 
-const weft = async (address: Address): Promise<Jobs> => {
+const weft = async (address: Address, concurrency: number): Promise<Jobs> => {
   const { Effect, Exit, Schema } = await import("effect")
   const { DJobs, Tx } = await import("@weft/domain")
   const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
@@ -22,7 +20,7 @@ const weft = async (address: Address): Promise<Jobs> => {
   return {
     add: (mail) => run(jobs.add(mail)),
     addMany: (mails) => run(Tx.transact(jobs.addMany(mails.map((value) => ({ value }))))),
-    work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency: HANDLERS })),
+    work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency })),
     workInBatches: (handler, size) => {
       const outcomeOf = (job: { readonly value: Mail }) => Exit.succeed(handler(job.value))
       void run(jobs.batchWorker((batch) => Effect.sync(() => batch.map(outcomeOf)), { size, concurrency: 2 }))
@@ -32,7 +30,7 @@ const weft = async (address: Address): Promise<Jobs> => {
   }
 }
 
-const bullMq = async ({ port }: Address): Promise<Jobs> => {
+const bullMq = async ({ port }: Address, concurrency: number): Promise<Jobs> => {
   const { Queue, Worker } = await import("bullmq")
   const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null }
   // These options are the defaults of DJobs.
@@ -42,21 +40,26 @@ const bullMq = async ({ port }: Address): Promise<Jobs> => {
   return {
     add: (mail) => queue.add("mail", mail),
     addMany: (mails) => queue.addBulk(mails.map((data) => ({ name: "mail", data }))),
-    work: (handler) =>
-      void new Worker<Mail>("mails", async ({ data }) => handler(data), { connection, concurrency: HANDLERS }),
+    work: (handler) => void new Worker<Mail>("mails", async ({ data }) => handler(data), { connection, concurrency }),
     unfinished: async () => total(await queue.getJobCounts()),
     counts: () => ({})
   }
 }
 
-const address = childSettings() as Address
+export interface Settings {
+  readonly address: Address
+  /** The concurrency of each worker. */
+  readonly handlers: number
+}
+
+const { address, handlers } = childSettings() as Settings
 const queues: { readonly [_ in System]?: (address: Address, handlers: number) => Promise<Jobs> } = {
   BullMQ: bullMq,
   "graphile-worker": graphileWorker,
   "graphile-worker with batches": graphileWorker,
   "pg-boss": pgBoss
 }
-const jobs = await (queues[address.system] ?? weft)(address, HANDLERS)
+const jobs = await (queues[address.system] ?? weft)(address, handlers)
 
 let added = 0
 const newMail = (): Mail => ({ to: "someone@example.org", id: added++, addedAt: now() })

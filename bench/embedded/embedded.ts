@@ -12,12 +12,16 @@ import type { Load } from "./model.ts"
 interface BoundedLoad extends Load {
   readonly attempts: number
   readonly bytes: number
+  /** The operations before the measurement, if they are more than `WARM_UP` gives. */
+  readonly warmUp?: number
 }
 
 interface Comparison {
   readonly name?: string
   readonly ours: Setup
   readonly peer: Setup["system"]
+  /** A second peer, which runs only the transfers. */
+  readonly transferPeer?: Setup["system"]
   readonly loads: ReadonlyArray<BoundedLoad>
 }
 
@@ -36,18 +40,20 @@ const comparisons: ReadonlyArray<Comparison> = [
   },
   {
     ours: { system: "a file" },
-    peer: "SQLite",
+    peer: "SQLite with a group commit",
+    transferPeer: "SQLite",
     loads: [
       { work: "transfer", callers: 64, count: 8000, attempts: 1.05, bytes: 17_000 },
       { work: "set", callers: 64, count: 5000, attempts: 1.05, bytes: 14_000 },
       { work: "get", callers: 1, count: 10_000, attempts: 1.05, bytes: 6500 },
-      { work: "transfer", callers: 1, count: 800, attempts: 1.05, bytes: 75_000 }
+      // V8 has optimized the code of a commit only after more than 10,000 of them.
+      { work: "transfer", callers: 1, count: 3000, warmUp: 12_000, attempts: 1.05, bytes: 40_000 }
     ]
   },
   {
     name: "a file with a sync of 2 ms, 4 processes",
     ours: { system: "a file", processes: 4, syncMillis: 2 },
-    peer: "SQLite",
+    peer: "SQLite with a group commit",
     loads: [{ work: "hot transfer", callers: 16, count: 400, attempts: 1.3, bytes: 48_000 }]
   },
   {
@@ -66,30 +72,36 @@ const WARM_UP = 2
 
 const nameOf = ({ callers, work }: Load): string => (callers === 1 ? work : `${work}, ${callers} callers`)
 
-const measure = (setup: Setup, loads: ReadonlyArray<Load>, isByCpu: boolean) => (_: number, scale: number) =>
+const measure = (setup: Setup, loads: ReadonlyArray<BoundedLoad>, isByCpu: boolean) => (_: number, scale: number) =>
   withSubject(setup, async (run) => {
     const parts: Record<string, Measure> = {}
     for (const load of loads) {
       const count = Math.ceil(load.count * scale)
-      await run({ ...load, count: WARM_UP * count })
+      await run({ ...load, count: Math.ceil((load.warmUp ?? WARM_UP * load.count) * scale) })
       const { wallMicros, ...counts } = await run({ ...load, count })
       parts[nameOf(load)] = withCounts(1e6 / (isByCpu ? counts["mainThreadMicros"]! : wallMicros!), counts)
     }
     return parts
   })
 
-export const workloads: ReadonlyArray<Workload> = comparisons.flatMap(({ loads, name, ours, peer }) => {
+export const workloads: ReadonlyArray<Workload> = comparisons.flatMap(({ loads, name, ours, peer, transferPeer }) => {
   const isByCpu = ours.system === "memory"
   const runOurs = measure(ours, loads, isByCpu)
-  const runPeer = measure({ ...ours, system: peer }, loads, isByCpu)
-  return loads.map((load) => ({
-    name: `${name ?? ours.system}, ${nameOf(load)}`,
-    unit: "perSecond",
-    ours: { name: "Weft", run: runOurs, part: nameOf(load) },
-    peer: { name: peer, run: runPeer, part: nameOf(load) },
-    bounds: [
-      { of: "attempts", max: load.attempts },
-      { of: "allocatedBytes", max: load.bytes }
-    ]
-  }))
+  const beside = (system: Setup["system"], chosen: ReadonlyArray<BoundedLoad>, suffix: string) => {
+    const runPeer = measure({ ...ours, system }, chosen, isByCpu)
+    return chosen.map((load): Workload => ({
+      name: `${name ?? ours.system}, ${nameOf(load)}${suffix}`,
+      unit: "perSecond",
+      ours: { name: "Weft", run: runOurs, part: nameOf(load) },
+      peer: { name: system, run: runPeer, part: nameOf(load) },
+      bounds: [
+        { of: "attempts", max: load.attempts },
+        { of: "allocatedBytes", max: load.bytes }
+      ]
+    }))
+  }
+  const transfers = loads.filter(({ work }) => work === "transfer")
+  const second =
+    transferPeer === undefined ? [] : beside(transferPeer, transfers, ", beside a transaction for each call")
+  return [...beside(peer, loads, ""), ...second]
 })

@@ -6,7 +6,14 @@ import { countAllocations, type Counts, growth } from "../support/counts.ts"
 import type { Driver, Load } from "./model.ts"
 
 export interface Settings {
-  readonly system: "memory" | "Effect.tx" | "a file" | "SQLite" | "typed calls" | "effect/rpc"
+  readonly system:
+    | "memory"
+    | "Effect.tx"
+    | "a file"
+    | "SQLite"
+    | "SQLite with a group commit"
+    | "typed calls"
+    | "effect/rpc"
   readonly path: string
   readonly port: number
   /** The first process fills and checks the data. With RPC, it is the server. */
@@ -15,7 +22,8 @@ export interface Settings {
 
 const open = async ({ isFirst, path, port, system }: Settings): Promise<Partial<Driver>> => {
   if (system === "Effect.tx") return (await import("./effectTx.ts")).effectTx
-  if (system === "SQLite") return (await import("./sqlite.ts")).sqlite(path)
+  if (system === "SQLite" || system === "SQLite with a group commit")
+    return (await import("./sqlite.ts")).sqlite(path, system !== "SQLite")
   const { Store } = await import("@weft/domain/Store")
   const { onStore } = await import("./weft.ts")
   if (system === "memory") return onStore(Store.layerMemory)

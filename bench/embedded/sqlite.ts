@@ -1,10 +1,13 @@
-/** The peer of a file: SQLite by hand, with plain JSON. Each commit is synced, and concurrent callers share it. */
+/**
+ * The peers of a file: SQLite by hand, with plain JSON. Each commit is synced. With `hasGroupCommit`, concurrent callers
+ * share a transaction. Otherwise each call has its own, as in most programs.
+ */
 import { DatabaseSync } from "node:sqlite"
 import { setImmediate as nextIteration } from "node:timers/promises"
 import { range } from "../support/callers.ts"
 import { anyKey, anyTransfer, anyUser, type Driver, hotTransfer, keys, type Transfer, type Works } from "./model.ts"
 
-export const sqlite = (path: string): Driver => {
+export const sqlite = (path: string, hasGroupCommit: boolean): Driver => {
   const database = new DatabaseSync(path, { timeout: 60_000 })
   database.exec(`
     PRAGMA journal_mode = WAL;
@@ -24,8 +27,10 @@ export const sqlite = (path: string): Driver => {
     for (const body of waiting.splice(0)) body()
     database.exec("COMMIT")
   }
-  const write = (body: () => void): Promise<void> => {
-    if (waiting.push(body) === 1) nextCommit = nextIteration().then(commit)
+  const write = (body: () => void): Promise<void> | void => {
+    waiting.push(body)
+    if (!hasGroupCommit) return commit()
+    if (waiting.length === 1) nextCommit = nextIteration().then(commit)
     return nextCommit
   }
 
