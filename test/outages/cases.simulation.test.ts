@@ -239,6 +239,42 @@ it(
   })
 )
 
+for (const [way, label, connect, items] of [
+  ["a store", "the store", (stage: Stage) => stage.local, queue],
+  ["a remote store", "the store", (stage: Stage) => stage.onRemoteStore, queue],
+  ["a typed client", "the server", (stage: Stage) => stage.client(shop), remote.queue]
+] as const)
+  it(
+    `a read does not end an outage of writes in the log of ${way}`,
+    onStage(function* (stage) {
+      const process = yield* connect(stage)
+      const lines = Effect.sync(() => [stage.countLogs(`${label} fail`), stage.countLogs(`${label} succeed`)])
+      yield* process.run(items.offer(1))
+      const take = Effect.timeoutOption(process.run(items.take), "8 seconds")
+      // A typed client can't tell whether its take had anything to write.
+      if (items === remote.queue) yield* stage.outage({ commit: away }, Effect.flip(process.run(items.offer(2))))
+      // The second take must not log a second outage.
+      const twice = Effect.replicateEffect(Effect.andThen(take, Effect.sleep("20 seconds")), 2)
+      expect(yield* stage.outage({ commit: away }, Effect.andThen(twice, lines))).toEqual([1, 0])
+      yield* Effect.all([process.run(items.offer(3)), Effect.sleep("10 seconds")])
+      expect(yield* lines).toEqual([1, 1])
+    })
+  )
+
+it(
+  "an outage does not end in the log while reads are back, and a write still has no response",
+  onStage(function* (stage) {
+    const process = yield* stage.local
+    yield* Effect.all([process.run(visits.increment), process.fork(Stream.runDrain(queue.changes())), second])
+    const readsFail = stage.outage({ ...everywhere(away), commit: "silence" }, Effect.sleep("5 seconds"))
+    yield* stage.outage({ commit: 30_000 }, Effect.all([process.fork(visits.increment), second]))
+    yield* Effect.all([readsFail, Effect.sleep("20 seconds")])
+    expect([stage.countLogs("the store fail"), stage.countLogs("the store succeed")]).toEqual([1, 0])
+    yield* Effect.sleep("10 seconds")
+    expect(stage.countLogs("the store succeed")).toBe(1)
+  })
+)
+
 for (const code of ["Contended", "Resetting"] as const)
   it(
     `a client does not go from server to server after ${code}`,

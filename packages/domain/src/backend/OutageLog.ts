@@ -7,6 +7,9 @@
  *
  * Some calls may fail for ever while the store answers others. The log then goes on probing, so that it sees the next
  * outage.
+ *
+ * A probe only reads, and a store that is full or read-only still answers reads. So if a write has failed or has no
+ * response yet, only a successful write ends the outage.
  */
 import * as Effect from "effect/Effect"
 import { hasCode, isOutage } from "./errors.ts"
@@ -44,14 +47,18 @@ export interface Options {
  * - `failing`: the warning is logged.
  * - `down`: a probe has failed, too.
  * - `partial`: the store has answered `steadyProbes` probes, and some calls still fail.
+ * - `unwritten`: the warning is logged, and only a successful write is missing. Nothing is asked.
  */
-type State = "calm" | "suspect" | "failing" | "down" | "partial"
+type State = "calm" | "suspect" | "failing" | "down" | "partial" | "unwritten"
 
 export class OutageLog {
   label: string
   probe: Options["probe"]
   /** Whether the last probe has failed or is late, and the store has not answered since. */
   isDown = false
+  /** Whether a write was sent since the last `noteWrite`. */
+  isWriting = false
+  private hasWriteFailed = false
   private readonly fork: Options["fork"]
   private state: State = "calm"
   private hasFailedSinceProbe = false
@@ -68,8 +75,8 @@ export class OutageLog {
 
   /** The store may be away. That is logged if it does not answer a probe. */
   suspect(why: string): void {
-    if (this.state !== "calm") return
-    this.state = "suspect"
+    if (this.state !== "calm" && this.state !== "unwritten") return
+    this.state = this.state === "calm" ? "suspect" : "failing"
     this.why = why
     this.answered = 0
     this.fork(this.watch())
@@ -93,6 +100,16 @@ export class OutageLog {
     this.fork(this.warning())
   }
 
+  /**
+   * Reports the end of a write: whether it was committed, or has failed in an outage. Pass `undefined` if it was
+   * rejected, which a store may do by reads alone.
+   */
+  noteWrite(isCommitted: boolean | undefined): void {
+    this.isWriting = false
+    if (isCommitted !== undefined) this.hasWriteFailed = !isCommitted
+    if (this.state === "unwritten" && !this.hasWriteFailed) this.fork(this.moveTo("calm"))
+  }
+
   private warning(): Effect.Effect<void> {
     return Effect.logWarning(
       `Calls to ${this.label} fail. Workers, waits and streams retry until it is back. ${this.why}`
@@ -110,9 +127,10 @@ export class OutageLog {
         this.isDown = false
         // An answer from another store ends no outage.
         if (hasCode(error, "OtherStore")) continue
+        const lacksWrite = this.state !== "suspect" && (this.isWriting || this.hasWriteFailed)
         if (isOutage(error)) yield* this.moveTo("down")
-        else if (!this.hasFailedSinceProbe) return yield* this.moveTo("calm")
-        else if (++this.answered === steadyProbes) yield* this.moveTo("partial")
+        else if (!this.hasFailedSinceProbe) return yield* this.moveTo(lacksWrite ? "unwritten" : "calm")
+        else if (++this.answered >= steadyProbes && !lacksWrite) yield* this.moveTo("partial")
         this.hasFailedSinceProbe = false
       }
     })
@@ -131,13 +149,15 @@ export class OutageLog {
   }
 
   /** Changes the state, and returns what to log. */
-  private moveTo(next: "calm" | "down" | "partial"): Effect.Effect<void> {
+  private moveTo(next: Exclude<State, "suspect" | "failing">): Effect.Effect<void> {
     const last = this.state
     this.state = next
     const recovery = `Calls to ${this.label} succeed again.`
     switch (next) {
       case "calm":
         return last === "suspect" ? Effect.void : Effect.logInfo(recovery)
+      case "unwritten":
+        return Effect.void
       case "down":
         this.isDown = true
         this.answered = 0

@@ -62,6 +62,12 @@ export class Batch {
     return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
   }
 
+  /** Whether the store has committed a write of the batch, or has failed in an outage. `undefined`: neither. */
+  hasWritten(answers: ReadonlyArray<Answer>): boolean | undefined {
+    if (answers.some(({ _tag }, i) => _tag === "Committed" && this.commits[i]!.writes.length > 0)) return true
+    return answers.some((answer) => answer._tag === "Failed" && answer.error.isOutage) ? false : undefined
+  }
+
   /** Sends the batch again after its reply was lost, until every outcome is known or `commitGracePeriod` is over. */
   resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Answer>> {
     const { backend, clock, options } = engine

@@ -460,11 +460,14 @@ export class GroupCommit {
     engine.stats.batchedRequests += length
     const sentMillis = monotonicMillis(engine.clock)
     for (const pending of batch.commits) pending.sentMillis = sentMillis
+    const isWrite = batch.commits.some(hasId)
+    if (isWrite) engine.outages.owner.log.isWriting = true
     const answered = (answers: ReadonlyArray<Answer>): void => {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
       engine.metrics.batch(length, millis)
-      if (answers[0]!._tag !== "Failed" && batch.commits.some(hasId)) engine.grace.noteResponse()
+      if (isWrite && answers[0]!._tag !== "Failed") engine.grace.noteResponse()
+      if (isWrite) engine.outages.owner.log.noteWrite(batch.hasWritten(answers))
       this.recordInOrder(batch, answers)
     }
     const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {

@@ -302,10 +302,10 @@ export const isBatchRefused = ({ reason }: StoreError): boolean =>
 export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreError =>
   unavailable("The store did not confirm that the data read is still current. Nothing was written. Try again.", cause)
 
-/** Returns the error for a commit whose outcome did not arrive in time. */
+/** Returns the error for a commit whose outcome is unknown. */
 export const unknownCommit = (client: string, sequence: number, cause: { readonly cause?: unknown } = {}): StoreError =>
   commitUnknown(
-    "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
+    "The commit was sent, but its outcome is unknown. It took effect completely, or not at all, or still will. " +
       `Before you retry it, ask Store.outcome with the client "${client}" and the sequence ${sequence}.` +
       (StoreError.is(cause.cause) ? ` The last attempt to look it up failed with ${cause.cause.message}` : ""),
     { client, sequence, ...cause }

@@ -257,6 +257,7 @@ export class ExternalCommit {
     attempt.transaction.committedAt = version
     this.decide(this.result)
     engine.grace.noteResponse()
+    engine.outages.owner.log.noteWrite(true)
     engine.stats.commits++
     engine.metrics.counted()
     this.notice(version)
