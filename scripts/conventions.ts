@@ -31,7 +31,7 @@ const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
   "codecs last problems waits checkTimer known sharedWriter knownFits lastSession warned frozen kinds maps " +
   "contentsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
-  "quietUntilMillis atExit knownKept rotas outlines cellTexts parsedByText cachedChars sharedMeter lastParsed"
+  "quietUntilMillis atExit knownKept rotas outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 

@@ -1,5 +1,6 @@
 /** Opens a store on a Ceph cluster. `public/CephBackend.ts` documents these functions, and loads them on demand. */
 import * as Effect from "effect/Effect"
+import { constVoid } from "effect/Function"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
@@ -51,10 +52,13 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const store = yield* open({ ...options, limits }, yield* MayCreate)
   yield* Effect.tryPromise({ try: () => keepToOwnStore(store, { ...options, limits }), catch: asStoreError })
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
+  const { pool } = store.cluster
   return Backend.of({
     capabilities: {
       name: "ceph",
-      durability: store.durability,
+      // A commit survives the loss of any one osd if the pool keeps three copies, and writes at least two.
+      durability: pool !== undefined && pool.copies >= 3 && pool.minCopies >= 2 ? "quorum" : "disk",
+      warning: pool?.copies === 1 ? oneCopy(options.pool) : undefined,
       reach: "network",
       rules,
       limits: store.localState.limits
@@ -81,10 +85,13 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
+const oneCopy = (pool: string): string =>
+  `The Ceph pool "${pool}" keeps only one copy, so a lost disk is lost data. Set its size to 3 and its min_size to 2.`
+
 type Resolved = Settings & { readonly limits: Partial<Limits> }
 
-const connect = (options: Resolved, mayCreate: boolean): Promise<CephStore> =>
-  CephStore.open({ ...options, limits: MachineLimits.make({ ...defaultLimits, ...options.limits }) }, mayCreate)
+const connect = (options: Resolved, mayCreate: boolean, signal?: AbortSignal): Promise<CephStore> =>
+  CephStore.open({ ...options, limits: MachineLimits.make({ ...defaultLimits, ...options.limits }) }, mayCreate, signal)
 
 const identityIn = async (store: CephStore): Promise<string> => {
   const { cells } = await read(store, { keys: [originKey], ranges: [] })
@@ -104,14 +111,19 @@ const keepToOwnStore = async (store: CephStore, options: Resolved): Promise<void
   }
 }
 
-const open = (options: Resolved, mayCreate: boolean) =>
-  Effect.acquireRelease(
-    Effect.tryPromise({
-      try: () => connect(options, mayCreate),
-      catch: asStoreError
-    }),
-    (store) => Effect.promise(() => store.close())
+/** Opens the store until the scope closes. An interrupted caller does not wait for a silent cluster. */
+const open = Effect.fnUntraced(function* (options: Resolved, mayCreate: boolean) {
+  const scopeEnd = yield* Effect.abortSignal
+  let store: CephStore | undefined
+  const opening = yield* Effect.acquireRelease(
+    Effect.sync(() => connect(options, mayCreate, scopeEnd).then((opened) => (store = opened))),
+    (started) => {
+      const closed = started.then((opened) => opened.close(), constVoid)
+      return store === undefined ? Effect.void : Effect.promise(() => closed)
+    }
   )
+  return yield* Effect.tryPromise({ try: () => opening, catch: asStoreError })
+})
 
 const asStoreError = (error: unknown): StoreError =>
   StoreError.is(error) ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })

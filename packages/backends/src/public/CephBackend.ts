@@ -4,6 +4,8 @@
  * A commit is one atomic write to one object. Commits that arrive meanwhile share the next write. A read asks the
  * cluster for new commits, and is served from memory if it can.
  *
+ * The stores of a process share one connection if they have the same `monitors`, `client`, `key` and `responseTimeout`.
+ *
  * Needs the package `koffi` (`npm install koffi`) and the library `librados2`, version 15 or later.
  * docs/internals/CEPH.md has the settings.
  */
@@ -21,8 +23,8 @@ const load = Effect.promise(() => import("../CephBackend.ts"))
 /**
  * Opens the store.
  *
- * - Errors: `Denied` if the cluster refuses the user. `Unavailable` if it can't be reached or used. The message says
- *   what to do.
+ * - Errors: `InvalidInput` if the key is malformed. `Denied` if the user lacks a capability. `Unavailable` if
+ *   the cluster can't be reached or used. The message says what to do.
  * - Cost: a batch of commits is 1 write to one object. A read asks the cluster for new commits.
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
@@ -31,8 +33,8 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
 /**
  * Opens the store as a `Backend`, until the scope closes.
  *
- * - Errors: `Denied` if the cluster refuses the user. `Unavailable` if it can't be reached or used. The message says
- *   what to do.
+ * - Errors: `InvalidInput` if the key is malformed. `Denied` if the user lacks a capability. `Unavailable` if
+ *   the cluster can't be reached or used. The message says what to do.
  * - Cost: as `layer`.
  */
 export const make = (options: Options): Effect.Effect<Backend["Service"], StoreError, Scope.Scope> =>

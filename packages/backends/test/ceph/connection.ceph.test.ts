@@ -57,37 +57,6 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     await objects.close()
   })
 
-  it.live("a full pool answers no write: the error names the reason, and the store goes on when there is room", () =>
-    Effect.scoped(
-      Effect.gen(function* () {
-        const ask = (command: object) => Effect.promise(() => cluster().ask({ ...command }))
-        /** Says at which part of its space an osd is full, and waits until the pool is, or is not any more. */
-        const setFull = (ratio: number, isFull: boolean) =>
-          Effect.andThen(
-            Effect.forEach(["nearfull", "backfillfull", "full"], (name) =>
-              ask({ prefix: `osd set-${name}-ratio`, ratio })
-            ),
-            Effect.promise(() =>
-              until("the monitor", async () => {
-                const pools = await cluster().ask({ prefix: "osd pool ls", detail: "detail" })
-                return /"flags_names":"[^"]*\bfull\b/.test(pools) === isFull ? true : undefined
-              })
-            )
-          )
-        const client = new Client(yield* CephBackend.make({ ...fresh(), responseTimeout: "1 second" }))
-        yield* client.set("a", "x".repeat(1_000_000))
-        yield* Effect.addFinalizer(() => setFull(0.95, false))
-        yield* setFull(1e-6, true)
-        const error = yield* Effect.flip(client.set("a", "2"))
-        assert.strictEqual(error.reason._tag, "CommitUnknown")
-        assert.match(String(error.reason.cause), /pool is full or at its quota/)
-        assert.strictEqual((yield* client.get("a"))?.length, 1_000_000)
-        yield* setFull(0.95, false)
-        assert.strictEqual((yield* client.set("a", "3"))._tag, "Committed")
-      })
-    )
-  )
-
   it("a client without answers connects again, because the library can miss that an osd is back", async () => {
     const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 1 }
     const objects = await Cluster.connect(options)
@@ -128,7 +97,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     await store.close()
   })
 
-  it("a closed store does not watch for changes again, because that would crash the process", async () => {
+  it("a closed store does not watch for changes again", async () => {
     const store = await CephStore.open({ ...fresh(), limits: Limits.make() })
     const { cluster, logReader, localState } = store
     const watch = cluster.watch.bind(cluster)

@@ -1,11 +1,16 @@
 /** Reads and replaces the objects of a store in Ceph, as another tool would. */
+import { execFile } from "node:child_process"
+import { promisify } from "node:util"
 import { assert } from "@effect/vitest"
 import { Duration, Effect } from "effect"
 import type * as CephBackend from "../../src/CephBackend.ts"
 import { Cluster, locking, type QueryResult } from "../../src/internal/ceph/Cluster.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import { decodeHead } from "../../src/internal/ceph/headCodec.ts"
+import { notifiedObject } from "../../src/internal/ceph/LogReader.ts"
 import { headName } from "../../src/internal/ceph/omapKeys.ts"
+import type { CephCluster } from "../services/ceph.ts"
+import { until } from "../services/kit.ts"
 
 /** A connection to the objects of a store. */
 export const objects = ({
@@ -29,6 +34,16 @@ export const objects = ({
       })
     ),
     (cluster) => Effect.promise(() => cluster.close())
+  )
+
+/** Waits until a store has a watcher that is not `old`, and returns its address. */
+export const watcherOf = (cluster: CephCluster, pool: string, name: string, old?: string) =>
+  Effect.promise(() =>
+    until("a watcher", async () => {
+      const args = ["-c", cluster.conf, "-p", pool, "-N", `weft/${name}`, "listwatchers", notifiedObject]
+      const { stdout } = await promisify(execFile)("rados", args)
+      return stdout.match(/(?<=watcher=)\S+/g)?.find((address) => address !== old)
+    })
   )
 
 export type Entries = QueryResult["entries"]

@@ -8,7 +8,7 @@
 import type * as Duration from "effect/Duration"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { closed } from "@weft/domain/internal/errors"
+import { isDenial } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { wholeMillis } from "@weft/domain/internal/durations"
 import { Backlog } from "./Backlog.ts"
@@ -19,6 +19,7 @@ import { leaseMillis } from "./FlushLease.ts"
 import { LogReader } from "./LogReader.ts"
 import { HeadObject } from "./Head.ts"
 import { LocalState } from "./LocalState.ts"
+import { codes, toStoreError } from "./radosError.ts"
 import { Shards } from "./Shards.ts"
 import type { WriterLease } from "./WriterLease.ts"
 
@@ -84,8 +85,6 @@ export class CephStore {
   private readonly flusher: Flusher
   private readonly closed: StoreError
   private readonly lease: WriterLease
-  /** What an acknowledged commit survives, as the pool was set when the store was opened. */
-  durability: "disk" | "quorum" = "disk"
   private isClosed = false
   /** `LocalState.foreignRows` at the last call of `cached`, and when that count was last seen to change. */
   private foreignRows = 0
@@ -118,12 +117,11 @@ export class CephStore {
       this.flusher.flushIfDue()
     }
     this.committer.onStall = () => this.flusher.flushIfDue()
-    const message = `${storeLabel} is closed. Nothing was read or written. Open it again.`
-    this.closed = closed(message)
+    this.closed = toStoreError(storeLabel, codes.closed)
   }
 
-  /** Connects and reads the log. Rejects with a `StoreError`. */
-  static async open(options: Options, mayCreate = true): Promise<CephStore> {
+  /** Connects and reads the log. Rejects with a `StoreError`. If `signal` is aborted while it connects, it creates nothing. */
+  static async open(options: Options, mayCreate = true, signal?: AbortSignal): Promise<CephStore> {
     const { client = "admin", key, monitors, name = "default", pool } = options
     const storeLabel = `the store "${name}" in the Ceph pool "${pool}"`
     const cluster = await Cluster.connect({
@@ -137,9 +135,11 @@ export class CephStore {
     })
     const store = new CephStore(cluster, options, storeLabel)
     try {
-      await store.logReader.open(mayCreate)
-      // A user who may not ask the monitors for this can use the store all the same.
-      if (await cluster.survivesOneLoss().catch(() => false)) store.durability = "quorum"
+      signal?.throwIfAborted()
+      await store.logReader.open(mayCreate).catch(async (error: unknown) => {
+        if (!isDenial(error) || !(await cluster.renewCapabilities())) throw error
+        await store.logReader.open(mayCreate)
+      })
       return store
     } catch (error) {
       await store.close()

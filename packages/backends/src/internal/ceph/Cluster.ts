@@ -2,15 +2,23 @@
  * The few operations on a Ceph cluster that a store needs: atomic writes, reads and notifications. They work on an
  * object's omap, which is its sorted map of names to values.
  *
- * Calls in flight are counted here and stay below the library's own limits, at which it would block the caller. If the
- * cluster shuts this client out, or does not answer it, the next calls use a new connection.
+ * Each store has one `Cluster`, with its own limit on calls in flight. So a store whose calls are stuck holds up no
+ * other, although they share a connection (`Client.ts`). If the cluster blocklists that connection, or does not answer
+ * this store, the client makes a new one.
  *
  * An *osd* is a storage server of Ceph. An object's *guard* is an attribute with a short text, which a write can
  * compare and replace in one atomic step.
  */
-import { Connection, type Options, type StartCall } from "./Connection.ts"
+import { Client, type PoolState } from "./Client.ts"
+import type { Connection, Location, Options as ClientOptions, StartCall } from "./Connection.ts"
+import { checkCredentials } from "./credentials.ts"
 import { codes } from "./radosError.ts"
-import type { Librados } from "./librados.ts"
+import { load, type Librados } from "./librados.ts"
+
+export interface Options extends ClientOptions, Location {
+  /** How error messages name the store. */
+  readonly storeLabel: string
+}
 
 /** One atomic write to an object. All checks see the object as it was before the write. */
 export interface AtomicWrite {
@@ -53,11 +61,11 @@ export const locking = {
 
 export type Locking = (typeof locking)[keyof typeof locking]
 
-/** Operations in flight. The library itself blocks at 1,024, or at 100 MiB. */
+/** Calls of one store in flight. Only a commit and a flush write much, and each makes one write at a time. */
 const maxInFlight = 64
 
 /**
- * After this many calls in a row without a response, a new connection is made. The library can miss for minutes that an
+ * After this many calls of a store in a row without a response, a new connection is made. The library can miss for minutes that an
  * osd was started again, if a monitor was started again shortly before.
  */
 const maxUnanswered = 2
@@ -75,10 +83,12 @@ const latin1 = (name: string): Buffer => Buffer.from(name, "latin1")
 
 export class Cluster {
   private readonly lib: Librados
-  private readonly options: Options
-  private connection: Connection
-  /** Set while a new connection is being made. */
-  private reconnecting: Promise<void> | undefined
+  private readonly client: Client
+  private readonly location: Location
+  /** The pool when the store was opened, unless the user may not ask the monitors for that. */
+  readonly pool: PoolState | undefined
+  /** The connection that other stores had made before this one was opened. */
+  private readonly inherited: Connection | undefined
   /** Calls that wait because `maxInFlight` are in flight. */
   private queue: Array<() => void> = []
   /** Calls in flight. Notifications don't count, because a dead watcher holds them up. */
@@ -88,37 +98,52 @@ export class Cluster {
   private readonly scratch = Buffer.alloc(32)
   /** Keeps the process alive while calls are in flight. */
   private readonly keepAlive = setInterval(() => {}, 2 ** 30).unref()
-  private onWatchLost: () => void = () => {}
+  private endWatch: () => void = () => {}
   isClosed = false
 
-  private constructor(connection: Connection, options: Options) {
-    this.lib = connection.lib
-    this.connection = connection
-    this.options = options
+  private constructor(
+    lib: Librados,
+    client: Client,
+    location: Location,
+    opened: { readonly pool: PoolState | undefined; readonly inherited: Connection | undefined }
+  ) {
+    this.lib = lib
+    this.client = client
+    this.location = location
+    this.pool = opened.pool
+    this.inherited = opened.inherited
   }
 
   /** Connects, or rejects with a `StoreError`. */
   static async connect(options: Options): Promise<Cluster> {
-    return new Cluster(await Connection.open(options), options)
+    const { namespace, pool, storeLabel } = options
+    checkCredentials(options)
+    const lib = await load()
+    const client = Client.acquire(lib, options)
+    try {
+      const opened = { inherited: client.connection, pool: await client.openPool(pool, storeLabel) }
+      return new Cluster(lib, client, { pool, namespace }, opened)
+    } catch (error) {
+      await client.release()
+      throw error
+    }
   }
 
-  /** Whether a commit survives the loss of any one osd: the pool keeps three copies, and writes at least two. */
-  async survivesOneLoss(): Promise<boolean> {
-    const { pool } = this.options
-    const setting = async (name: string): Promise<number> =>
-      JSON.parse(await this.connection.ask({ prefix: "osd pool get", pool, var: name }))[name]
-    return (await setting("size")) >= 3 && (await setting("min_size")) >= 2
+  /**
+   * A connection keeps the capabilities that its user had when it was made. This replaces one that is older than the
+   * store, and resolves to whether there are newer capabilities to try.
+   */
+  async renewCapabilities(): Promise<boolean> {
+    const { client, inherited } = this
+    return inherited !== undefined && (client.connection !== inherited || (await client.connect()) === 0)
   }
 
   /**
    * Whether the pool is full or at its quota. The library then holds all writes back, and says only that there was no
    * response.
    */
-  async isFull(): Promise<boolean> {
-    const pools: ReadonlyArray<{ readonly pool_name: string; readonly flags_names: string }> = JSON.parse(
-      await this.connection.ask({ prefix: "osd pool ls", detail: "detail" })
-    )
-    return pools.some((each) => each.pool_name === this.options.pool && each.flags_names.split(",").includes("full"))
+  isFull(): Promise<boolean> {
+    return this.client.isFull(this.location.pool)
   }
 
   /** Writes to an object, or does nothing. Resolves to a result code. */
@@ -141,14 +166,15 @@ export class Cluster {
       const names = this.toCArrays(operation.remove)
       lib.remove(op, names.pointers, names.lengths, operation.remove.length)
     }
-    const code = await this.call(({ io }, completion) => lib.startWrite(op, io, completion, object, null, 0))
+    const code = await this.call((io, completion) => lib.startWrite(op, io, completion, object, null, 0))
     lib.freeWrite(op)
-    return code
+    // This write needs no object, so the pool is what is missing.
+    return operation.create === true && code === codes.notFound ? codes.poolDeleted : code
   }
 
   /** Deletes an object. */
   delete(object: string): Promise<number> {
-    return this.call(({ io, lib }, completion) => lib.deleteObject(io, object, completion))
+    return this.call((io, completion) => this.lib.deleteObject(io, object, completion))
   }
 
   /** Runs queries on one state of an object. Resolves to their results, or to a negative code. */
@@ -164,7 +190,7 @@ export class Cluster {
     const out = lib.koffi.alloc("uint8_t", 16 * queries.length)
     queries.forEach((query, i) => this.addQuery(op, query, out + BigInt(16 * i)))
     try {
-      const code = await this.call(({ io }, completion) => lib.startRead(op, io, completion, object, flags))
+      const code = await this.call((io, completion) => lib.startRead(op, io, completion, object, flags))
       const results = queries.map((_, i) => this.takeResult(out + BigInt(16 * i), code >= 0))
       return code < 0 ? code : results
     } finally {
@@ -210,15 +236,19 @@ export class Cluster {
 
   /** Calls `onNotified` when a process has notified the watchers of an object, until `onWatchLost` is called once. */
   watch(object: string, onNotified: () => void, onWatchLost: () => void): Promise<number> {
-    this.onWatchLost = onWatchLost
-    return this.connection.watch(object, onNotified, onWatchLost)
+    if (this.isClosed) return Promise.resolve(codes.closed)
+    this.endWatch()
+    const { end, started } = this.client.connection!.watch(this.location, { object, onNotified, onLost: onWatchLost })
+    this.endWatch = end
+    return started
   }
 
   /** Notifies the watchers of an object. Resolves when all have answered, to their number, or to a negative code. */
   async notify(object: string): Promise<number> {
+    if (this.isClosed) return codes.closed
     const { lib } = this
     const out = lib.koffi.alloc("uint8_t", 16)
-    const code = await this.connection.call(({ io }, completion) =>
+    const code = await this.client.connection!.call(this.location, (io, completion) =>
       lib.notify(io, object, completion, "", 0, BigInt(notifyMillis), out, out + 8n)
     )
     lib.copy(this.scratch, out, 16)
@@ -234,12 +264,12 @@ export class Cluster {
     return length >= 4n ? this.scratch.readUInt32LE(0) : 0
   }
 
-  /** Waits for the calls in flight, and disconnects. */
+  /** Starts no further call. If this is the last store of its client, waits for the calls in flight, and disconnects. */
   async close(): Promise<void> {
     if (this.isClosed) return
     this.isClosed = true
-    await this.reconnecting
-    await this.connection.close()
+    this.endWatch()
+    await this.client.release()
     clearInterval(this.keepAlive)
   }
 
@@ -247,30 +277,21 @@ export class Cluster {
   private async call(start: StartCall): Promise<number> {
     while (this.inFlight >= maxInFlight) await new Promise<void>((go) => this.queue.push(go))
     if (this.inFlight++ === 0) this.keepAlive.ref()
-    if (this.reconnecting !== undefined) await this.reconnecting
-    const { connection } = this
-    const code = this.isClosed ? codes.shutDown : await connection.call(start)
-    if (connection === this.connection && !this.isClosed) {
+    const { client } = this
+    // Only a connection that can't work is worth waiting for. Otherwise a stuck pool would hold up the others.
+    if (client.connection?.isBlocklisted === true) await client.connecting
+    const connection = this.isClosed ? undefined : client.connection
+    const code = connection === undefined ? codes.closed : await connection.call(this.location, start)
+    if (connection === client.connection && !this.isClosed) {
       this.unanswered = code === codes.timedOut ? this.unanswered + 1 : 0
-      if (code === codes.shutDown || this.unanswered >= maxUnanswered) this.reconnecting ??= this.reconnect()
+      if (code === codes.shutDown || this.unanswered >= maxUnanswered) {
+        this.unanswered = 0
+        void client.connect()
+      }
     }
     if (--this.inFlight === 0) this.keepAlive.unref()
     this.queue.shift()?.()
     return code
-  }
-
-  /** Replaces the connection. A client that the cluster has shut out stays out, so this connects as a new client. */
-  private async reconnect(): Promise<void> {
-    const old = this.connection
-    this.unanswered = 0
-    try {
-      this.connection = await Connection.open(this.options)
-      void old.close()
-      this.onWatchLost()
-    } catch {
-      // The next call fails and tries again.
-    }
-    this.reconnecting = undefined
   }
 
   /**

@@ -20,7 +20,7 @@ import type { Cluster } from "./Cluster.ts"
 import type { LogReader } from "./LogReader.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
-import { notFlushed, toStoreError, outcomeOf } from "./radosError.ts"
+import { codes, notFlushed, toStoreError, outcomeOf } from "./radosError.ts"
 import { RangeMissing, type LocalState } from "./LocalState.ts"
 import type { Shards } from "./Shards.ts"
 
@@ -158,13 +158,14 @@ export class Committer {
 
   /** Waits until flushes have made room in the log for a row of this size. Throws if they make no progress. */
   private async waitForFlush(rowBytes: number): Promise<void> {
-    const { backlog, head, localState, logReader } = this.dependencies
+    const { backlog, cluster, head, localState, logReader } = this.dependencies
     const { maxStallMillis, storeLabel } = this.options
     head.lease.endSoon()
     let { shardState } = localState
     let changedAt = performance.now()
     while (!backlog.admits(rowBytes) && this.ended === undefined) {
-      if (performance.now() - changedAt > maxStallMillis) throw notFlushed(storeLabel, maxStallMillis)
+      if (performance.now() - changedAt > maxStallMillis)
+        throw (await cluster.isFull()) ? toStoreError(storeLabel, codes.full) : notFlushed(storeLabel, maxStallMillis)
       this.onStall()
       if (this.layoutWaiters.length > 0) await this.writeLayout()
       await sleep(stallBackoffMillis * Math.random())
@@ -253,9 +254,9 @@ export class Committer {
         const { code, makeVisible } = await this.write(validated, body)
         const outcome = outcomeOf(code)
         if (outcome === "done") return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible }
-        // A full pool shows only as a missing response. So after the first one, ask whether the pool is full.
-        if (outcome === "unknown" && ++unanswered === 1 && (await cluster.isFull().catch(() => false)))
-          throw new PoolFull()
+        if (outcome === "unknown") unanswered++
+        // A full pool shows only as a missing response.
+        if (code === codes.timedOut && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
         if (outcome === "refused" || unanswered > retries) throw toStoreError(storeLabel, code)
         await catchUp()
         isCurrent = true
@@ -345,13 +346,6 @@ const tooLargeReply = (bytes: number, max: number): Reply => ({
   exceeded: { limit: "maxWriteBytes", max, actual: bytes }
 })
 
-/** Why a write had no response. */
-class PoolFull extends Error {
-  constructor() {
-    super("The pool is full or at its quota, so Ceph holds back all writes. Add space, or raise the quota.")
-  }
-}
-
 /** A commit whose outcome is not known. */
 class OutcomeUnknown extends Error {
   constructor(cause: unknown) {
@@ -369,8 +363,10 @@ const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeL
 const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreError => {
   if (StoreError.is(error)) return error
   const id = requests.find((request) => request.id !== undefined)?.id
-  const message = "The commit was sent to Ceph, and its outcome is unknown. It took effect once, or not at all."
   const cause = error instanceof OutcomeUnknown ? error.cause : error
+  // Logs show only the message, so it repeats the cause. That nothing was written holds only for the last call.
+  const why = StoreError.is(cause) ? `${cause.reason.message.replace(/ Nothing was [^.]*\./, "")} ` : ""
+  const message = `${why}The commit was sent to Ceph, and its outcome is unknown. It took effect once, or not at all.`
   if (id === undefined) return unavailable(message, { cause })
   const { sequence, client } = id
   const advice = "Send it again under the same id, or ask Store.outcome."

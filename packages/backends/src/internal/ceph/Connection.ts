@@ -1,170 +1,228 @@
 /**
- * One connection to a Ceph cluster. Starts asynchronous calls of the C library librados and waits for their results.
- * `Cluster.ts` uses one at a time, and replaces it when it is lost.
+ * One connection to a Ceph cluster: a handle of the C library librados, with its pools, calls and watches. `Client.ts`
+ * shares it among stores, and replaces it when it is lost.
  *
  * No call waits on the event loop's thread. The library answers by a callback, and its thread waits until JavaScript
- * has taken the response.
+ * has taken the response. The methods that *block* wait in a thread of libuv's pool. Run only one of these at a time.
  */
-import { codes, toStoreError, notConnected } from "./radosError.ts"
-import { askMonitor, inThread, load, type Librados } from "./librados.ts"
+import { codes } from "./radosError.ts"
+import { askMonitor, inThread, type Librados } from "./librados.ts"
 
 export interface Options {
-  /** How error messages name the store. */
-  readonly storeLabel: string
+  readonly monitors: string
   readonly client: string
   /** The key of the client. Without it, the library looks for a keyring in its usual places. */
   readonly key: string | undefined
-  readonly monitors: string
-  readonly pool: string
-  readonly namespace: string
   /** Longest wait for one response, in seconds. */
   readonly responseTimeoutSeconds: number
+}
+
+/** Where the objects of a store are. */
+export interface Location {
+  readonly pool: string
+  readonly namespace: string
+}
+
+/** Starts an asynchronous call on librados's handle for a location. Returns a negative code if it can't be started. */
+export type StartCall = (io: bigint, completion: bigint) => number
+
+export interface Watcher {
+  readonly object: string
+  /** Called when a process has notified the watchers of the object. */
+  readonly onNotified: () => void
+  /** Called at most once, if the watch has ended by itself or with its connection. */
+  readonly onLost: () => void
+}
+
+interface Watch extends Watcher {
+  readonly location: Location
+  readonly end: () => void
 }
 
 /** Connecting may take this many times `responseTimeoutSeconds`, because several monitors may have to be tried. */
 const connectPatience = 3
 
-/** Starts an asynchronous call. Returns a negative code if it can't be started. */
-export type StartCall = (connection: Connection, completion: bigint) => number
+/**
+ * By default, librados blocks its caller at 1,024 operations or 100 MiB in flight. The calls to one stuck pool would
+ * use that up, and stop the event loop. So both limits are set out of reach, and each store has its own (`Cluster.ts`).
+ */
+const outOfReach = String(2 ** 50)
 
 export class Connection {
-  readonly lib: Librados
-  /** librados's handle for calls to the pool and namespace of the store. */
-  readonly io: bigint
+  /** Whether the cluster has blocklisted this connection. That is permanent. */
+  isBlocklisted = false
+  private readonly lib: Librados
   private readonly handle: bigint
   /** The registered callbacks of the library: for a completed call, for a notification, and for a failed watch. */
   private readonly callbacks: ReadonlyArray<bigint>
+  /** librados's handle for each open pool, and the namespace that is set on it. */
+  private readonly pools = new Map<string, { readonly io: bigint; namespace: string }>()
   private readonly pending = new Map<bigint, (code: number) => void>()
-  private readonly responseTimeoutMillis: number
+  /** The watches that have not ended, by the number that the library passes to its callbacks. */
+  private readonly watches = new Map<bigint, Watch>()
+  private lastWatch = 0n
+  /** Calls in flight, and watches that the library still has. */
+  private uses = 0
+  private onUnused: (() => void) | undefined
   private readonly scratch = Buffer.alloc(8)
-  private watched = ""
-  /** librados's handle for the watch of the object `watched`, while there is one. */
-  private cookie: bigint | undefined
-  private onNotified: () => void = () => {}
-  private onWatchLost: () => void = () => {}
 
-  private constructor(lib: Librados, handle: bigint, io: bigint, responseTimeoutSeconds: number) {
-    this.responseTimeoutMillis = responseTimeoutSeconds * 1000
+  private constructor(lib: Librados, handle: bigint) {
     this.lib = lib
     this.handle = handle
-    this.io = io
     const { callbacks, koffi } = lib
     this.callbacks = [
       koffi.register((completion: bigint) => this.finish(completion, lib.result(completion)), callbacks.completed),
-      koffi.register((_: bigint, notify: bigint, cookie: bigint) => this.notified(notify, cookie), callbacks.notified),
-      koffi.register(() => this.onWatchLost(), callbacks.failed)
+      koffi.register(this.notified.bind(this), callbacks.notified),
+      koffi.register(this.lose.bind(this), callbacks.failed)
     ]
   }
 
-  /** Connects, or rejects with a `StoreError`. */
-  static async open(options: Options): Promise<Connection> {
-    const lib = await load()
+  /** Connects, or resolves to a negative code. Blocks. */
+  static async open(lib: Librados, options: Options): Promise<Connection | number> {
     const out = Buffer.alloc(8)
-    const check = (code: number): void => {
-      if (code < 0) throw toStoreError(options.storeLabel, code)
-    }
-    check(lib.create(out, "ceph", `client.${options.client}`, 0n))
+    let code: number = lib.create(out, "ceph", `client.${options.client}`, 0n)
+    if (code < 0) return code
     const handle = out.readBigUInt64LE()
     const connectSeconds = String(connectPatience * options.responseTimeoutSeconds)
-    try {
-      const settings = {
-        mon_host: options.monitors,
-        ...(options.key === undefined ? {} : { key: options.key }),
-        client_mount_timeout: connectSeconds,
-        rados_mon_op_timeout: connectSeconds,
-        rados_osd_op_timeout: String(options.responseTimeoutSeconds),
-        log_to_stderr: "false",
-        err_to_stderr: "false",
-        log_file: ""
-      }
-      for (const [name, value] of Object.entries(settings)) check(lib.set(handle, name, value))
-      const connected = await inThread(lib.connect, handle)
-      if (connected === codes.timedOut) throw notConnected(options)
-      check(connected)
-      const pool = lib.koffi.alloc("uint8_t", 8)
-      try {
-        check(await inThread(lib.openPool, handle, options.pool, pool))
-        lib.copy(out, pool, 8)
-      } finally {
-        lib.koffi.free(pool)
-      }
-      const io = out.readBigUInt64LE()
-      lib.setNamespace(io, options.namespace)
-      return new Connection(lib, handle, io, options.responseTimeoutSeconds)
-    } catch (error) {
-      await inThread(lib.shutdown, handle)
-      throw error
+    const settings = {
+      mon_host: options.monitors,
+      ...(options.key === undefined ? {} : { key: options.key }),
+      client_mount_timeout: connectSeconds,
+      rados_mon_op_timeout: connectSeconds,
+      rados_osd_op_timeout: String(options.responseTimeoutSeconds),
+      objecter_inflight_ops: outOfReach,
+      objecter_inflight_op_bytes: outOfReach,
+      log_to_stderr: "false",
+      err_to_stderr: "false",
+      log_file: ""
     }
+    for (const [name, value] of Object.entries(settings)) code ||= lib.set(handle, name, value)
+    code ||= await inThread(lib.connect, handle)
+    if (code === 0) return new Connection(lib, handle)
+    await inThread(lib.shutdown, handle)
+    return code
   }
 
-  /** Sends a command to a monitor. Returns its response. */
+  /** Sends a command to a monitor. Returns its response. Blocks. */
   ask(command: Readonly<Record<string, unknown>>): Promise<string> {
     return askMonitor(this.lib, this.handle, command)
   }
 
+  /**
+   * Opens a pool. Resolves to its *pool identity*, `CLUSTER_ID/POOL_ID`, or to a negative code. A pool that lacks the
+   * `expected` identity counts as not found. Blocks.
+   */
+  async openPool(name: string, expected?: string): Promise<string | number> {
+    const { handle, lib, scratch } = this
+    const out = lib.koffi.alloc("uint8_t", 8)
+    const code = await inThread(lib.openPool, handle, name, out)
+    lib.copy(scratch, out, 8)
+    lib.koffi.free(out)
+    if (code < 0) return code
+    const io = scratch.readBigUInt64LE()
+    const clusterId = Buffer.alloc(37)
+    lib.clusterId(handle, clusterId, clusterId.length)
+    const identity = `${clusterId.toString("latin1", 0, 36)}/${lib.poolId(io)}`
+    if (identity !== (expected ?? identity)) {
+      lib.closePool(io)
+      return codes.notFound
+    }
+    this.pools.set(name, { io, namespace: "" })
+    return identity
+  }
+
   /** Runs a call. Resolves to its result code. */
-  call(start: StartCall): Promise<number> {
+  call(location: Location, start: StartCall): Promise<number> {
     const { lib, pending, scratch } = this
+    const io = this.ioFor(location)
+    if (io === undefined) return Promise.resolve(codes.poolDeleted)
     lib.completion(null, this.callbacks[0], scratch)
     const completion = scratch.readBigUInt64LE(0)
+    this.uses++
     return new Promise((resolve) => {
       pending.set(completion, resolve)
-      const code = start(this, completion)
+      const code = start(io, completion)
       if (code < 0) this.finish(completion, code)
     })
   }
 
-  private finish(completion: bigint, code: number): void {
-    const { pending } = this
-    const resolve = pending.get(completion)
-    pending.delete(completion)
-    this.lib.release(completion)
-    resolve?.(code)
-  }
-
-  /** Calls `onNotified` when a process has notified the watchers of an object, until `onWatchLost` is called once. */
-  async watch(object: string, onNotified: () => void, onWatchLost: () => void): Promise<number> {
-    await this.unwatch()
-    const { callbacks, io, lib } = this
-    this.onNotified = onNotified
-    this.watched = object
-    this.onWatchLost = () => {
-      this.onWatchLost = () => {}
-      onWatchLost()
+  /**
+   * Returns the handle of a pool, set to a namespace. All stores of the pool share it, so start the call before the next
+   * `await`. The library copies the namespace into the call.
+   */
+  private ioFor({ namespace, pool }: Location): bigint | undefined {
+    const open = this.pools.get(pool)
+    if (open !== undefined && open.namespace !== namespace) {
+      this.lib.setNamespace(open.io, namespace)
+      open.namespace = namespace
     }
+    return open?.io
+  }
+
+  private finish(completion: bigint, code: number): void {
+    const resolve = this.pending.get(completion)
+    this.pending.delete(completion)
+    this.lib.release(completion)
+    if (code === codes.shutDown) this.isBlocklisted = true
+    resolve?.(code)
+    this.endUse()
+  }
+
+  private endUse(): void {
+    if (--this.uses === 0) this.onUnused?.()
+  }
+
+  /** Begins a watch. `started` resolves to a result code. After `end`, or a negative code, the watcher hears nothing. */
+  watch(location: Location, watcher: Watcher): { readonly started: Promise<number>; readonly end: () => void } {
+    const { callbacks, lib, scratch } = this
+    const id = ++this.lastWatch
+    const ended = Promise.withResolvers<void>()
+    const end = (): void => {
+      this.watches.delete(id)
+      ended.resolve()
+    }
+    this.watches.set(id, { ...watcher, location, end })
+    this.uses++
     const out = lib.koffi.alloc("uint8_t", 8)
-    const code = await this.call((_, completion) =>
-      lib.watch(io, object, completion, out, callbacks[1], callbacks[2], 0, null)
+    const started = this.call(location, (io, completion) =>
+      lib.watch(io, watcher.object, completion, out, callbacks[1], callbacks[2], 0, id)
     )
-    lib.copy(this.scratch, out, 8)
-    if (code >= 0) this.cookie = this.scratch.readBigUInt64LE(0)
-    lib.koffi.free(out)
-    return code
+    void started.then(async (code) => {
+      lib.copy(scratch, out, 8)
+      lib.koffi.free(out)
+      const cookie = scratch.readBigUInt64LE(0)
+      if (code < 0) end()
+      await ended.promise
+      if (code >= 0) await this.call(location, (io, completion) => lib.unwatch(io, cookie, completion))
+      this.endUse()
+    })
+    return { started, end }
   }
 
-  private async unwatch(): Promise<void> {
-    const { cookie, lib } = this
-    if (cookie === undefined) return
-    this.cookie = undefined
-    await this.call(({ io }, completion) => lib.unwatch(io, cookie, completion))
+  private notified(id: bigint, notify: bigint, cookie: bigint): void {
+    const watch = this.watches.get(id)
+    if (watch === undefined) return
+    this.lib.acknowledge(this.ioFor(watch.location), watch.object, notify, cookie, null, 0)
+    watch.onNotified()
   }
 
-  private notified(notify: bigint, cookie: bigint): void {
-    this.lib.acknowledge(this.io, this.watched, notify, cookie, null, 0)
-    this.onNotified()
+  private lose(id: bigint): void {
+    const watch = this.watches.get(id)
+    watch?.end()
+    watch?.onLost()
   }
 
-  /** Waits for the calls in flight, and disconnects. */
+  /** Ends all watches, and waits for the last call. Start no call afterwards. */
+  async drain(): Promise<void> {
+    for (const id of this.watches.keys()) this.lose(id)
+    if (this.uses > 0) await new Promise<void>((resolve) => (this.onUnused = resolve))
+  }
+
+  /** Frees the handles. No call may be in flight, so `drain` first. Blocks. */
   async close(): Promise<void> {
-    const { callbacks, handle, io, lib, pending } = this
-    this.onNotified = this.onWatchLost = () => {}
-    void this.unwatch()
-    const until = performance.now() + 2 * this.responseTimeoutMillis
-    while (pending.size > 0 && performance.now() < until) await new Promise((go) => setTimeout(go, 1))
-    // Closing the library during a call can crash the process, so it stays open if one does not end in time.
-    if (pending.size > 0) return
+    const { callbacks, handle, lib } = this
     await inThread(lib.flushWatches, handle)
-    await inThread(lib.closePool, io)
+    for (const { io } of this.pools.values()) await inThread(lib.closePool, io)
     await inThread(lib.shutdown, handle)
     for (const callback of callbacks) lib.koffi.unregister(callback)
   }

@@ -16,11 +16,12 @@
 import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Version from "@weft/domain/core/commits/Version"
+import { isDenial } from "@weft/domain/internal/errors"
 import { LogWriter } from "../shared/logCodec.ts"
 import { locking, type Cluster, type Locking } from "./Cluster.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
-import { toStoreError, outcomeOf } from "./radosError.ts"
+import { codes, toStoreError, outcomeOf } from "./radosError.ts"
 import type { LocalState } from "./LocalState.ts"
 import { SharedRun } from "./SharedRun.ts"
 import { noStore } from "../shared/creation.ts"
@@ -79,7 +80,7 @@ export class LogReader {
   /** Whether another process has heard the last notification, or may have. */
   private hasListeners = true
   private isClosed = false
-  /** The error of `requireOwnStore`, while another store is found under the name of this one. */
+  /** The error of the last read, while the user is denied, or another store is found under the name of this one. */
   private refusal: unknown
   /**
    * Called when the head has another `place` than before, so that it may belong to another store. Rejects if it does,
@@ -125,13 +126,20 @@ export class LogReader {
       this.isWatching = true
       void this.watch()
     }
-    this.poll ??= setInterval(() => void this.quickReads.run().catch(() => {}), pollMillis)
+    this.poll ??= setInterval(() => this.readForWaiters(), pollMillis)
     return new Promise((resolve) => {
       this.waiters.add(resolve)
       signal.addEventListener("abort", () => {
         this.waiters.delete(resolve)
         if (this.waiters.size === 0) this.endPoll()
       })
+    })
+  }
+
+  /** Reads in the background. The callers of `waitForChange` outlive an outage, but they get a denial. */
+  private readForWaiters(): void {
+    this.quickReads.run().catch((error: unknown) => {
+      if (isDenial(error)) this.refuse(error)
     })
   }
 
@@ -176,7 +184,7 @@ export class LogReader {
 
   private async watch(): Promise<void> {
     const onNotified = (): void => {
-      if (this.waiters.size > 0) void this.quickReads.run().catch(() => {})
+      if (this.waiters.size > 0) this.readForWaiters()
     }
     const onWatchLost = (): void => {
       if (!this.isClosed) this.watchTimer ??= setTimeout(again, watchAgainMillis).unref()
@@ -186,9 +194,9 @@ export class LogReader {
       void this.watch()
     }
     await this.cluster.write(notifiedObject, { create: true, expect: [], put: [] })
-    // The connection may have been closed during the write. A call of the library would then crash the process.
     if (this.isClosed) return
     const code = await this.cluster.watch(notifiedObject, onNotified, onWatchLost)
+    if (code === codes.poolDeleted) return
     if (code < 0) onWatchLost()
     // A commit may have come before the watch.
     else onNotified()
@@ -258,7 +266,10 @@ export class LogReader {
         continue
       }
       if (localState.loadCount > 0 && rows.head.place !== localState.head.place)
-        await this.requireOwnStore().catch(this.refuse)
+        await this.requireOwnStore().catch((error: unknown) => {
+          this.refuse(error)
+          throw error
+        })
       this.refusal = undefined
       localState.loadLog(rows)
       if (localState.lostVersion === undefined) return this.wake()
@@ -266,14 +277,10 @@ export class LogReader {
     }
   }
 
-  /**
-   * Keeps the error of `requireOwnStore`, and wakes the callers of `waitForChange`, so that they get it. The read that
-   * has found the other store may be a poll in the background, whose errors reach nobody.
-   */
-  private readonly refuse = (error: unknown): never => {
+  /** Keeps an error, and wakes the callers of `waitForChange`, so that they get it. */
+  private refuse(error: unknown): void {
     this.refusal = error
     this.wake()
-    throw error
   }
 
   /** Begins a new epoch after that of `above`, unless another process commits first. */
@@ -286,5 +293,7 @@ export class LogReader {
   private async append(before: Head | undefined, head: Head): Promise<void> {
     const code = await this.head.append(before, head, noCommits, [], before !== undefined)
     if (outcomeOf(code) === "refused") throw toStoreError(this.storeLabel, code)
+    // The callers try again after a timeout, which in a full pool would never end.
+    if (code === codes.timedOut && (await this.cluster.isFull())) throw toStoreError(this.storeLabel, codes.full)
   }
 }

@@ -35,6 +35,8 @@ const declarations = {
   monCommand:
     "int rados_mon_command(void *cluster, const char **cmd, size_t count, const char *in, size_t inLength, void *out, void *outLength, void *status, void *statusLength)",
   freeBuffer: "void rados_buffer_free(void *buffer)",
+  clusterId: "int rados_cluster_fsid(void *cluster, void *text, size_t length)",
+  poolId: "int64_t rados_ioctx_get_id(void *io)",
   openPool: "int rados_ioctx_create(void *cluster, const char *pool, void *io)",
   closePool: "void rados_ioctx_destroy(void *io)",
   setNamespace: "void rados_ioctx_set_namespace(void *io, const char *name)",
@@ -89,7 +91,7 @@ export const inThread = (call: NativeFunction, ...args: ReadonlyArray<unknown>):
     call.async(...args, (error: unknown, result: number) => (error === null ? resolve(result) : reject(error)))
   )
 
-/** Sends a command to a monitor. Resolves to its response, or rejects with what it says. */
+/** Sends a command to a monitor. Resolves to its response, or rejects with what it says, and the code as `cause`. */
 export const askMonitor = async (
   lib: Librados,
   cluster: bigint,
@@ -109,7 +111,7 @@ export const askMonitor = async (
       lib.freeBuffer(copied.readBigUInt64LE(at))
       return part.toString()
     })
-    if (code < 0) throw new Error(`${text}: error ${-code}, ${status}`)
+    if (code < 0) throw new Error(`${text}: error ${-code}, ${status}`, { cause: code })
     return answer!
   } finally {
     lib.koffi.free(out)

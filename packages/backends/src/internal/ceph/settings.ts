@@ -2,7 +2,7 @@
 import * as Schema from "effect/Schema"
 import type * as CephBackend from "../../CephBackend.ts"
 import * as Settings from "../../Settings.ts"
-import { splitUrl } from "../shared/urlSecrets.ts"
+import { decodeText, splitUrl } from "../shared/urlSecrets.ts"
 
 const { Count, StoreLimits, Whole } = Settings
 
@@ -28,7 +28,9 @@ export const CephSettings = Schema.Struct({
 export const cephFromText = (text: string): unknown => {
   const { credentials, location, query } = splitUrl(text)
   const [, client, key] = (credentials === undefined ? undefined : /^([^:]*)(?::(.*))?$/s.exec(credentials)) ?? []
-  const [, monitors, pool] = /^([^/]*)\/?(.*)$/s.exec(location) ?? []
-  const given = Object.entries({ monitors, pool, client, key }).filter(([, value]) => value !== undefined)
+  // A monitor may end in "/0", as `ceph mon dump` prints it: `[v2:10.0.0.1:3300/0,v1:10.0.0.1:6789/0]`.
+  const [, monitors, pool] = /^((?:\[[^\]]*\]|\/\d+(?=[,/])|[^/])*)\/?(.*)$/s.exec(location) ?? []
+  const parts = { monitors, pool, client: client && decodeText(client), key: key && decodeText(key) }
+  const given = Object.entries(parts).filter(([, value]) => value !== undefined)
   return { ...Settings.fromQuery(query), ...Object.fromEntries(given) }
 }

@@ -1,0 +1,177 @@
+/**
+ * The client that all stores of this process share if they have the same monitors, user, key and `responseTimeout`. A
+ * connection of librados has about 12 threads, so one for each store would not do for tenants or partitions.
+ *
+ * - **One thread.** Connecting, asking a monitor and disconnecting block a thread of libuv's pool, in an outage for
+ *   seconds. The application needs that pool for files and DNS. So these *blocking steps* run one after the other, and
+ *   stores that need the same step share it. That order also keeps a connection open while a step uses it.
+ * - **Reconnecting.** Calls use the old connection until the new one has opened all pools. The old one then ends its
+ *   watches, which their stores renew, and closes after its last call.
+ * - **Pools.** A name stands for the pool that had it when this client first opened it. A later pool of that name may
+ *   be in the middle of an import, so no connection opens it.
+ */
+import { Connection, type Options } from "./Connection.ts"
+import type { Librados } from "./librados.ts"
+import { codes, notConnected, toStoreError } from "./radosError.ts"
+
+/** What a monitor says of a pool. */
+export interface PoolState {
+  readonly copies: number
+  /** With fewer copies, the pool takes no writes. */
+  readonly minCopies: number
+}
+
+/** An entry of `ceph osd pool ls detail`. */
+interface ListedPool {
+  readonly pool_id: number
+  readonly pool_name: string
+  readonly size: number
+  readonly min_size: number
+  readonly flags_names: string
+}
+
+/** All pools, or the negative code with which the question has failed. */
+type Listing = ReadonlyArray<ListedPool> | number
+
+const radosClients = new Map<string, Client>()
+
+export class Client {
+  /** Defined from a successful `openPool` until the last `release`. */
+  connection: Connection | undefined
+  /** Set while a connection is being made. Resolves to a result code. */
+  connecting: Promise<number> | undefined
+  private readonly lib: Librados
+  private readonly options: Options
+  private readonly id: string
+  private stores = 0
+  /** The pool identity (`Connection.ts`) for each name that was opened. */
+  private readonly pools = new Map<string, string>()
+  private listing: Promise<Listing> | undefined
+  private lastStep: Promise<unknown> = Promise.resolve()
+  /** Resolves when the connections that were given up have closed. */
+  private retired: Promise<void> = Promise.resolve()
+
+  private constructor(lib: Librados, options: Options, id: string) {
+    this.lib = lib
+    this.options = options
+    this.id = id
+  }
+
+  /** Returns the client for these options, which may not be connected yet. Call `release` once. */
+  static acquire(lib: Librados, { client, key, monitors, responseTimeoutSeconds }: Options): Client {
+    const options = { monitors, client, key, responseTimeoutSeconds }
+    const id = JSON.stringify(options)
+    const shared = radosClients.get(id) ?? new Client(lib, options, id)
+    radosClients.set(id, shared)
+    shared.stores++
+    return shared
+  }
+
+  /** Disconnects if this was the last store. Waits for that at most twice the `responseTimeout`. */
+  async release(): Promise<void> {
+    if (--this.stores > 0) return
+    // The client stays in `radosClients` until its steps have ended. Otherwise each new attempt to open a store in an
+    // outage could take another thread.
+    const closed = this.inTurn(() => {
+      if (this.stores > 0 || radosClients.get(this.id) !== this) return
+      radosClients.delete(this.id)
+      this.switchTo(undefined)
+    }).then(() => this.retired)
+    const late = Promise.withResolvers<void>()
+    const timer = setTimeout(late.resolve, 2000 * this.options.responseTimeoutSeconds)
+    await Promise.race([closed, late.promise])
+    clearTimeout(timer)
+  }
+
+  /**
+   * Connects if necessary, and opens a pool. Resolves to its state, unless the user may not ask for that. Rejects with a
+   * `StoreError`.
+   */
+  async openPool(name: string, storeLabel: string): Promise<PoolState | undefined> {
+    const refusal = (code: number) => notConnected({ ...this.options, storeLabel }, code)
+    const connected = this.connection === undefined ? await this.connect() : 0
+    if (connected < 0) throw refusal(connected)
+    // To look up an unknown name, the library waits for a monitor without a time limit. This question has one.
+    const listing = await this.listPools()
+    if (listing === codes.timedOut) throw refusal(listing)
+    const listed = find(name, listing)
+    const opened = this.pools.get(name) ?? (await this.inTurn(() => this.addPool(name, listed?.pool_id)))
+    // The monitors send no map of the cluster to a user without the capability.
+    if (opened === codes.timedOut && listing === codes.denied) throw refusal(listing)
+    if (typeof opened === "number") throw toStoreError(storeLabel, opened)
+    return listed && { copies: listed.size, minCopies: listed.min_size }
+  }
+
+  private async addPool(name: string, listedId: number | undefined): Promise<string | number> {
+    const known = this.pools.get(name)
+    if (known !== undefined) return known
+    let opened = await this.connection!.openPool(name)
+    // An idle connection gets no new maps, so it may know this name from a pool that was deleted.
+    if (typeof opened === "string" && listedId !== undefined && !opened.endsWith(`/${listedId}`))
+      opened = (await this.replaceConnection()) || (await this.connection!.openPool(name))
+    if (typeof opened === "string") this.pools.set(name, opened)
+    return opened
+  }
+
+  /** Asks a monitor whether a pool is full or at its quota. Without a response, it counts as not full. */
+  async isFull(name: string): Promise<boolean> {
+    return (
+      find(name, await this.listPools())
+        ?.flags_names.split(",")
+        .includes("full") === true
+    )
+  }
+
+  private listPools(): Promise<Listing> {
+    return (this.listing ??= this.inTurn(async () => {
+      try {
+        return JSON.parse((await this.connection?.ask({ prefix: "osd pool ls", detail: "detail" })) ?? "[]")
+      } catch (error) {
+        return (error as Error).cause ?? []
+      } finally {
+        this.listing = undefined
+      }
+    }))
+  }
+
+  /** Makes a new connection, or joins the attempt in progress. If that fails, the old one stays. */
+  connect(): Promise<number> {
+    return (this.connecting ??= this.inTurn(() => this.replaceConnection()).finally(
+      () => (this.connecting = undefined)
+    ))
+  }
+
+  private async replaceConnection(): Promise<number> {
+    if (this.stores === 0) return codes.closed
+    const connection = await Connection.open(this.lib, this.options)
+    if (typeof connection === "number") return connection
+    for (const [name, identity] of this.pools) {
+      const opened = await connection.openPool(name, identity)
+      if (typeof opened === "string" || opened === codes.notFound) continue
+      await connection.close()
+      return opened
+    }
+    this.switchTo(connection)
+    return 0
+  }
+
+  private switchTo(next: Connection | undefined): void {
+    const { connection, retired } = this
+    this.connection = next
+    if (connection === undefined) return
+    this.retired = connection
+      .drain()
+      .then(() => this.inTurn(() => connection.close()))
+      .then(() => retired)
+  }
+
+  /** Runs a blocking step after all earlier ones. */
+  private inTurn<A>(step: () => A | Promise<A>): Promise<A> {
+    const result = this.lastStep.then(step)
+    this.lastStep = result.catch(() => {})
+    return result
+  }
+}
+
+const find = (name: string, listing: Listing): ListedPool | undefined =>
+  typeof listing === "number" ? undefined : listing.find((each) => each.pool_name === name)
