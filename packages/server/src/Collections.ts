@@ -17,10 +17,12 @@ import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { checkOptions } from "@weft/domain/internal/client"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import { batching } from "./collections/Batcher.ts"
 import { remoteOptionNames } from "./client/optionNames.ts"
 import { handlesOf, layerRemoteOf } from "./collections/stubs.ts"
 import type { Check, Client, Rpcs } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
+import { withBatchRpc } from "./collections/batches.ts"
 
 export { Remote, type RemoteOptions } from "./client/Remote.ts"
 export type { RemoteJobs, RemoteRun } from "./collections/jobs.ts"
@@ -79,5 +81,6 @@ export const layerRemote = <const C extends Readonly<Record<string, unknown>>>(
   options?: RemoteOptions
 ): Layer.Layer<Remote, never, RpcClient.Protocol> => {
   checkOptions("Collections.layerRemote", options, remoteOptionNames)
-  return layerRemoteOf(() => planOf(collections), options)
+  const plan = () => ({ ...planOf(collections), group: withBatchRpc(planOf(collections).group) })
+  return layerRemoteOf(plan, options, batching(plan, collections))
 }

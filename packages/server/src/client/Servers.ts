@@ -6,12 +6,15 @@
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { ServerState } from "../protocol/connection/introduction.ts"
 
 export interface Servers {
   /** Replaces the present connection, if another server reaches its store. `undefined` if there is only one server. */
   readonly leave: Effect.Effect<void> | undefined
   /** The failover time in milliseconds, if the client or its present server has set one. */
   readonly failoverMillis: () => number | undefined
+  /** What the present or the last server has said in its handshake. */
+  readonly state?: () => ServerState | undefined
   /** Whether `onConnect` and `onDisconnect` are called at all. */
   readonly reportsConnections: boolean
   /** Whether the present server has said that it has lost its store. */

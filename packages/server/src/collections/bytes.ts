@@ -8,13 +8,13 @@ import { requireKnownOptions } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const bytesTable = (h: DBytes<any>) => {
   const bytes = Schema.Uint8ArrayFromBase64
   const bound = omittable(Schema.Int)
   return {
-    size: rpc("read", {}, Schema.Int, () => h.size),
+    size: rpc("read", {}, Schema.Int, () => h.size, batched),
     read: rpc("read", { from: bound, until: bound }, bytes, (p) => h.read(p)),
     write: rpc("write", { offset: Schema.Int, bytes }, Schema.Void, (p) => h.write(p.offset, p.bytes)),
     append: rpc("write", { bytes }, Schema.Void, (p) => h.append(p.bytes)),

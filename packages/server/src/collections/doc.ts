@@ -19,7 +19,7 @@ import { unreadableValue } from "../protocol/protocolError.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
-import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { isStill } from "./nondeterministic.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
@@ -137,7 +137,7 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
   const changesOf = (doc: AnyDoc, from: Options["from"]) =>
     Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => parts.toJson(at, value)))
   return {
-    get: rpc("read", path, Schema.Struct(part), (p) => withPart(p, jsonOf)),
+    get: rpc("read", path, Schema.Struct(part), (p) => withPart(p, jsonOf), batched),
     set: rpc("write", { ...path, ...part }, Schema.Void, (p) => withPart(p, (doc, value) => doc.set(value))),
     // Writes only if the part is still as it was read.
     replace: rpc("write", { ...path, ...part, before: Schema.Struct(part), ...knownField }, Schema.Boolean, (p) =>

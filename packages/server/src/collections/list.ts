@@ -6,7 +6,7 @@ import { requireKnownOptions } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { readFirst } from "./readFirst.ts"
 
@@ -16,13 +16,13 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const fields = new KnownFields(value)
   const bound = omittable(Schema.Int)
   return {
-    get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index)),
+    get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index), batched),
     set: readFirst(
       rpc("write", { ...at, value, ...knownField }, Schema.Option(value), (p) =>
         fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value))
       )
     ),
-    appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values)),
+    appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values), batched),
     prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),
     insert: rpc("write", { ...at, value }, Schema.Boolean, (p) => h.insert(p.index, p.value)),
     remove: readFirst(rpc("write", at, Schema.Option(value), (p) => h.remove(p.index))),
@@ -30,7 +30,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
     count: rpc("read", { value }, Schema.Int, (p) => h.count(p.value)),
     removeValue: rpc("write", { value }, Schema.Boolean, (p) => h.removeValue(p.value)),
     values: rpc("read", { from: bound, until: bound }, Schema.Array(value), (p) => h.values(p)),
-    size: rpc("read", {}, Schema.Int, () => h.size),
+    size: rpc("read", {}, Schema.Int, () => h.size, batched),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     changes: changesFeed(changeOf(Schema.Int, value), (p) => h.changes(p))
   }

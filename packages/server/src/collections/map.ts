@@ -28,6 +28,8 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import * as Fields from "./fields.ts"
 import {
   type Stub,
+  batched,
+  batchedByKey,
   collectionKind,
   type CollectionSchemas,
   feed,
@@ -57,17 +59,33 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     getAndSet: readFirst(
       rpc("write", update, Schema.Option(v), (p) => guarded(p, h.getAndSet(p.key, p.value, Fields.optionsOf(p))))
     ),
-    compareAndSet: rpc("write", { ...update, expected: Fields.Expected }, Schema.Boolean, (p) => {
-      const write = h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
-      return p.expected === "empty" ? write : guarded(p, write)
-    }),
+    compareAndSet: rpc(
+      "write",
+      { ...update, expected: Fields.Expected },
+      Schema.Boolean,
+      (p) => {
+        const write = h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
+        return p.expected === "empty" ? write : guarded(p, write)
+      },
+      batchedByKey
+    ),
     /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
-    replace: rpc("write", { ...update, version: Fields.Version }, Schema.Boolean, (p) => {
-      const write = h.modify(p.key, () => p.value, Fields.optionsOf(p))
-      return Fields.onlyIf(isAt(p), guarded(p, write))
-    }),
-    compareAndRemove: rpc("write", { key: k, version: Fields.Version }, Schema.Boolean, (p) =>
-      Fields.onlyIf(isAt(p), h.remove(p.key))
+    replace: rpc(
+      "write",
+      { ...update, version: Fields.Version },
+      Schema.Boolean,
+      (p) => {
+        const write = h.modify(p.key, () => p.value, Fields.optionsOf(p))
+        return Fields.onlyIf(isAt(p), guarded(p, write))
+      },
+      batchedByKey
+    ),
+    compareAndRemove: rpc(
+      "write",
+      { key: k, version: Fields.Version },
+      Schema.Boolean,
+      (p) => Fields.onlyIf(isAt(p), h.remove(p.key)),
+      batchedByKey
     )
   }
 }
@@ -77,18 +95,19 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const range = { range: omittable(rangeOf(k)) }
   const at = { key: k, value: v, ...timeToLive }
   return {
-    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
+    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key), batched),
     getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
-    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key)),
+    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key), batched),
     getVersioned: rpc(
       "read",
       { key: k },
       Schema.Option(
         Schema.Struct({ value: v, version: Fields.Version, expiresAtMillis: Schema.optionalKey(Schema.Number) })
       ),
-      (p) => h.getVersioned(p.key)
+      (p) => h.getVersioned(p.key),
+      batched
     ),
-    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, Fields.optionsOf(p))),
+    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, Fields.optionsOf(p)), batchedByKey),
     setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>
       h.setMany(p.entries, Fields.optionsOf(p))
     ),
@@ -99,8 +118,8 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     removeFirst: removeFirstCall(k, h, h),
     ...rangeReadsTable(h, k, k, v),
     takeFirst: readFirst(rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range))),
-    size: rpc("read", {}, Schema.Int, () => h.size),
-    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
+    size: rpc("read", {}, Schema.Int, () => h.size, batched),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: Fields.requeueCall(),
@@ -174,7 +193,7 @@ const indexTable = <I, K, V>(map: DMap<K, V, any>, h: AnyIndex<I, K, V, any>, i:
 })
 
 const uniqueTable = <I, K, V>(h: UniqueIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => ({
-  get: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key))
+  get: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key), batched)
 })
 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>

@@ -23,7 +23,7 @@ import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../
 import { changesFeed, withoutStart } from "./changes.ts"
 import { deadLetterFields, deadLetterMethods, deadLetterTable } from "./deadLetters.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
-import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import {
   acknowledgeCall,
   deliveryOf,
@@ -71,11 +71,21 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     Effect.map(h.forClients.take(id, reader), Option.map(Struct.get("delivery")))
   const between = { min: Schema.Int, max: Schema.Int }
   return {
-    offer: rpc("write", { value, ...offering }, Schema.Option(Schema.Boolean), (p, server) =>
-      server.orNone(h.offer(p.value, toOfferOptions(p)))
+    offer: rpc(
+      "write",
+      { value, ...offering },
+      Schema.Option(Schema.Boolean),
+      (p, server) => server.orNone(h.offer(p.value, toOfferOptions(p))),
+      batched
     ),
     offerReady: rpc("wait", {}, Schema.Void, (_, server) => Effect.flatMap(h.isFull, (full) => server.check(!full))),
-    offerIfRoom: rpc("write", { value, ...offering }, Schema.Boolean, (p) => h.offerIfRoom(p.value, toOfferOptions(p))),
+    offerIfRoom: rpc(
+      "write",
+      { value, ...offering },
+      Schema.Boolean,
+      (p) => h.offerIfRoom(p.value, toOfferOptions(p)),
+      batched
+    ),
     offerAll: rpc("write", { values, ...offering }, Schema.Option(values), (p, server) =>
       server.orNone(h.offerAll(p.values, toOfferOptions(p)))
     ),
@@ -91,11 +101,11 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
       rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
       upTo
     ),
-    peek: rpc("read", {}, Schema.Option(value), () => h.peek),
+    peek: rpc("read", {}, Schema.Option(value), () => h.peek, batched),
     values: rpc("read", limitField, values, (p) => h.values(p)),
-    size: rpc("read", {}, Schema.Int, () => h.size),
-    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
-    isFull: rpc("read", {}, Schema.Boolean, () => h.isFull),
+    size: rpc("read", {}, Schema.Int, () => h.size, batched),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
+    isFull: rpc("read", {}, Schema.Boolean, () => h.isFull, batched),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
     ...deadLetterTable(() => h, wire<ReadonlyArray<Undelivered<A>>>(undelivered)),

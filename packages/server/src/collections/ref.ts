@@ -12,7 +12,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
-import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { readFirst } from "./readFirst.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
@@ -23,8 +23,8 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
     fields.guard(h.name, p, () => Effect.asSome(h.get), write)
   const isAt = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
   return {
-    get: rpc("read", {}, value, () => h.get),
-    getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned),
+    get: rpc("read", {}, value, () => h.get, batched),
+    getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned, batched),
     set: rpc("write", { value, ...timeToLive }, Schema.Void, (p) => h.set(p.value, optionsOf(p))),
     getAndSet: readFirst(
       rpc("write", { value, ...knownField, ...timeToLive }, value, (p) =>

@@ -7,7 +7,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
-import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { readFirst } from "./readFirst.ts"
 import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
 
@@ -15,17 +15,19 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
   const range = { range: omittable(rangeOf(value)) }
   const many = { values: Schema.Array(value) }
   return {
-    has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value)),
-    add: rpc("write", { value, ...timeToLive }, Schema.Boolean, (p) => h.add(p.value, optionsOf(p))),
+    has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value), batched),
+    add: rpc("write", { value, ...timeToLive }, Schema.Boolean, (p) => h.add(p.value, optionsOf(p)), {
+      batchBy: "value"
+    }),
     addMany: rpc("write", { ...many, ...timeToLive }, Schema.Int, (p) => h.addMany(p.values, optionsOf(p))),
-    remove: rpc("write", { value }, Schema.Boolean, (p) => h.remove(p.value)),
+    remove: rpc("write", { value }, Schema.Boolean, (p) => h.remove(p.value), { batchBy: "value" }),
     removeMany: rpc("write", many, Schema.Int, (p) => h.removeMany(p.values)),
     removeFirst: removeFirstCall(value, { keys: (range) => h.values(range) }, h),
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
     takeFirst: readFirst(rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range))),
-    size: rpc("read", {}, Schema.Int, () => h.size),
-    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
+    size: rpc("read", {}, Schema.Int, () => h.size, batched),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: requeueCall(),

@@ -8,7 +8,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { over } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
-import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { requireKnownOptions, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait } from "../client/patiently.ts"
 import { isOutage } from "@weft/domain/internal/errors"
@@ -33,7 +33,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
   const name = { name: Schema.String }
   const from = { from: Schema.optional(From) }
   return {
-    publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values)),
+    publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values), batched),
     /**
      * The first element has only the position at which the stream begins. So after a reconnect it can go on from there,
      * even if no message has come yet.

@@ -1,13 +1,16 @@
 /** Real servers of one store and their typed clients, over the simulated network and in simulated time. */
-import { Effect, Layer, References, type Scope } from "effect"
+import { Context, Effect, identity, Layer, References, type Scope } from "effect"
 import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
+import type { Limits } from "@weft/domain/core/commits/Limits"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import type { RemoteOptions } from "../../src/client/Remote.ts"
+import { Servers } from "../../src/client/Servers.ts"
 import * as Collections from "../../src/Collections.ts"
+import type { ServerState } from "../../src/protocol/connection/introduction.ts"
 import { OpenPort } from "../../src/serve/net/listen.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { layerConnection } from "../client/simulation/connection.ts"
@@ -15,28 +18,45 @@ import { Network } from "../client/simulation/Network.ts"
 import { World } from "../client/simulation/World.ts"
 import { layerOf } from "./clients.ts"
 
-const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}) {
+interface Setting {
+  readonly limits?: Partial<Limits>
+  readonly hasNoCache?: boolean
+  readonly server?: StoreServer.OptionsWithCollections
+  readonly store?: Parameters<typeof Store.layer>[1]
+  /** Replaces what clients have heard in the handshake. */
+  readonly state?: (heard: ServerState | undefined) => ServerState | undefined
+}
+
+const setUp = Effect.fnUntraced(function* (sim: Sim, api: {}, setting: Setting) {
   const world = new World(sim, new Prng(1), yield* Effect.context<never>())
   const network = new Network(world, { delay: 0, loss: 0 })
-  const store = MemoryBackend.make()
-  const open = (backend: Backend["Service"]) => Store.layer(layerOf(backend))
+  const store = MemoryBackend.make({ limits: setting.limits ?? {} })
+  const far = setting.hasNoCache === true ? FarStore.uncached : FarStore.remote
+  const open = (backend: Backend["Service"]) => Store.layer(layerOf(backend), setting.store)
   /** Starts a server. Without `storeMillis`, it has the store in its memory. */
   const serve = Effect.fnUntraced(function* (name: string, storeMillis?: number) {
-    const backend = storeMillis === undefined ? store : FarStore.remote(store, { there: Effect.sleep(storeMillis) })
+    const backend = storeMillis === undefined ? store : far(store, { there: Effect.sleep(storeMillis) })
     const host = world.addHost(name)
-    const server = Layer.provide(StoreServer.layerWith(api, {}), open(backend))
-    yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
+    const server = Layer.provideMerge(StoreServer.layerWith(api, setting.server ?? {}), open(backend))
+    const context = yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
     yield* Effect.sleep(1)
+    return Context.get(context, Store)
   })
   const connect = Effect.fnUntraced(function* (server: string, options?: RemoteOptions, ofClient = api) {
     const host = world.addHost(`client ${world.hosts.length}`)
-    const protocol = layerConnection(network, host, [server], () => {})
+    /** The tag of each copy of a call that the client has sent. */
+    const sent: Array<string> = []
+    const heard = Servers.useSync((own) => ({ ...own, state: () => (setting.state ?? identity)(own.state?.()) }))
+    const protocol = Layer.provideMerge(
+      Layer.effect(Servers, heard),
+      layerConnection(network, host, [server], ({ tag }) => sent.push(tag))
+    )
     const use = Effect.provideContext(
       yield* Layer.build(Layer.provide(Collections.layerRemote(ofClient, options), protocol))
     )
     const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
       Effect.forkChild(use(call), { startImmediately: true })
-    return { host, start, use }
+    return { host, sent, start, use }
   })
   return { connect, local: Effect.provideContext(yield* Layer.build(open(store))), network, serve, sim }
 })
@@ -45,9 +65,10 @@ export type SimulatedApi = Effect.Success<ReturnType<typeof setUp>>
 
 export const withApi = <A>(
   api: {},
-  test: (given: SimulatedApi) => Effect.fn.Return<A, unknown, Scope.Scope>
+  test: (given: SimulatedApi) => Effect.fn.Return<A, unknown, Scope.Scope>,
+  setting: Setting = {}
 ): Promise<A> => {
   const sim = new Sim()
-  const tested = Effect.flatMap(setUp(sim, api), (given) => Effect.gen(() => test(given)))
+  const tested = Effect.flatMap(setUp(sim, api, setting), (given) => Effect.gen(() => test(given)))
   return sim.run(Effect.provideService(Effect.scoped(tested), References.MinimumLogLevel, "None"))
 }

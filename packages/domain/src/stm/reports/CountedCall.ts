@@ -26,6 +26,8 @@ interface Engine {
   readonly clock: Clock.Clock
 }
 
+type CallsOf = (cause: Cause.Cause<unknown> | undefined) => number
+
 export class CountedCall implements Participant, OpenCall {
   static readonly is = typeId(this, "CountedCall")
   declare readonly tally: Tally
@@ -38,6 +40,8 @@ export class CountedCall implements Participant, OpenCall {
   declare private readonly timeWeight: number
   private isRunning = false
   beganMillis = 0
+  /** See `countAsCalls`. */
+  declare callsOf: CallsOf | undefined
 
   constructor({ clock }: Engine, transaction: RunningTransaction, tally: Tally, timeWeight: number) {
     this.tally = tally
@@ -66,9 +70,17 @@ export class CountedCall implements Participant, OpenCall {
     const { isRunning, tally } = this
     if (isRunning) tally.leave(this)
     if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
-    tally.call(exit._tag === "Failure" ? exit.cause : undefined, this.transaction.roundTrips)
-    if (isRunning) tally.time(monotonicMillis(this.clock) - this.beganMillis, this.timeWeight)
+    const cause = exit._tag === "Failure" ? exit.cause : undefined
+    const calls = this.callsOf?.(cause) ?? 1
+    for (let i = 0; i < calls; i++) tally.call(cause, this.transaction.roundTrips)
+    if (isRunning) tally.time(monotonicMillis(this.clock) - this.beganMillis, this.timeWeight * calls)
   }
+}
+
+/** Counts a named transaction as several calls, or as none. `callsOf` gets why it has failed, if it has. */
+export const countAsCalls = ({ transaction }: { readonly transaction: RunningTransaction }, callsOf: CallsOf): void => {
+  const counted = transaction.find(CountedCall.is)
+  if (counted !== undefined) counted.callsOf = callsOf
 }
 
 /** Returns the counters of a transaction that the user has named, or `undefined` for any other. */

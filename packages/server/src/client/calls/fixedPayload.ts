@@ -16,6 +16,8 @@ const brand = Symbol.for("@weft/encodedPayload")
 
 export const isEncoded = (payload: any): payload is { readonly json: Json } => payload?.[brand] === true
 
+export const encodedPayload = (json: unknown): unknown => ({ [brand]: true, json })
+
 /** Adds fields to a payload that may be encoded already. Their values must be JSON. */
 export const withFields = (payload: any, fields: object): unknown =>
   isEncoded(payload) ? { ...payload, json: { ...(payload.json as object), ...fields } } : { ...payload, ...fields }
@@ -33,9 +35,7 @@ export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, 
   try {
     const encoded = encode(payload)
     // The JSON shares the parts that needed no encoding. A Schema with effects runs later, in the caller's fiber.
-    return Exit.isExit(encoded) && Exit.isSuccess(encoded)
-      ? { [brand]: true, json: copyOf(encoded.value) }
-      : copyOf(payload)
+    return Exit.isExit(encoded) && Exit.isSuccess(encoded) ? encodedPayload(copyOf(encoded.value)) : copyOf(payload)
   } catch {
     // The call encodes it again, and reports the error.
     return payload

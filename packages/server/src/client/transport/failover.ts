@@ -312,6 +312,7 @@ export const layerProtocol = <L extends Link>(
         leave: servers.length > 1 ? failover.leave : undefined,
         failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
         isConnected: () => isOpen && failover.current?.socket.destroyed === false,
+        state: () => failover.current,
         reportsConnections: true,
         hasLostStore: () => hasLostStore,
         onStoreNotice,

@@ -27,7 +27,17 @@ import { omittable, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../deadLetters.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
-import { type Stub, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
+import {
+  type Stub,
+  batched,
+  feed,
+  kind,
+  type KindTypes,
+  type Member,
+  rpc,
+  type ServerCall,
+  type Types
+} from "../Kind.ts"
 import {
   acknowledgeCall,
   acquire,
@@ -175,7 +185,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     (how: "collect" | "copyCollect") => (template: any, p: { readonly into: string }, server: ServerCall) =>
       Effect.flatMap(target(p.into, h, server), (other) => h.space[how](template, other))
   return {
-    out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p))),
+    out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p)), batched),
     ...takeTable(h, tuple, templates),
     ...streamTable(h, tuple, templates),
     readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template): Read => h.space.readIfPresent(template)),

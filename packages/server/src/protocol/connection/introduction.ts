@@ -32,6 +32,8 @@ const ServerState = Schema.Struct({
   hasLostStore: Schema.optional(Schema.Boolean),
   /** Present only if the option was set for the server or its store. */
   failoverMillis: Schema.optional(Schema.Finite),
+  /** Which calls of its API the server takes in batches. Absent if it has none. A client ignores what it doesn't know. */
+  batches: Schema.optionalKey(Schema.String),
   /** Only for a client that has come by the login. */
   login: Schema.optionalKey(
     Schema.Struct({

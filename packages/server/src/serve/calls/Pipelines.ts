@@ -7,6 +7,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import type { ServerClient } from "effect/rpc/Rpc"
 import { StoreError } from "@weft/domain/StoreError"
+import { isBatchRefused } from "../../collections/batches.ts"
 import { defaultMaxCalls } from "../../protocol/calls/callLimits.ts"
 import type { Order } from "../../protocol/calls/callOrder.ts"
 import { isUnconfirmed } from "../../protocol/calls/Unconfirmed.ts"
@@ -24,7 +25,8 @@ const mayComeAgain = (error: unknown): boolean => {
 const setbackOf = (exit: Exit.Exit<unknown, unknown>): Setback | undefined => {
   if (Exit.isSuccess(exit)) return undefined
   const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-  return isUnconfirmed(error) ? "unconfirmed" : mayComeAgain(error) ? "store" : undefined
+  // The calls of a refused batch come again, one by one.
+  return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : mayComeAgain(error) ? "store" : undefined
 }
 
 interface Connection {

@@ -41,6 +41,8 @@ export interface Call {
 interface GuardedTarget extends Target {
   /** Whether its calls only read. */
   readonly isRepeatable?: boolean | undefined
+  /** Set if each of its calls is a batch. Returns as how many calls that counts. */
+  readonly sizeOf?: ((payload: any) => number) | undefined
   /** The key of its member's store. */
   readonly storeKey?: string | undefined
   /** Whether its calls may run while the server has lost its own store. */
@@ -173,7 +175,9 @@ export const guards = (limits: WorkLimits): Guards => {
       const guarded = (payload: unknown, call: Call) => {
         const counted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
-          const work = workOf(name, lane, target?.storeKey, caller, payload, call)
+          const one = workOf(name, lane, target?.storeKey, caller, payload, call)
+          const calls = target?.sizeOf?.(payload) || 1
+          const work = calls === 1 ? one : { ...one, weight: calls, calls }
           const called = inStoreOf(workload, work, target?.watchOf?.(payload), isRead, (own, permit) => {
             const begun = handler(payload, call, permitOf(caller, target))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
@@ -189,7 +193,8 @@ export const guards = (limits: WorkLimits): Guards => {
               call.pipelined?.noteWait(fiber)
             })
           })
-          return caller._tag === "Administrator" ? called : Effect.tapError(called, reportError)
+          if (caller._tag === "Administrator") return called
+          return Effect.tapError(called, (error) => Effect.replicateEffect(reportError(error), calls))
         })
         return withoutDefects(name, answerWhenRead(counted, isRead))
       }

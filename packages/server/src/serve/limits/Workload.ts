@@ -107,6 +107,8 @@ export interface Work {
   readonly bytes: number
   /** How many calls it counts as. */
   readonly weight: number
+  /** For a batch of typed calls, how many they are. Each counts towards `maxCalls`, and as a refusal. */
+  readonly calls?: number | undefined
 }
 
 /** Throws `RangeError` if `maxQueueTime` is invalid. */
@@ -164,11 +166,11 @@ export class Workload {
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
         const own = this.laneOf(work, fiber)
         const error = this.count(work, own, fiber)
-        if (error !== undefined) return this.refuse(work.user, error)
+        if (error !== undefined) return this.refuse(work.user, error, work.calls)
         lane = own
         if (own.enter(permit)) return start(own, permit)
         return Effect.flatMap(own.wait(permit, fiber), (isStarted): Effect.Effect<A, E | StoreError, R> =>
-          isStarted ? start(own, permit) : this.refuse(work.user, own.backlog.tooLate(work.name))
+          isStarted ? start(own, permit) : this.refuse(work.user, own.backlog.tooLate(work.name), work.calls)
         )
       })
       return Effect.onExitPrimitive(counted, () => {
@@ -192,11 +194,11 @@ export class Workload {
   }
 
   /** Counts and logs a refusal by a limit, and fails with it. */
-  refuse(user: string | undefined, error: StoreError): Effect.Effect<never, StoreError> {
+  refuse(user: string | undefined, error: StoreError, calls = 1): Effect.Effect<never, StoreError> {
     const { reason } = error
     const limit = "limit" in reason ? reason.limit : reason._tag
     return Effect.andThen(
-      this.refused({ what: "call", reason: limit, who: user, message: reason.message }),
+      Effect.replicateEffect(this.refused({ what: "call", reason: limit, who: user, message: reason.message }), calls),
       Effect.fail(error)
     )
   }
@@ -252,7 +254,7 @@ export class Workload {
     if (!connection.byStore.has(store)) connection.byStore.set(store, new Usage())
     const own = connection.of(store)
     for (const usage of [own, connection.all]) {
-      usage.calls[work.lane] += sign
+      usage.calls[work.lane] += sign * (work.calls ?? 1)
       usage.bytes[work.lane] += bytes
     }
     const { read, upkeep, wait, write } = own.calls

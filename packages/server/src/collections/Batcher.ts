@@ -1,0 +1,311 @@
+/**
+ * Collects the calls of one operation that a busy client starts in one iteration of the event loop, and sends them as a
+ * batch (`batches.ts`). The batch is ordered, retried and deduplicated like any other call.
+ *
+ * If the server refuses a batch of writes, each caller sends its call alone. These calls must still precede the later
+ * ones, which may be in flight:
+ *
+ * 1. A batch reserves a number in its pipeline for each of its calls.
+ * 2. The server refuses the calls behind a refused batch, and the client retries them (`serve/calls/Pipelines.ts`).
+ * 3. At the moment when the batch leaves the send queue, its calls enter it with their numbers.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as Schema from "effect/Schema"
+import { Description, FastParser, JsonCodec } from "@weft/domain/internal"
+import { HolderSessions, isTraced, tracedSpanOf } from "@weft/domain/internal/client"
+import { StoreError } from "@weft/domain/StoreError"
+import type { Call } from "./Kind.ts"
+import type { Plan } from "./plan.ts"
+import { absent, batchRefused, batchTag, isBatchRefused, maxBatchCalls, maxBatchLength } from "./batches.ts"
+import { writes } from "../protocol/calls/Mode.ts"
+import { structOf } from "../protocol/calls/payloads.ts"
+import { misunderstanding } from "../protocol/protocolError.ts"
+import { wire } from "../protocol/Wire.ts"
+import { UnderSession } from "../client/ClientSession.ts"
+import { RemoteFences } from "../client/fences.ts"
+import { isInMutation } from "../client/live/LiveQueries.ts"
+import { type Send, type Sender, unreadableResult } from "../client/Remote.ts"
+import type { BatchPosition } from "../client/calls/calls.ts"
+import { withoutYields } from "../client/calls/connection.ts"
+import { encodedPayload } from "../client/calls/fixedPayload.ts"
+import { CurrentSteps } from "../client/calls/HeldWrites.ts"
+
+type Reply = Effect.Effect<unknown, StoreError>
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/** A call goes alone while fewer calls of its operation are in flight. */
+const minInFlight = 4
+
+/**
+ * How many calls of an operation go alone after a batch did not pay. After a refusal, the number doubles each time,
+ * because a refusal costs the later writes a backoff.
+ */
+const pauses = { afterOne: 64, afterRefusal: 256, max: 16_384 }
+
+/** The most bytes of a request beside the payloads of its calls. */
+const overheadBytes = 2048
+
+/** One operation whose calls may travel in batches. */
+class Batched {
+  readonly tag: string
+  readonly operation: Call<any, any, any>
+  /** It has one open batch at most. All writes of a member share one, so that they leave in order. */
+  readonly lane: string
+  inFlight = 0
+  /** How many more calls go alone. */
+  paused = 0
+  nextPause = pauses.afterRefusal
+  private codecs: ReturnType<typeof codecsOf> | undefined
+
+  constructor(tag: string, operation: Call<any, any, any>, member: string) {
+    this.tag = tag
+    this.operation = operation
+    this.lane = this.isRead ? tag : member
+  }
+
+  get isRead(): boolean {
+    return this.operation.mode === "read"
+  }
+
+  get codec() {
+    return (this.codecs ??= codecsOf(this.operation))
+  }
+
+  readonly leave = (): undefined => void this.inFlight--
+
+  noteOutcome(hasPaid: boolean): void {
+    if (!hasPaid) this.paused = this.nextPause
+    this.nextPause = Math.max(pauses.afterRefusal, Math.min(pauses.max, this.nextPause * (hasPaid ? 0.5 : 2)))
+  }
+}
+
+const codecsOf = ({ payload, success }: Call<any, any, any>) => {
+  const result = JsonCodec.of(wire(success))
+  return {
+    encode: FastParser.encodeOption(JsonCodec.of(structOf(payload))),
+    decodeFast: FastParser.decodeOption(result),
+    decode: Schema.decodeUnknownEffect(result)
+  }
+}
+
+interface Batch {
+  readonly of: Batched
+  /** The fiber of its first call. The batch runs in that context. */
+  readonly starter: AnyFiber
+  /** The payloads. Each copy of the batch has those that are present at its time. */
+  readonly calls: Array<string>
+  /** Continues the caller of each call, or is `undefined` if that does not wait for a result any more. */
+  readonly callers: Array<((reply: Reply) => void) | undefined>
+  readonly keys: Set<unknown>
+  length: number
+  wasSent: boolean
+  fiber: AnyFiber | undefined
+}
+
+/** Whether a call takes nothing from its fiber: no span, session, lock or header, and it is no mutation or step. */
+const mayShare = (fiber: AnyFiber): boolean =>
+  !isTraced(fiber) &&
+  tracedSpanOf(fiber) === undefined &&
+  !isInMutation(fiber) &&
+  fiber.getRef(CurrentSteps) === undefined &&
+  fiber.getRef(UnderSession) === undefined &&
+  fiber.getRef(RemoteFences).length + fiber.getRef(HolderSessions).length === 0 &&
+  Object.keys(fiber.getRef(RpcClient.CurrentHeaders)).length === 0
+
+/** `handle` is a collection, or its declaration. */
+const isBoundedQueue = (handle: any): boolean =>
+  Description.of(handle["~handle"] ?? handle)?.queueCells?.capacity.isBounded ?? handle.options?.capacity !== undefined
+
+class Batcher {
+  private readonly sender: Sender
+  private readonly operations = new Map<string, Batched>()
+  private readonly open = new Map<string, Batch>()
+  private isDue = false
+
+  constructor({ members }: Plan, handles: Readonly<Record<string, unknown>>, sender: Sender) {
+    this.sender = sender
+    for (const [member, { table }] of members)
+      for (const [name, operation] of Object.entries(table)) {
+        if (operation.mode === "feed" || operation.batchBy === undefined) continue
+        if (operation.mode === "write" && isBoundedQueue(handles[member])) continue
+        const tag = `${member}.${name}`
+        this.operations.set(tag, new Batched(tag, operation, sender.routes.get(tag)!.member))
+      }
+  }
+
+  readonly send: Send = (tag, payload, fiber) => {
+    const of = this.operations.get(tag)
+    const joined = of !== undefined && this.isBusy(of) && mayShare(fiber) ? this.join(of, payload, fiber) : undefined
+    if (joined !== undefined) return joined
+    const route = this.open.size === 0 ? undefined : this.sender.routes.get(tag)
+    if (route !== undefined && writes(route.mode)) this.cutShort(route.member)
+    return of === undefined ? this.sender.send(tag, payload, fiber) : this.alone(of, payload)
+  }
+
+  private isBusy(of: Batched): boolean {
+    if (of.paused > 0) return of.paused-- < 0
+    return of.inFlight >= minInFlight || this.open.get(of.lane)?.of === of
+  }
+
+  /** Whether the present server takes a batch whose payloads have so many characters. Each takes up to 3 bytes. */
+  private fits({ isRead }: Batched, length: number): boolean {
+    const { batches, login } = this.sender.servers.state?.() ?? {}
+    const maxLength = Math.min(maxBatchLength, ((login?.maxRequestBytes ?? Infinity) - overheadBytes) / 3)
+    return (batches === "all" || (batches === "reads" && isRead)) && length <= maxLength
+  }
+
+  private alone(of: Batched, payload: unknown, position?: BatchPosition): Reply {
+    const sent = Effect.withFiber((fiber) => {
+      of.inFlight++
+      return this.sender.send(of.tag, payload, fiber, position)
+    })
+    return Effect.onExitPrimitive(sent, of.leave)
+  }
+
+  /** Adds a call to the open batch of its operation. Returns `undefined` if the call must go alone. */
+  private join(of: Batched, payload: unknown, fiber: AnyFiber): Reply | undefined {
+    const json = this.fits(of, 0) ? Option.getOrUndefined(of.codec.encode(payload)) : undefined
+    const text = json && JSON.stringify(json)
+    // A batch of two long calls would save little.
+    if (text === undefined || !this.fits(of, 4 * text.length)) return undefined
+    const { batchBy } = of.operation
+    // The id of a job that has none is `null`.
+    const key = typeof batchBy === "string" ? JSON.stringify(json[batchBy] ?? undefined) : undefined
+    return Effect.callback((resume) => {
+      const last = this.open.get(of.lane)
+      const hasRoom = last?.of === of && !last.keys.has(key) && this.fits(of, last.length + text.length)
+      const batch = hasRoom ? last : this.begin(of, fiber)
+      const index = batch.calls.push(text) - 1
+      batch.callers.push(resume)
+      batch.length += text.length
+      if (key !== undefined) batch.keys.add(key)
+      if (batch.calls.length === maxBatchCalls) this.flush(of.lane)
+      return Effect.suspend(() => this.interrupt(batch, index))
+    })
+  }
+
+  private begin(of: Batched, starter: AnyFiber): Batch {
+    this.cutShort(of.lane)
+    const batch = { of, starter, calls: [], callers: [], keys: new Set(), length: 0, wasSent: false, fiber: undefined }
+    this.open.set(of.lane, batch)
+    if (this.isDue) return batch
+    this.isDue = true
+    starter.currentDispatcher.scheduleTask(() => {
+      this.isDue = false
+      for (const lane of Array.from(this.open.keys())) this.flush(lane)
+    }, 0)
+    return batch
+  }
+
+  /** Sends the open batch of a lane, because a call must follow that can't join it. */
+  private cutShort(lane: string): void {
+    const batch = this.open.get(lane)
+    if (batch?.calls.length === 1) batch.of.paused ||= pauses.afterOne
+    this.flush(lane)
+  }
+
+  /** The batch reaches the send queue before this returns. */
+  private flush(lane: string): void {
+    const batch = this.open.get(lane)
+    if (batch === undefined) return
+    this.open.delete(lane)
+    const { callers, calls, of, starter } = batch
+    if (callers.filter((caller) => caller !== undefined).length < 2) return this.split(batch)
+    of.inFlight += calls.length
+    const payload = encodedPayload({ tag: of.tag, calls })
+    const sent = Effect.withFiber((fiber) => this.sender.send(of.tag, payload, fiber, this.positionOf(batch)))
+    batch.fiber = Effect.runForkWith(starter.context)(withoutYields(sent))
+    batch.fiber.addObserver((exit) => {
+      const texts = Exit.isSuccess(exit) ? (exit.value as ReadonlyArray<string>) : undefined
+      if (texts !== undefined) of.noteOutcome(4 * texts.filter((text) => text === absent).length <= texts.length)
+      for (const i of calls.keys())
+        this.resume(batch, i, () => (texts ? this.replyOf(of, calls[i]!, texts[i]!) : (exit as Reply)))
+      // Only now, so that the next calls of these callers find the operation busy.
+      of.inFlight -= calls.length
+    })
+  }
+
+  private positionOf(batch: Batch): BatchPosition {
+    const { calls, length, of } = batch
+    let isUnwelcome = false
+    return {
+      tag: batchTag,
+      calls: calls.length,
+      refuseCopy: () => {
+        // A server that only takes no writes can still tell the outcome of an earlier copy.
+        const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
+        isUnwelcome = !mayAsk && !this.fits(of, length)
+        if (!isUnwelcome) return void (batch.wasSent = true)
+        // After a failover, an earlier copy may have taken effect. `retry.ts` knows whether one was lost.
+        return batch.wasSent && !of.isRead ? Effect.die(`Unknown request tag: ${batchTag}`) : Effect.fail(batchRefused)
+      },
+      onRemove: (exit, number) => {
+        if (Exit.isSuccess(exit)) return
+        const error = Cause.squash(exit.cause)
+        if (!isBatchRefused(error) && !(isUnwelcome && StoreError.is(error) && !error.mayHaveTakenEffect)) return
+        of.noteOutcome(false)
+        this.split(batch, number)
+      }
+    }
+  }
+
+  /** Lets each caller send its call alone. `number` is that of the batch, if it was in the send queue. */
+  private split(batch: Batch, number?: number): void {
+    for (const [i, text] of batch.calls.entries())
+      this.resume(batch, i, () =>
+        this.again(batch.of, text, number === undefined ? number : { number: number + 1 + i })
+      )
+  }
+
+  /** The call reaches the send queue without a pause, in which a later one could overtake it. */
+  private again(of: Batched, text: string, position?: BatchPosition): Reply {
+    return withoutYields(this.alone(of, encodedPayload(JSON.parse(text)), position))
+  }
+
+  private resume({ callers }: Batch, index: number, reply: () => Reply): void {
+    const caller = callers[index]
+    callers[index] = undefined
+    caller?.(reply())
+  }
+
+  /** Decodes a result. A read whose result is missing or unreadable goes alone, and gets its error that way. */
+  private replyOf(of: Batched, call: string, result: string): Reply {
+    if (of.operation.success === Schema.Void) return Effect.void
+    if (result === absent) return this.again(of, call)
+    const json = JSON.parse(result)
+    const fast = of.codec.decodeFast(json)
+    if (Option.isSome(fast)) return Effect.succeed(fast.value)
+    const decoded = Effect.suspend(() => of.codec.decode(json) as Effect.Effect<unknown, Schema.SchemaError>)
+    return Effect.catchCause(decoded, (cause) =>
+      of.isRead
+        ? this.again(of, call)
+        : Effect.fail(unreadableResult(of.tag, misunderstanding(of.tag, Cause.squash(cause))))
+    )
+  }
+
+  /**
+   * Takes an interrupted call out of all later copies of its batch. A write that was sent first waits for its outcome,
+   * as it would alone.
+   */
+  private interrupt(batch: Batch, index: number): Effect.Effect<void> {
+    const { callers, calls, fiber, of, wasSent } = batch
+    callers[index] = undefined
+    const leave = () => {
+      calls[index] = absent
+      if (calls.every((text) => text === absent)) fiber?.interruptUnsafe()
+    }
+    if (!wasSent || of.isRead || fiber === undefined) return Effect.sync(leave)
+    return Effect.map(this.sender.grace.wait(Fiber.await(fiber), Effect.void), leave)
+  }
+}
+
+/** Returns what sends the calls of a client, alone or in batches. `handles` is the API of `plan`. */
+export const batching =
+  (plan: () => Plan, handles: Readonly<Record<string, unknown>>) =>
+  (sender: Sender): Send =>
+    new Batcher(plan(), handles, sender).send

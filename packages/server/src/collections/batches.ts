@@ -1,0 +1,45 @@
+/**
+ * Several calls of one operation may travel as a batch, which is one ordinary call: it has one id, one position in its pipeline,
+ * one transaction and one stored outcome. `Batcher.ts` fills it, and `serve/calls/runBatch.ts` runs it.
+ *
+ * A batch of writes takes effect as a whole, or the server *refuses* it. The client then sends each call alone, so
+ * errors have only one path. Browsers load none of this.
+ */
+import { memoize } from "effect/Function"
+import * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import * as Schema from "effect/Schema"
+import { JsonCodec } from "@weft/domain/internal"
+import { checkedPayload } from "./sentFields.ts"
+import { failuresOf } from "../protocol/protocolError.ts"
+
+/** The tags of members have a dot, so none is like this. */
+export const batchTag = "batch"
+
+export const maxBatchCalls = 64
+
+/** The most characters of the payloads of a batch, and of the results of a batch of reads. */
+export const maxBatchLength = 64 * 1024
+
+/** Stands for the payload of a call that was interrupted, and for the result of a read that must be sent alone. */
+export const absent = ""
+
+/** The JSON of each call's payload, or of its result. */
+export const Texts = Schema.Array(Schema.String).check(Schema.isMaxLength(maxBatchCalls))
+
+/** `tag` names the operation of the calls. */
+export const batchFields = { tag: Schema.String, calls: Texts }
+export type BatchPayload = Schema.Struct.Type<typeof batchFields>
+
+/** No copy of the batch has changed anything, or ever will. */
+export const BatchRefused = Schema.TaggedStruct("@weft/BatchRefused", {})
+export const batchRefused = BatchRefused.make({})
+export const isBatchRefused: (error: unknown) => boolean = Schema.is(BatchRefused)
+
+const BatchRpc = Rpc.make(batchTag, {
+  payload: checkedPayload(batchFields, false),
+  success: Texts,
+  error: JsonCodec.unambiguous(failuresOf(BatchRefused))
+})
+
+export const withBatchRpc = memoize((group: RpcGroup.RpcGroup<any>): RpcGroup.RpcGroup<any> => group.add(BatchRpc))

@@ -1,0 +1,215 @@
+/** Runs the calls of a batch (`collections/batches.ts`) in one transaction, in their order. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import {
+  attemptOf,
+  countAsCalls,
+  Description,
+  FastParser,
+  IsAudited,
+  isBailout,
+  JsonCodec,
+  KeyOf,
+  schemaContextOf
+} from "@weft/domain/internal"
+import { hasCode, isDenial } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import { Operation, type StoreKey } from "@weft/domain/unstable"
+import type { Call, ServerCall } from "../../collections/Kind.ts"
+import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
+import {
+  absent,
+  batchFields,
+  type BatchPayload,
+  BatchRefused,
+  batchRefused,
+  maxBatchLength,
+  Texts
+} from "../../collections/batches.ts"
+import { structOf } from "../../protocol/calls/payloads.ts"
+import { wire } from "../../protocol/Wire.ts"
+import { finalErrorOf } from "./outcomes.ts"
+import type { AnyEffect } from "./PipelinedCall.ts"
+
+type Single = Call<any, any, any>
+
+const refuse = Effect.fail(batchRefused)
+
+/** Returns how many calls a batch has, without those that were interrupted. */
+const sizeOf = ({ calls }: Pick<BatchPayload, "calls">): number =>
+  calls.reduce((n, text) => n + Number(text !== absent), 0)
+
+const isContended = (error: unknown): boolean => hasCode(error, "Contended")
+
+/** Whether one call may have caused a failure. Otherwise the attempt has ended, or the store has failed. */
+const isOfCall = (cause: Cause.Cause<unknown>): boolean => {
+  const error = Cause.squash(cause)
+  const isOfStore = StoreError.is(error) && (error.reason._tag === "Unavailable" || error.reason._tag === "Closed")
+  return !isOfStore && !isBailout(cause) && !Cause.hasInterrupts(cause)
+}
+
+/**
+ * Whether a batch has failed in a way that its calls may not, such as by a limit of the store. Such a failure is the
+ * stored outcome, so no other copy takes effect. A denial may not be stored, and holds for each of the calls.
+ */
+const isRefusal = (cause: Cause.Cause<unknown>): boolean => Option.exists(finalErrorOf(cause), (e) => !isDenial(e))
+
+/** Makes the reports count the transaction of a batch of writes as its calls. After a refusal, these count by themselves. */
+const countingCalls = (calls: number, work: AnyEffect): AnyEffect =>
+  Effect.withFiber((fiber) => {
+    const isRefused = (cause: Cause.Cause<unknown>) => isRefusal(cause) || isContended(Cause.squash(cause))
+    countAsCalls(attemptOf(fiber)!, (cause) => (cause !== undefined && isRefused(cause) ? 0 : calls))
+    return work
+  })
+
+/** What the handler of a batch does beyond that of a single call. */
+export interface Batching {
+  readonly sizeOf?: (payload: any) => number
+  /** Runs the `work` of a batch by `sequence`, which adds its order and its stored outcome. */
+  readonly asBatch?: (payload: any, work: AnyEffect, sequence: (work: AnyEffect) => AnyEffect) => AnyEffect
+}
+
+const asBatch =
+  (isWrite: boolean): NonNullable<Batching["asBatch"]> =>
+  (payload, work, sequence) => {
+    const run = (body: AnyEffect) => sequence(isWrite ? countingCalls(sizeOf(payload), body) : body)
+    // One hot key may use up the retries of the store's policy. That failure is not stored, so store a refusal.
+    const settled = Effect.catchIf(run(work), isContended, () => run(refuse))
+    return Effect.catchCauseIf(settled, isRefusal, () => refuse)
+  }
+
+/** Converts the payloads and results of one operation. Each conversion fails or dies where that of a single call would. */
+const codecsOf = ({ payload, success }: Single) => {
+  const fastPayload = FastParser.decodeOption(JsonCodec.of(structOf(payload)), { onExcessProperty: "error" })
+  const slowPayload = Schema.decodeUnknownEffect(checkedPayload(payload, false))
+  const result = JsonCodec.of(wire(success))
+  const [fastResult, slowResult] = [FastParser.encodeOption(result), Schema.encodeUnknownEffect(result)]
+  return {
+    decode: (text: string): AnyEffect => {
+      const json = JSON.parse(text)
+      const fast = fastPayload(json)
+      if (Option.isSome(fast)) return Effect.succeed(fast.value)
+      return Effect.tap(slowPayload(json), (slow) => (refusalOf("", slow) === undefined ? Effect.void : refuse))
+    },
+    encode: (value: unknown): AnyEffect<string> => {
+      const fast = fastResult(value)
+      const json: AnyEffect = Option.isSome(fast) ? Effect.succeed(fast.value) : slowResult(value)
+      return Effect.mapEager(json, JSON.stringify)
+    }
+  }
+}
+
+/** A read that fails, or whose result makes the response too long, gets no result. Its client then sends it alone. */
+const readsOf = (store: StoreKey<any>, single: Single) => {
+  const { decode, encode } = codecsOf(single)
+  return ({ calls }: BatchPayload, server: ServerCall): AnyEffect => {
+    const all = Effect.flatMap(store, ({ capabilities }) => {
+      let length = 0
+      const ifRoom = (text: string) => ((length += text.length) > maxBatchLength ? absent : text)
+      const read = (text: string) =>
+        Effect.suspend(() => {
+          if (text === absent || length > maxBatchLength) return Effect.succeed(absent)
+          const result = Effect.flatMapEager(decode(text), (payload) => single.run(payload, server))
+          return Effect.flatMap(result, (value) => Effect.mapEager(encode(value), ifRoom))
+        }).pipe(Effect.catchCauseIf(isOfCall, () => Effect.succeed(absent)))
+      // Concurrent reads share a round trip.
+      return Effect.forEach(calls, read, { concurrency: capabilities.reach === "network" ? "unbounded" : 1 })
+    })
+    // The check of a user's permission begins the transaction that the reports count.
+    return Effect.withFiber((fiber) => {
+      const attempt = attemptOf(fiber)
+      if (attempt === undefined) return Tx.transactWith(all, { store })
+      return Effect.map(all, (texts) => {
+        countAsCalls(attempt, () => sizeOf({ calls: texts }))
+        return texts
+      })
+    })
+  }
+}
+
+/** Runs writes concurrently, so that they fetch together. Each is a branch, which is merged after the one before it. */
+const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): AnyEffect<Array<unknown>> => {
+  const merged = writes.map(() => Latch.makeUnsafe())
+  const inTurn = (write: AnyEffect, i: number) =>
+    Effect.tap(Tx.transactWith(i === 0 ? write : Effect.tap(write, merged[i - 1]!.await), { store }), merged[i]!.open)
+  return Effect.forEach(writes, inTurn, { concurrency: "unbounded" })
+}
+
+/**
+ * Returns a function that runs writes with the effect of running one after the other. It does just that until one needs
+ * a round trip to the store, because branches cost a quarter more. The first write doesn't count, because it also
+ * reads what the collection needs once in each transaction.
+ */
+const inSequence = (store: StoreKey<any>) => {
+  let lastHasFetched = false
+  return (writes: ReadonlyArray<AnyEffect>): AnyEffect<Array<unknown>> =>
+    Effect.withFiber((fiber) => {
+      const { transaction } = attemptOf(fiber)!
+      const results: Array<unknown> = []
+      let roundTrips = 0
+      const hasFetched = () => transaction.roundTrips > roundTrips
+      const first = Effect.whileLoop({
+        while: () => results.length < writes.length && (results.length === 0 || !(lastHasFetched || hasFetched())),
+        body: () => writes[results.length]!,
+        step: (result) => void (results.push(result) === 1 && ({ roundTrips } = transaction))
+      })
+      return Effect.map(
+        Effect.flatMap(first, () => inBranches(store, writes.slice(results.length))),
+        (rest) => {
+          lastHasFetched = hasFetched()
+          return [...results, ...rest]
+        }
+      )
+    })
+}
+
+/**
+ * Returns a function that refuses two writes of one key, because streams would show them as one change. The client
+ * keeps equal JSON apart, but only the server knows the stored form of a key.
+ */
+const requiringDistinctKeys = (store: StoreKey<any>, { batchBy }: Single, schema: Schema.Constraint | undefined) => {
+  if (typeof batchBy !== "string" || schema === undefined) return () => Effect.void
+  const keys = new KeyOf(schema, "a batch")
+  return (payloads: ReadonlyArray<any>): AnyEffect => {
+    const distinct = Operation.make(store, "keys", (tx) => {
+      const context = schemaContextOf(tx)
+      return new Set(payloads.map((payload) => keys.encode("", payload[batchBy], context))).size
+    })
+    return Effect.flatMap(distinct, (count) => (count === payloads.length ? Effect.void : refuse))
+  }
+}
+
+const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
+  const { decode, encode } = codecsOf(single)
+  const description = Description.of(handle)
+  const requireDistinctKeys = requiringDistinctKeys(store, single, description?.key)
+  const runAll = inSequence(store)
+  const write = Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
+    // The audit log has a record for each commit. A bounded queue could drop an item that no stream has shown.
+    if ((yield* IsAudited) || description?.queueCells?.capacity.isBounded === true) return yield* refuse
+    const present = calls.filter((text) => text !== absent)
+    const payloads = yield* Effect.forEach(present, decode)
+    yield* requireDistinctKeys(payloads)
+    const results = yield* runAll(payloads.map((payload) => single.run(payload, server)))
+    const texts = single.success === Schema.Void ? results.map(() => "null") : yield* Effect.forEach(results, encode)
+    let next = 0
+    return calls.map((text) => (text === absent ? absent : texts[next++]!))
+  })
+  return (payload: BatchPayload, server: ServerCall): AnyEffect =>
+    Effect.catchCauseIf(write(payload, server), isOfCall, () => refuse)
+}
+
+/** Returns the operation that runs the batches of `single`, which is an operation of `handle`. */
+export const batchOperationOf = (store: StoreKey<any>, single: Single, handle: unknown): Single & Batching => ({
+  mode: single.mode,
+  payload: batchFields,
+  success: Texts,
+  error: BatchRefused,
+  sizeOf,
+  asBatch: asBatch(single.mode !== "read"),
+  run: single.mode === "read" ? readsOf(store, single) : writesOf(store, single, handle)
+})

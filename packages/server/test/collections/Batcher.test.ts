@@ -1,0 +1,389 @@
+/** A call that travels in a batch has the result, the effect and the order that it would have alone. */
+import {
+  Array,
+  Effect,
+  Exit,
+  Fiber,
+  Layer,
+  Option,
+  Redacted,
+  Schedule,
+  Schema,
+  SchemaTransformation,
+  Stream,
+  Tracer
+} from "effect"
+import * as RpcClient from "effect/rpc/RpcClient"
+import { describe, expect, it } from "vitest"
+import { Changes, DBytes, DCounter, DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "@weft/domain"
+import * as Lock from "@weft/domain/Lock"
+import { any } from "@weft/tuplespace/TupleSpace"
+import * as RetryPolicy from "@weft/domain/RetryPolicy"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import * as Collections from "../../src/Collections.ts"
+import { batchTag } from "../../src/collections/batches.ts"
+import { planOf } from "../../src/collections/plan.ts"
+import * as Permissions from "../../src/Permissions.ts"
+import { tokenOf } from "../client/simulation/Cluster.ts"
+import { type SimulatedApi, withApi } from "../support/simulatedApi.ts"
+
+const { Int } = Schema
+const Lowercase = Schema.String.pipe(
+  Schema.decodeTo(Schema.String, SchemaTransformation.transform({ decode: (s) => s.toLowerCase(), encode: (s) => s }))
+)
+const defect = 666
+const api = {
+  map: DMap.indexed("map", {
+    key: Int,
+    value: Int,
+    indexes: { value: { key: Int, unique: true, of: (value) => [value === defect ? JSON.parse("{") : value] } }
+  }),
+  texts: DMap.make("texts", { key: Lowercase, value: Schema.String }),
+  set: DSet.make("set", { value: Int }),
+  counter: DCounter.make("counter"),
+  counters: DCounter.byKey("counters", { key: Int }),
+  ref: DRef.make("ref", { value: Int, initial: 7 }),
+  doc: DDoc.make("doc", { value: Schema.Struct({ a: Int }), initial: { a: 7 } }),
+  bytes: DBytes.make("bytes"),
+  list: DList.make("list", { value: Int }),
+  queue: DQueue.make("queue", { value: Int }),
+  topic: DTopic.make("topic", { value: Int }),
+  jobs: DJobs.make("jobs", { value: Int }),
+  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Int]) })
+}
+const others = { bounded: DQueue.make("bounded", { value: Int, capacity: 6 }), locks: Lock.make("locks") }
+const all = { ...api, ...others }
+const remote = Collections.remote(all)
+const { bounded, bytes, counter, counters, doc, jobs, list, locks, map, queue, ref, set, space, texts, topic } = remote
+
+type Work<A = unknown> = Effect.Effect<A, unknown, Collections.Remote>
+
+const together = <A>(calls: ReadonlyArray<Work<A>>) => Effect.all(calls, { concurrency: "unbounded" })
+
+const outcomeOf = (call: Work): Work =>
+  Effect.map(Effect.exit(call), (exit) => {
+    if (Exit.isSuccess(exit)) return exit.value
+    return Option.match(Exit.findErrorOption(exit), { onNone: () => "defect", onSome: (e: any) => e.reason._tag })
+  })
+
+/** The first four calls of a burst go alone. */
+const count = 12
+const burst = (call: (i: number) => Work) => together(Array.makeBy(count, (i) => outcomeOf(call(i))))
+
+/** By the tag of their operation, in the order in which they run. A second name gives a variant. */
+const rows: Readonly<Record<string, (i: number) => Work>> = {
+  "map.set": (i) => map.set(i, i),
+  "map.set of values that are not unique": (i) => map.set(20 + i, 20 + (i % 9)),
+  "map.set of values that the call before has freed": (i) => map.set(i, i - 1),
+  "map.compareAndSet": (i) => map.compareAndSet(25 + i, "empty", 40 + i),
+  "map.replace": (i) => map.modify(i, (value) => value + 100),
+  "map.compareAndRemove": (i) => map.modifyAt(20 + i, () => Option.none()),
+  "map.get": (i) => map.get(2 * i),
+  "map.get.value": (i) => map.by.value.get(95 + i),
+  "map.has": (i) => map.has(2 * i),
+  "map.getVersioned": (i) =>
+    Effect.map(
+      map.getVersioned(2 * i),
+      Option.map(({ value }) => value)
+    ),
+  "map.size": () => map.size,
+  "map.isEmpty": () => map.isEmpty,
+  "set.add": (i) => set.add(i % 10),
+  "set.remove": (i) => set.remove(2 * i),
+  "set.has": (i) => set.has(i),
+  "set.size": () => set.size,
+  "set.isEmpty": () => set.isEmpty,
+  "counter.get": () => counter.get,
+  "counters.add": (i) => counters.add(i, i === 9 ? Number.MAX_SAFE_INTEGER : i),
+  "counters.addAndGet": (i) => counters.addAndGet(12 - i, 1),
+  "counters.add that overflows at the commit": (i) => counters.add(i, 5),
+  "counters.reset": (i) => counters.reset(2 * i),
+  "counters.get": (i) => counters.get(i),
+  "ref.get": () => ref.get,
+  "ref.getVersioned": () => ref.getVersioned,
+  "doc.get": () => doc.get,
+  "bytes.size": () => bytes.size,
+  "list.appendAll": (i) => list.appendAll([i, -i - 1]),
+  "list.get": (i) => list.get(3 * i),
+  "list.size": () => list.size,
+  "queue.offer": (i) => queue.offer(i),
+  "queue.offerIfRoom": (i) => queue.offerIfRoom(20 + i),
+  "queue.peek": () => queue.peek,
+  "queue.size": () => queue.size,
+  "queue.isEmpty": () => queue.isEmpty,
+  "queue.isFull": () => queue.isFull,
+  "topic.publishAll": (i) => topic.publish(i),
+  "jobs.add": (i) => Effect.asVoid(jobs.add(i)),
+  "jobs.add with ids": (i) => jobs.submit(20 + i, { id: `job ${9 - (i % 10)}` }),
+  "jobs.get": (i) =>
+    Effect.map(
+      jobs.get(`job ${i}`),
+      Option.map(({ value }) => value)
+    ),
+  "space.out": (i) => space.out([count - i])
+}
+
+const contents = Effect.all({
+  map: map.entries(),
+  set: set.values(),
+  counters: counters.entries(),
+  list: list.values(),
+  queue: queue.values(),
+  topic: topic.values({ limit: 100 }),
+  jobs: Effect.map(jobs.list("waiting"), (found) => found.map(({ value }) => Option.getOrThrow(value))),
+  space: space.readAll([any])
+})
+
+type Client = SimulatedApi & Effect.Success<ReturnType<SimulatedApi["connect"]>>
+type Setting = NonNullable<Parameters<typeof withApi>[2]> & { readonly storeMillis?: number; readonly retries?: number }
+
+const withClient = <A>(
+  test: (given: Client, store: Effect.Success<ReturnType<SimulatedApi["serve"]>>) => Effect.fn.Return<A, unknown, any>,
+  setting: Setting = {}
+) =>
+  withApi(
+    all,
+    function* (given) {
+      const policy = setting.retries === undefined ? Layer.empty : RetryPolicy.layer(Schedule.recurs(setting.retries))
+      const store = yield* Effect.provide(given.serve("server", setting.storeMillis), policy)
+      const client = yield* given.connect("server")
+      yield* Effect.ignore(client.use(set.size))
+      client.sent.length = 0
+      return yield* test({ ...given, ...client }, store)
+    },
+    setting
+  )
+
+const batchesIn = (sent: ReadonlyArray<string>) => sent.filter((tag) => tag === batchTag).length
+
+/** Runs all rows. A variant has a client of its own, because a client pauses its batches after a refusal. */
+const play = (run: typeof burst, setting?: Setting) =>
+  withClient(function* (first) {
+    const results: Record<string, unknown> = {}
+    const sent: Record<string, Array<string>> = {}
+    for (const [name, call] of Object.entries(rows)) {
+      const client = name.includes(" ") ? yield* first.connect("server") : first
+      yield* Effect.ignore(client.use(set.size))
+      client.sent.length = 0
+      results[name] = yield* client.use(run(call))
+      sent[name] = [...client.sent]
+    }
+    return { results, sent, contents: yield* first.use(outcomeOf(contents)) }
+  }, setting)
+
+const oneByOne: typeof burst = (call) => Effect.all(Array.makeBy(count, (i) => outcomeOf(call(i))))
+let played: ReturnType<typeof play> | undefined
+const alone = () => (played ??= play(oneByOne))
+
+describe("each operation that has batches", () => {
+  it("has a row", () => {
+    const tags = planOf(api).members.flatMap(([tag, { table }]) =>
+      Object.keys(table).flatMap((name) => (tag !== "texts" && table[name]!.batchBy ? [`${tag}.${name}`] : []))
+    )
+    expect(
+      Object.keys(rows)
+        .filter((name) => !name.includes(" "))
+        .sort()
+    ).toEqual(tags.sort())
+  })
+
+  it.each<Setting>([{}, { storeMillis: 1 }])(
+    "has the results and the effect of single calls, with %o",
+    async (setting) => {
+      const [expected, { contents, results, sent }] = [await alone(), await play(burst, setting)]
+      expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
+      expect(contents).toMatchObject({ jobs: Array.range(0, 11).concat(Array.range(20, 29)) })
+      expect(Object.values(expected.sent).flat()).not.toContain(batchTag)
+      for (const [name, tags] of Object.entries(sent)) {
+        expect(tags, name).toContain(batchTag)
+        if (!name.includes(" ")) expect(tags.filter((tag) => tag === name).length, name).toBeLessThan(count - 4)
+      }
+    }
+  )
+
+  it.each([{ requestWrites: 12 }, { requestBytes: 700 }])("succeeds as it would alone, with %o", async (limits) => {
+    const [expected, { contents, results, sent }] = [await alone(), await play(burst, { limits })]
+    expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
+    expect(sent["map.set"]!.filter((tag) => tag === "map.set")).toHaveLength(count)
+  })
+})
+
+describe("a call in a batch", () => {
+  it("dies alone, and precedes the later writes that were in flight", () =>
+    withClient(function* ({ sent, use }) {
+      const sets = Array.makeBy(count, (i) => outcomeOf(map.set(i, i === 6 ? defect : i)))
+      const later = [map.remove(8), map.removeRange({ from: 10 }), map.set(11, 50), map.set(7, 51)]
+      const results = yield* use(together<unknown>([...sets, ...later]))
+      expect(results.slice(5, 8)).toEqual([undefined, "defect", undefined])
+      expect(results.slice(count, count + 2)).toEqual([Option.some(8), 2])
+      expect(yield* use(map.entries({ from: 5 }))).toEqual([
+        [5, 5],
+        [7, 51],
+        [9, 9],
+        [11, 50]
+      ])
+      expect(sent.filter((tag) => tag === "map.remove")).toHaveLength(2)
+    }))
+
+  it("keeps its place before and after a removeRange", () =>
+    withClient(function* ({ sent, use }) {
+      const adds = (from: number) => Array.makeBy(count, (i) => set.add(from + i))
+      yield* use(set.addMany(Array.range(100, 1200)))
+      yield* use(together<unknown>([...adds(0), set.removeRange({ from: 0 }), ...adds(1190)]))
+      expect([yield* use(set.values()), batchesIn(sent)]).toEqual([Array.range(1190, 1201), 2])
+    }))
+
+  it.each([
+    { name: "equal keys", keyOf: (i: number) => "abcdefgabcab"[i]! },
+    { name: "payloads that have the same key", keyOf: (i: number) => "abcdeEfgFhiH"[i]! }
+  ])("is a change of its own, despite $name", ({ keyOf }) =>
+    withClient(function* ({ local, sent, use }) {
+      const changes = yield* local(Changes.listen(api.texts.changes()))
+      yield* use(burst((i) => texts.set(keyOf(i), `${i}`)))
+      const seen = yield* local(Stream.runCollect(Stream.interruptWhen(changes, Effect.sleep(100))))
+      const values = Array.groupBy(seen as Array<any>, ({ key }) => key)
+      const expected = Array.groupBy(Array.range(0, count - 1), (i) => keyOf(i).toLowerCase())
+      for (const [key, calls] of Object.entries(expected))
+        expect(values[key]!.map(({ value }) => Number(value))).toEqual(calls)
+      expect(sent).toContain(batchTag)
+    })
+  )
+
+  it("is never sent if it is interrupted before, and otherwise waits for its outcome", () =>
+    withClient(function* ({ host, network, start, use }) {
+      network.latencies.set(host.name, 50)
+      const fibers = yield* Effect.forEach(Array.range(0, count - 1), (i) => start(set.add(i)))
+      fibers[6]!.interruptUnsafe()
+      yield* Effect.sleep(10)
+      yield* Fiber.interrupt(fibers[7]!)
+      expect(fibers[8]!.pollUnsafe()).toEqual(Exit.succeed(true))
+      expect(yield* use(set.values())).toEqual(Array.range(0, count - 1).filter((i) => i !== 6))
+    }))
+
+  it("takes effect once if the response is lost", () =>
+    withClient(function* ({ host, local, network, sent, start }) {
+      network.latencies.set(host.name, 50)
+      const offers = yield* start(burst((i) => queue.offer(i)))
+      while ((yield* local(api.queue.size)) < count) yield* Effect.sleep(5)
+      network.cut(host)
+      expect(yield* Fiber.join(offers)).toEqual(Array.replicate(true, count))
+      expect([yield* local(api.queue.values()), batchesIn(sent)]).toEqual([Array.range(0, count - 1), 2])
+    }))
+
+  it("gets a result that is too long for the batch, or its own error for one that it can't read", () =>
+    withClient(function* ({ connect, use }) {
+      const values = Array.makeBy(count, (i) => (i === 5 ? "" : "x".repeat(20_000 + i)))
+      yield* use(texts.setMany(values.map((value, i) => [`${i}`, value])))
+      const strict = { texts: DMap.make("texts", { key: Lowercase, value: Schema.NonEmptyString }) }
+      const client = yield* connect("server", {}, strict)
+      const get = (i: number) => Effect.map(Collections.remote(strict).texts.get(`${i}`), Option.getOrThrow)
+      yield* client.use(get(0))
+      expect(yield* client.use(burst(get))).toEqual(values.with(5, "Undecodable"))
+      expect(batchesIn(client.sent)).toBe(1)
+    }))
+
+  it("needs the permission of its operation", () =>
+    withClient(
+      function* ({ host, local, sent, use }) {
+        yield* local(Permissions.permissions.set(host.name, { read: ["set"], write: ["jobs"] }))
+        expect(yield* use(burst((i) => set.has(i)))).toEqual(Array.replicate(false, count))
+        expect(yield* use(burst((i) => set.add(i)))).toEqual(Array.replicate("Denied", count))
+        expect(yield* use(burst((i) => map.has(i)))).toEqual(Array.replicate("Denied", count))
+        const children = [{ queue: "secret", id: "a" }]
+        const added = yield* use(burst((i) => Effect.as(jobs.add(i, i === 8 ? { children } : {}), "ok")))
+        expect([added, batchesIn(sent)]).toEqual([Array.replicate("ok", count).with(8, "Denied"), 4])
+      },
+      { server: { token: Redacted.make("administrator"), users: { "client 1": Redacted.make(tokenOf("client 1")) } } }
+    ))
+
+  it("counts in the reports under its own name, also after a refusal", () =>
+    withClient(
+      function* ({ use }, { engine }) {
+        yield* use(burst((i) => map.set(i, i)))
+        yield* use(burst((i) => map.set(20 + i, i === 8 ? 0 : 20 + i)))
+        const stats = engine.reporter!.transaction("map.set").take({ process: "", atMillis: 0, monotonicMillis: 0 })
+        expect(stats).toMatchObject({ calls: 2 * count, errors: 1 })
+      },
+      { store: { reportInterval: "1 hour" } }
+    ))
+
+  it("counts towards the server's maxCalls", () =>
+    withClient(
+      function* ({ use }) {
+        const calls = [...Array.makeBy(count, (i) => set.add(i)), set.clear]
+        expect((yield* use(together(calls.map(outcomeOf)))).slice(count - 1)).toEqual([true, "Overloaded"])
+      },
+      { server: { maxCalls: count }, storeMillis: 10 }
+    ))
+
+  it("does not fail because the conflicts of another key have used up the store's retries", () =>
+    withClient(
+      function* ({ local, sent, use }) {
+        const last = `${count - 1}`
+        yield* local(api.texts.setMany(Array.makeBy(count, (i) => [`${i}`, ""])))
+        const rival = Effect.andThen(api.texts.remove(last), api.texts.set(last, ""))
+        yield* Effect.forkChild(local(Effect.replicateEffect(Effect.delay(rival, 2), 200)))
+        const results = yield* use(burst((i) => texts.compareAndSet(`${i}`, "empty", "")))
+        expect(results.slice(0, -1)).toEqual(Array.replicate(false, count - 1))
+        expect(sent.filter((tag) => tag === "texts.compareAndSet").length).toBeGreaterThanOrEqual(count)
+      },
+      { hasNoCache: true, retries: 2, storeMillis: 5 }
+    ))
+})
+
+describe("a call goes alone", () => {
+  const sets = burst((i) => map.set(i, i))
+  const parent = Tracer.externalSpan({ traceId: "1".repeat(32), spanId: "2".repeat(16) })
+  const login = { user: "", maxRequestBytes: 4096 }
+
+  it.each<{ name: string; calls?: Work; setting?: Setting }>([
+    { name: "under a lock", calls: locks.write("/").withLock(sets) },
+    { name: "with a header", calls: RpcClient.withHeaders(sets, { tenant: "a" }) },
+    { name: "with a span", calls: Effect.withParentSpan(sets, parent) },
+    {
+      name: "if it may block",
+      calls: Effect.timeoutOption(
+        burst((i) => bounded.offer(i)),
+        100
+      )
+    },
+    { name: "among writers of one key", calls: burst((i) => map.set(0, i)) },
+    { name: "if its server has no batches", setting: { state: () => ({}) } },
+    {
+      name: "if a batch could exceed maxRequestBytes",
+      calls: burst((i) => texts.set(`${i}`, "€".repeat(300))),
+      setting: { state: (heard) => ({ ...heard, login }) }
+    }
+  ])("$name", ({ calls = sets, setting }) =>
+    withClient(function* ({ sent, use }) {
+      yield* use(calls)
+      expect([batchesIn(sent), sent.length >= count]).toEqual([0, true])
+    }, setting)
+  )
+
+  it("if the next server has no batches, and keeps its order", () => {
+    let hasBatches = true
+    return withClient(
+      function* ({ sent, start, use }) {
+        const offers = yield* Effect.forEach(Array.range(0, count - 1), (i) => start(queue.offer(i)))
+        hasBatches = false
+        yield* use(queue.offerAll([count]))
+        yield* Fiber.joinAll(offers)
+        expect([yield* use(queue.values()), batchesIn(sent)]).toEqual([Array.range(0, count), 0])
+      },
+      { state: (heard) => (hasBatches ? heard : {}) }
+    )
+  })
+
+  it.each<Setting>([{}, { state: () => ({ batches: "all" }) }])("if it needs an audit record, with %o", (setting) =>
+    withClient(
+      function* ({ local, sent, use }) {
+        yield* use(sets)
+        const records = yield* local(Permissions.audit.values({ limit: 100 }))
+        expect(records.filter(({ collections }) => collections.includes("map"))).toHaveLength(count)
+        expect(batchesIn(sent)).toBe(setting.state === undefined ? 0 : 1)
+      },
+      { ...setting, server: { audit: true } }
+    )
+  )
+})
