@@ -71,6 +71,9 @@ export const smallValues: Readonly<Record<string, ReadonlyArray<number>>> = {
   "ReadCache.defaultBytes": [3_000, 10_000, 40_000]
 }
 
+/** `withBursts` of `drawPlan.ts` chooses the last one. */
+const allNames = [...Object.keys(smallValues), "Batcher.minInFlight"]
+
 const variables = new Map<string, { readonly usual: number; readonly set: (value: number) => void }>()
 
 /** @public The changed sources call this. */
@@ -90,7 +93,7 @@ const withVariable = (source: string, fullName: string): string => {
 
 /** Call this before Weft is imported. */
 export const makeConstantsVariable = (): void => {
-  const byFile = Map.groupBy(Object.keys(smallValues), (name) => name.split(".")[0])
+  const byFile = Map.groupBy(allNames, (name) => name.split(".")[0])
   registerHooks({
     load: (url, context, next) => {
       const loaded = next(url, context)
@@ -102,7 +105,7 @@ export const makeConstantsVariable = (): void => {
 
 /** Gives all other constants their usual values. */
 export const setConstants = (values: ReadonlyMap<string, number>): void => {
-  for (const name of Object.keys(smallValues)) {
+  for (const name of allNames) {
     const variable = variables.get(name)
     if (variable === undefined)
       throw new Error(`The sources have no constant ${name}. Rename or remove it in ${import.meta.filename}`)

@@ -53,6 +53,7 @@ it("all data operations of several processes are strictly serializable", async (
   const report = await expectToPass(signal, 260)
   for (const name of Object.keys(report.situations)) situations.note(name)
   situations.assertAllReached()
+  expect(report.situations["a typed client sends a batch"]).toBeGreaterThan(report.situations["link typed"]! / 2)
 })
 
 it("a seed repeats its history", async ({ signal }) => {

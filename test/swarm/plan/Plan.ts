@@ -38,7 +38,10 @@ export type Steps = ReadonlyArray<Step>
 /** `alone` is one operation outside of a transaction. `explain` must write nothing. */
 export const forms = ["alone", "transact", "fn", "versioned", "runLocked", "explain"] as const
 
-/** `tripled` makes three equal calls at once. They differ only in the values that they write. */
+/**
+ * `tripled` makes three equal calls at once. They differ only in the values that they write. `burst` makes
+ * a call of each step at once, so that a typed client sends a batch.
+ */
 export const modifiers = [
   "label",
   "onCommit",
@@ -50,7 +53,8 @@ export const modifiers = [
   // With `interrupt`: the store's next commit ends the call, too. If that is its own, the response is still on its way.
   "atCommit",
   "underLock",
-  "tripled"
+  "tripled",
+  "burst"
 ] as const
 
 export interface Call {

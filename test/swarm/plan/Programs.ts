@@ -47,6 +47,10 @@ export class Programs {
     this.viewed = dice.chance(0.4) ? dice.times(1, 2, () => this.operation(isQuery)) : []
   }
 
+  isPossible({ on, row }: Pick<Operation, "on" | "row">): boolean {
+    return possibleRows(this.dice, on).includes(row)
+  }
+
   operationOf(on: KindName, row: string): Operation {
     const args = rowOf({ on, row }).args.map(({ draw }) => draw(this.dice))
     return { is: "operation", id: this.dice.fresh(), on, row, args }

@@ -202,6 +202,27 @@ const drawSolo = (dice: Dice, programs: Programs, names: ReadonlyArray<KindName>
   }
 }
 
+/** Matches most rows whose calls a typed client can send in batches. */
+const batchedRows = /\.(get|has|size|peek|set|compareAndSet|modify|add|addAndGet|offer|out|publish|append)( |$)/
+
+/** Replaces each eighth call of a typed client, and the three after it, by a burst of one operation. */
+const withBursts = (dice: Dice, programs: Programs, names: ReadonlyArray<KindName>, plan: Plan): Plan => {
+  const typed = plan.processes.flatMap(({ link, name }) => (link === "typed" ? [name] : []))
+  const rows = names
+    .flatMap((on) => Object.keys(kinds[on].rows).map((row) => ({ on, row })))
+    .filter((each) => batchedRows.test(each.row) && runsAlone(rowOf(each)) && programs.isPossible(each))
+  if (typed.length === 0 || rows.length === 0) return plan
+  const writes = rows.filter((each) => rowOf(each).isWrite)
+  const calls = plan.calls.flatMap((call, i): Array<Call> => {
+    if (!typed.includes(call.process) || i % 8 > 3) return [call]
+    if (i % 8 > 0) return []
+    const { on, row } = dice.pick(writes.length > 0 && dice.chance(0.6) ? writes : rows)
+    const steps = dice.times(3, 4, () => programs.operationOf(on, row))
+    return [{ ...call, form: "alone", modifiers: ["burst", ...dice.subset(["interrupt"], 0.15)], steps }]
+  })
+  return { ...plan, calls, constants: [...plan.constants, ["Batcher.minInFlight", dice.pick([0, 0, 1])]] }
+}
+
 /** `among` limits the kinds of collection. */
 export const drawPlan = (seed: number, among: ReadonlyArray<KindName> = [...kindNames, ...favourites]): Plan => {
   const dice = new Dice(seed)
@@ -245,5 +266,5 @@ export const drawPlan = (seed: number, among: ReadonlyArray<KindName> = [...kind
       : [],
     events: drawEvents(dice, names, processes, paceMillis)
   }
-  return isSolo ? drawSolo(dice, programs, names, plan) : plan
+  return isSolo ? drawSolo(dice, programs, names, plan) : withBursts(dice, programs, names, plan)
 }

@@ -59,7 +59,9 @@ export class Workload {
       const supported = this.actor.application.supported(call.steps)
       const copies = call.modifiers.includes("tripled")
         ? ["a", "b", "c"].map((letter) => copyOf(supported, letter))
-        : [supported]
+        : call.modifiers.includes("burst")
+          ? supported.map((step) => [step])
+          : [supported]
       const fibers = yield* Effect.forEach(copies, (steps) => {
         const running = new RunningCall(this.actor, { ...call, steps }, this.calls)
         this.calls.push(running)

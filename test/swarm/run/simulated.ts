@@ -8,6 +8,7 @@ import { Prng } from "../../../packages/domain/testing/Prng.ts"
 import { Sim } from "../../../packages/domain/testing/Sim.ts"
 import { RandomNames } from "../../../packages/server/src/client/calls/CallIds.ts"
 import * as RemoteBackend from "../../../packages/server/src/client/RemoteBackend.ts"
+import { batchTag } from "../../../packages/server/src/collections/batches.ts"
 import * as Collections from "../../../packages/server/src/Collections.ts"
 import { OpenPort } from "../../../packages/server/src/serve/net/listen.ts"
 import * as StoreServer from "../../../packages/server/src/StoreServer.ts"
@@ -110,7 +111,9 @@ const makeStage = Effect.fnUntraced(function* (plan: Plan, history: History, wor
   const connect = (host: Host, { lacks, link, name }: Process): readonly [Actor, Layer.Layer<never, unknown>] => {
     const actor = actorOf(plan, history, name, lacks)
     if (link !== "raw" && link !== "typed") return [actor, storeOver(link)]
-    const connection = layerConnection(network, host, ["server"], () => {})
+    const connection = layerConnection(network, host, ["server"], ({ tag }) => {
+      if (tag === batchTag) history.situations.add("a typed client sends a batch")
+    })
     if (link === "raw") return [actor, storeOver(link, Layer.provide(RemoteBackend.layer(), connection))]
     const api = apiOf(actor.application)
     return [

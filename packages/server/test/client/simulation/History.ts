@@ -13,6 +13,7 @@ import * as Option from "effect/Option"
 import type { RequestEncoded } from "effect/rpc/RpcMessage"
 import * as Stream from "effect/Stream"
 import { DCounter, type Store } from "@weft/domain"
+import type { Change } from "@weft/domain/Changes"
 import * as Sessions from "@weft/domain/Sessions"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
@@ -20,7 +21,8 @@ import { Sim } from "@weft/domain/testing/Sim"
 import { permissions } from "../../../src/auth/Permissions.ts"
 import { RandomNames } from "../../../src/client/calls/CallIds.ts"
 import * as Collections from "../../../src/Collections.ts"
-import { account, allPermissions, bank } from "./bank.ts"
+import { batchTag } from "../../../src/collections/batches.ts"
+import { account, allPermissions, bank, type Entry } from "./bank.ts"
 import { checkCalls, checkStreams } from "./check.ts"
 import { Cluster, serverNames } from "./Cluster.ts"
 import { layerConnection, sendAgain } from "./connection.ts"
@@ -59,6 +61,8 @@ class History implements Stage {
   private readonly proxy: Host
   private forkAtProxy: (work: Effect.Effect<void>) => unknown = () => {}
   private doubling = 0
+  /** The ids of the batches that clients have sent. */
+  private readonly batches = new Set<string>()
 
   /** Each history has only some kinds of work and of faults, so that these meet each other more often. */
   constructor(world: World) {
@@ -98,7 +102,11 @@ class History implements Stage {
     const faults = Array.from({ length: world.prng.between(2, 4) }, () =>
       Effect.delay(strike(this), world.prng.between(1, stormMillis))
     )
-    yield* Effect.all([...faults, Effect.sleep(stormMillis)], { concurrency: "unbounded", discard: true })
+    // Sometimes two users write the same keys at the same moment, usually at different servers.
+    const writers = world.prng.shuffle(users).slice(0, world.prng.pick([1, 1, 2]))
+    const crowds = Effect.sync(() => writers.forEach((user) => user.host.isRunning && user.crowd()))
+    const work = Effect.delay(crowds, world.prng.between(1, stormMillis - 1))
+    yield* Effect.all([...faults, work, Effect.sleep(stormMillis)], { concurrency: "unbounded", discard: true })
     world.trace("all faults heal")
     world.isCalm = true
     cluster.faults.heal()
@@ -126,13 +134,17 @@ class History implements Stage {
   private readonly setUp = Effect.gen({ self: this }, function* () {
     const { cluster, world } = this
     yield* permissions.setMany(this.users.map(({ host }) => [host.name, allPermissions] as const))
-    for (const [cell, ref] of Object.entries({ note: bank.note, guarded: bank.guarded, account })) {
-      const record = Stream.runForEach(ref.changes({ from: cluster.machine.version }), (change) => {
+    for (const [cell, ref] of Object.entries({ note: bank.note, guarded: bank.guarded, account, cells: bank.cells })) {
+      const changes: Stream.Stream<Change<unknown, Entry>, unknown, Store> = ref.changes({
+        from: cluster.machine.version
+      })
+      const record = Stream.runForEach(changes, (change) => {
         if (!("value" in change)) return Effect.sync(() => world.violate(`the store has reported ${change._tag}`))
         const { value, version } = change
         this.ledger.writes[cell as Cell].push({
           ...value,
           version,
+          key: change.key,
           after: "oldValue" in change ? change.oldValue.op : ""
         })
         return Effect.sync(() => world.trace(`the store has ${value.op} at version ${version}`))
@@ -175,18 +187,30 @@ class History implements Stage {
     )
   }
 
+  /** Faults that strike at random seldom meet a batch in flight, so some connections break because of one. */
+  private noteBatch(user: string, { headers }: RequestEncoded): void {
+    const { network, world } = this
+    const id = headers.find(([name]) => name === "weft-call")![1]
+    if (this.batches.size === 0) world.note("batch: history with one")
+    world.note(this.batches.has(id) ? "batch: sent again" : "batch: sent", user)
+    this.batches.add(id)
+    if (world.isCalm || !world.prng.chance(0.25)) return
+    const { host } = this.users.find((each) => each.host.name === user)!
+    world.sim.after(3 * world.prng.unit(), () => world.isCalm || network.cut(host))
+  }
+
   private mayDouble(user: string, request: RequestEncoded): void {
     const { network, world } = this
-    if (world.isCalm || !world.prng.chance(this.doubleRate)) return
     const { payload, tag } = request
+    if (tag === batchTag) this.noteBatch(user, request)
+    if (world.isCalm || !world.prng.chance(this.doubleRate)) return
     const text = payload instanceof Uint8Array ? Buffer.from(payload).toString() : JSON.stringify(payload)
-    const op = /[a-z]+\.[a-z]+\d+;/.exec(text)?.[0]
+    const ops = text.match(/[a-z]+\.[a-z]+\d+;/g) ?? []
     // A take has no name in its payload.
     const polls = this.ledger.calls.filter((call) => call.op.startsWith(`${user}.poll`) && call.outcome === undefined)
-    for (const each of tag === "inbox.pollUpTo" ? polls.map((call) => call.op) : [op ?? ""])
-      this.ledger.doubled.add(each)
+    for (const each of tag === "inbox.pollUpTo" ? polls.map((call) => call.op) : ops) this.ledger.doubled.add(each)
     const [millis, server] = [2000 ** world.prng.unit(), world.prng.pick(serverNames)]
-    world.note("fault: doubled request", `${tag} ${op ?? user}, to ${server} in ${Math.round(millis)} ms`)
+    world.note("fault: doubled request", `${tag} ${ops[0] ?? user}, to ${server} in ${Math.round(millis)} ms`)
     this.doubling++
     const sent = Effect.delay(sendAgain(network, this.proxy, user, server, request), millis)
     this.forkAtProxy(Effect.map(sent, () => void this.doubling--))

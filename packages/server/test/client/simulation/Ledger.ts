@@ -7,9 +7,11 @@ export interface Write extends Entry {
   readonly version: number
   /** The operation that wrote the value before. */
   readonly after: string
+  /** Only in the map. */
+  readonly key?: unknown
 }
 
-export type Cell = "note" | "guarded" | "account"
+export type Cell = "note" | "guarded" | "account" | "cells"
 
 export interface Call {
   /** Calls with one idempotency key have the same. */
@@ -18,7 +20,7 @@ export interface Call {
   readonly pipeline: string
   /** Rises with the start of each call. */
   readonly number: number
-  /** `ok`, `Overdrawn`, `interrupted`, or the reason of a `StoreError`. `undefined` until the call has ended. */
+  /** `ok`, `Overdrawn`, `NotUnique`, `interrupted`, or the reason of a `StoreError`. `undefined` until the call has ended. */
   outcome?: string
   result?: unknown
   /** The version of the store when the call ended. */
@@ -47,12 +49,16 @@ export interface Following {
 }
 
 export class Ledger {
-  readonly writes: Record<Cell, Array<Write>> = { note: [], guarded: [], account: [] }
+  readonly writes: Record<Cell, Array<Write>> = { note: [], guarded: [], account: [], cells: [] }
   readonly calls: Array<Call> = []
   readonly holds: Array<Hold> = []
   readonly streams: Array<Following> = []
-  /** The payments that each client's live query has shown. */
-  readonly queries = new Map<string, Array<string>>()
+  /** The operations that each live query has shown. */
+  readonly queries: Array<{
+    readonly client: string
+    readonly of: "account" | "cells"
+    readonly shown: Array<string>
+  }> = []
   /** Operations of which the network has sent a copy that their client does not know of. */
   readonly doubled = new Set<string>()
   /** How often a client has warned that an interrupted take may have taken something. */

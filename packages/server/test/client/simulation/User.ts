@@ -9,7 +9,7 @@ import type { Options } from "@weft/domain/Changes"
 import { LockError } from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../../src/Collections.ts"
-import { remote } from "./bank.ts"
+import { type Entry, remote } from "./bank.ts"
 import type { Host } from "./Host.ts"
 import type { Call, Following, Hold, Ledger } from "./Ledger.ts"
 import type { World } from "./World.ts"
@@ -79,7 +79,8 @@ export class User {
     this.fork = yield* FiberSet.makeRuntime<Remote>()
     if (prng.chance(0.5)) this.follow("note")
     if (prng.chance(0.4)) this.follow("guarded")
-    if (prng.chance(0.4) && this.activities.includes("pay")) this.watchPayments()
+    if (prng.chance(0.4) && this.activities.includes("pay")) this.watch("account", remote.lastPayment.live({}))
+    else if (prng.chance(0.2)) this.watch("cells", remote.firstCell.live({}))
     return yield* Effect.never
   })
 
@@ -95,11 +96,23 @@ export class User {
   /** Starts a few calls. None waits for the one before. */
   burst(): void {
     const { prng } = this.world
+    if (prng.chance(0.1)) return this.crowd()
     const kinds = this.activities.filter((activity) => activity !== "lock")
     let kind = prng.pick(kinds)
     for (let left = prng.between(1, 4); left > 0; left--) {
       if (prng.chance(0.2)) kind = prng.pick(kinds)
       this.start(kind === "note" ? this.write() : kind === "pay" ? this.pay() : this.useQueue())
+    }
+  }
+
+  /** Starts so many calls of one operation that the later ones travel in batches. */
+  crowd(): void {
+    const { prng } = this.world
+    const offers = this.activities.includes("queue") && prng.chance(0.2)
+    const [count, mayFail] = [prng.between(6, offers ? 7 : 11), prng.chance(0.4)]
+    for (let i = 0; i < count; i++) {
+      const call = offers ? this.offer() : this.setCell(mayFail && prng.chance(0.4) ? 1 : 0)
+      this.start(prng.chance(0.1) ? Effect.timeoutOption(call, prng.between(1, 12)) : call)
     }
   }
 
@@ -153,7 +166,7 @@ export class User {
           if (Exit.isSuccess(exit)) call.result = exit.value
           const more = Exit.isSuccess(exit) ? exit.value : Cause.squash(exit.cause)
           this.world.note(`call: ${call.outcome}`, `${op} ${more ?? ""}`)
-          this.judge(op, call.outcome, "Overdrawn")
+          this.judge(op, call.outcome, member === "cells" ? "NotUnique" : "Overdrawn")
         })
       )
       return Effect.as(Effect.ignore(recorded), call)
@@ -184,12 +197,19 @@ export class User {
     })
   }
 
+  private setCell(balance: number): Work {
+    const op = this.name("cell")
+    return this.call("cells", op, remote.cells.set(this.world.prng.below(12), { op, balance }))
+  }
+
+  private offer(): Work {
+    const op = this.name("offer")
+    return this.call("inbox", op, remote.inbox.offer(op))
+  }
+
   private useQueue(): Work {
     const { prng } = this.world
-    if (prng.chance(0.65)) {
-      const op = this.name("offer")
-      return this.call("inbox", op, remote.inbox.offer(op))
-    }
+    if (prng.chance(0.65)) return this.offer()
     const poll = this.call("inbox", this.name("poll"), Effect.map(remote.inbox.poll, Option.getOrUndefined))
     return prng.chance(0.5) ? poll : Effect.timeoutOption(poll, prng.between(1, 12))
   }
@@ -299,14 +319,14 @@ export class User {
     this.keepOpen(cell, consume)
   }
 
-  private watchPayments(): void {
+  private watch(of: "account" | "cells", results: Stream.Stream<Entry, unknown, Remote>): void {
     const shown: Array<string> = []
-    this.ledger.queries.set(this.host.name, shown)
+    this.ledger.queries.push({ client: this.host.name, of, shown })
     const show = ({ op }: { readonly op: string }) =>
       Effect.sync(() => {
         shown.push(op)
         return this.world.note("stream: result of a query")
       })
-    this.keepOpen("the query", Stream.runForEach(remote.lastPayment.live({}), show))
+    this.keepOpen("the query", Stream.runForEach(results, show))
   }
 }

@@ -1,7 +1,8 @@
 /** What the servers offer. Each write stores the name of its operation, so the store shows which ones took effect. */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { DQueue, DRef } from "@weft/domain"
+import { DMap, DQueue, DRef } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as Collections from "../../../src/Collections.ts"
 import * as ServerFunction from "../../../src/ServerFunction.ts"
@@ -32,7 +33,21 @@ const pay = ServerFunction.make("pay", {
   })
 })
 
+/** All users write its few keys, at any server. Only one key may have a balance, so some batches are refused. */
+const cells = DMap.indexed("cells", {
+  key: Schema.Int,
+  value: Entry,
+  indexes: { balance: { key: Schema.Int, unique: true, of: ({ balance }) => (balance === 0 ? [] : [balance]) } }
+})
+
+const firstCell = Effect.map(
+  cells.get(0),
+  Option.getOrElse(() => blank)
+)
+
 export const bank = {
+  cells,
+  firstCell: ServerQuery.make("firstCell", { payload: {}, success: Entry, run: () => firstCell }),
   note: entry("note"),
   /** Only the holder of the lock writes it. */
   guarded: entry("guarded"),

@@ -11,7 +11,7 @@ const mayHaveWritten = (call: Call, { doubled }: Ledger): boolean =>
   isOpen(call) || (doubled.has(call.op) && refusals.has(call.outcome!))
 
 const cellOf = ({ pipeline }: Call): Cell | undefined =>
-  ({ note: "note", guarded: "guarded", pay: "account" } as const)[pipeline.split(" ")[1]!]
+  ({ note: "note", guarded: "guarded", pay: "account", cells: "cells" } as const)[pipeline.split(" ")[1]!]
 
 function* outcomes(ledger: Ledger): Generator<string> {
   const writes = Map.groupBy(Object.values(ledger.writes).flat(), ({ op }) => op)
@@ -36,7 +36,11 @@ function* outcomes(ledger: Ledger): Generator<string> {
 function* order(ledger: Ledger): Generator<string> {
   const calls = Map.groupBy(ledger.calls, ({ op }) => op)
   const lastOf = new Map<string, Call>()
-  for (const { op } of Object.values(ledger.writes).flat()) {
+  // The calls of a batch share a version, and a stream may have their keys in any order.
+  const numberOf = ({ op }: Write) => calls.get(op)?.[0]!.number ?? 0
+  const inOrder = (writes: Array<Write>) =>
+    writes.toSorted((a, b) => a.version - b.version || numberOf(a) - numberOf(b))
+  for (const { op } of Object.values(ledger.writes).flatMap(inOrder)) {
     const copies = calls.get(op)
     // The network has sent it again after its refusal, which the client can't know.
     if (copies === undefined || copies.some((call) => !isOpen(call) && mayHaveWritten(call, ledger))) continue
@@ -107,8 +111,8 @@ function* stream(
 
 /** A live query shows only states of the store, never goes back, and ends with the last one. */
 function* queries({ queries, writes }: Ledger): Generator<string> {
-  const states = ["", ...writes.account.map(({ op }) => op)]
-  for (const [client, shown] of queries) {
+  for (const { client, of, shown } of queries) {
+    const states = ["", ...writes[of].flatMap(({ key, op }) => (of === "account" || key === 0 ? [op] : []))]
     let at = 0
     for (const op of shown)
       if ((at = states.indexOf(op, at)) < 0) return yield `stream: the query of ${client} shows "${op}" out of order`

@@ -24,7 +24,8 @@ const mustOccur = [
   ...kindsOf("fault", faultNames),
   ...kindsOf("fault", ["delayed request", "delayed response", "lost request", "lost response", "doubled request"]),
   ...kindsOf("fault", ["call to the store", "wrong clock", "reconnect in a busy store"]),
-  ...kindsOf("call", ["ok", "Overdrawn", "CommitUnknown", "Unavailable", "Denied", "interrupted"]),
+  ...kindsOf("call", ["ok", "Overdrawn", "NotUnique", "CommitUnknown", "Unavailable", "Denied", "interrupted"]),
+  ...kindsOf("batch", ["sent", "sent again"]),
   ...kindsOf("key", ["repeated", "repeated after CommitUnknown"]),
   ...kindsOf("holder", ["got the lock", "got an item", "replaced while it stood still"]),
   ...kindsOf("lock", ["ok", "LockLost"]),
@@ -51,6 +52,7 @@ it(
     const { system, user } = process.cpuUsage(before)
     const lines = [...totals].map(([kind, n]) => `${kind.padEnd(40)}${String(n).padStart(9)}`).sort()
     console.log(`seeds ${first} to ${seed - 1}, ${Math.round((system + user) / 1e6)} s of CPU\n${lines.join("\n")}`)
+    if (seed - first >= 20) expect(totals.get("batch: history with one")).toBeGreaterThan((seed - first) / 2)
     if (seed - first >= coveringCount) expect(missing()).toEqual([])
   }
 )
