@@ -76,8 +76,6 @@ class Batched {
     return (this.codecs ??= codecsOf(this.operation))
   }
 
-  readonly leave = (): undefined => void this.inFlight--
-
   noteOutcome(hasPaid: boolean): void {
     if (!hasPaid) this.paused = this.nextPause
     this.nextPause = Math.max(pauses.afterRefusal, Math.min(pauses.max, this.nextPause * (hasPaid ? 0.5 : 2)))
@@ -160,11 +158,13 @@ class Batcher {
   }
 
   private alone(of: Batched, payload: unknown, position?: BatchPosition): Reply {
+    let isCounted = false
     const sent = Effect.withFiber((fiber) => {
+      isCounted = true
       of.inFlight++
       return this.sender.send(of.tag, payload, fiber, position)
     })
-    return Effect.onExitPrimitive(sent, of.leave)
+    return Effect.onExitPrimitive(sent, () => void (isCounted && of.inFlight--))
   }
 
   /** Adds a call to the open batch of its operation. Returns `undefined` if the call must go alone. */

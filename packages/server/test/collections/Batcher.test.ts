@@ -51,7 +51,11 @@ const api = {
   jobs: DJobs.make("jobs", { value: Int }),
   space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Int]) })
 }
-const others = { bounded: DQueue.make("bounded", { value: Int, capacity: 6 }), locks: Lock.make("locks") }
+const others = {
+  loose: DMap.make("loose", { key: Int, value: Schema.Unknown }),
+  bounded: DQueue.make("bounded", { value: Int, capacity: 6 }),
+  locks: Lock.make("locks")
+}
 const all = { ...api, ...others }
 const remote = Collections.remote(all)
 const { bounded, bytes, counter, counters, doc, jobs, list, locks, map, queue, ref, set, space, texts, topic } = remote
@@ -223,6 +227,14 @@ describe("a call in a batch", () => {
         [11, 50]
       ])
       expect(sent.filter((tag) => tag === "map.remove")).toHaveLength(2)
+    }))
+
+  it("stores or refuses a value that JSON can't hold, as it would alone", () =>
+    withClient(function* ({ use }) {
+      const values = [0, 1, 2, 3, -0, Number.NaN, { a: undefined }, [undefined], new Date(0), 1n, "\uD800", null]
+      const play = (run: typeof burst, from: number) =>
+        Effect.all([run((i) => remote.loose.set(from + i, values[i])), run((i) => remote.loose.get(from + i))])
+      expect(yield* use(play(burst, 0))).toStrictEqual(yield* use(play(oneByOne, count)))
     }))
 
   it("keeps its place before and after a removeRange", () =>
