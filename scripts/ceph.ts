@@ -25,8 +25,8 @@ const start = async (): Promise<void> => {
   if (without !== undefined) throw new Error(without)
   if (existsSync(addressFile)) {
     const address = readFileSync(addressFile, "utf8")
-    const [, key, port] = /^ceph:\/\/admin:(.*)@127\.0\.0\.1:(\d+)/.exec(address)!
-    const cluster = new CephCluster(values.dir, Number(port), key!, true)
+    const [, key, monitor] = /^ceph:\/\/admin:(.*)@([^/]+)/.exec(address)!
+    const cluster = new CephCluster(values.dir, monitor!, key!, true)
     for (const name of ["mon.a", ...globSync("osd.*/", { cwd: values.dir })]) cluster.start(basename(name))
   } else {
     mkdirSync(values.dir, { recursive: true })

@@ -34,7 +34,7 @@ onCeph(
             }
           }
         })
-        return underTrouble({ ceph: fresh() }, trouble)
+        return underTrouble({ ceph: fresh() }, () => trouble)
       },
       1_800_000
     )
@@ -51,7 +51,7 @@ onCeph(
             await sleep(500)
           }
         })
-        return underTrouble({ ceph: { ...fresh(), responseTimeout: "1 second", retries: 1 } }, trouble)
+        return underTrouble({ ceph: { ...fresh(), responseTimeout: "1 second", retries: 1 } }, () => trouble)
       },
       1_800_000
     )

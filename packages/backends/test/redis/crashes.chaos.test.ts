@@ -38,7 +38,7 @@ const register = (): void => {
           }
         })
         const redis = { url: server.url, responseTimeout: 1000, failoverTimeout: 4000 }
-        const { refused, unknown } = yield* underTrouble({ redis }, kill)
+        const { refused, unknown } = yield* underTrouble({ redis }, () => kill)
         assert.deepStrictEqual({ refused, unknown }, { refused: 0, unknown: 0 }, "the workers notice nothing")
       }).pipe(Effect.scoped),
     600_000
@@ -59,7 +59,7 @@ const register = (): void => {
           }
         })
         const redis = { url: server.url, responseTimeout: 300, outageTimeout: 600, failoverTimeout: 1000 }
-        const { refused, unknown } = yield* underTrouble({ redis, store: { commitGracePeriod: 500 } }, stop)
+        const { refused, unknown } = yield* underTrouble({ redis, store: { commitGracePeriod: 500 } }, () => stop)
         assert.isAbove(refused + unknown, 0, "no worker was left without a response")
       }).pipe(Effect.scoped),
     600_000
@@ -86,7 +86,7 @@ const register = (): void => {
           }
         })
         // The commits that were cut from the file exist nowhere else. Weft can only report their loss.
-        yield* underTrouble({ redis: { url: server.url, responseTimeout: 1000 }, mayLose: Infinity }, cut)
+        yield* underTrouble({ redis: { url: server.url, responseTimeout: 1000 }, mayLose: Infinity }, () => cut)
       }).pipe(Effect.scoped),
     600_000
   )

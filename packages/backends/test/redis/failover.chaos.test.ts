@@ -65,7 +65,7 @@ describeUnless(without, "a Redis Cluster", () => {
         assert.include(await from.ask("EVAL", "return 1", 2, keys[0]!, absent).catch(String), "ASK")
         await end()
       })
-      yield* underTrouble({ redis: { url: cluster.url, namespace, responseTimeout: 1000 } }, move)
+      yield* underTrouble({ redis: { url: cluster.url, namespace, responseTimeout: 1000 } }, () => move)
     })
   )
 
@@ -119,7 +119,7 @@ describeUnless(without, "a Redis Cluster", () => {
         yield* client.set("before", "1")
         const before = yield* client.version
         // The replica may lack the last commit of each worker: replication is asynchronous.
-        yield* underTrouble({ redis, mayLose: workers }, replace)
+        yield* underTrouble({ redis, mayLose: workers }, () => replace)
         yield* losesNoTrust(client, redis, "before", before)
       }).pipe(Effect.scoped)
   )

@@ -1,6 +1,6 @@
 /**
- * A process of workers that increment a counter and move money: `transferWorker.ts LOAD`. It ends when it is told to, and
- * says what became of its transfers. An error that a transfer may not have ends it with a failure.
+ * A process of workers that move money: `transferWorker.ts LOAD`. It reports what became of each transfer, and ends when
+ * it is told to. An error that a transfer may not have ends it with a failure.
  */
 import { Effect, Layer, Option, Schedule, Schema } from "effect"
 import * as DMap from "@weft/domain/DMap"
@@ -24,26 +24,34 @@ export interface Load {
   readonly seed: number
 }
 
-export interface Told {
-  readonly acknowledged: number
-  /** Commits that failed with `CommitUnknown`; what became of them was asked. */
-  readonly unknown: number
-  /** Transfers that failed with `Unavailable`, and were tried again. */
-  readonly refused: number
+export interface Report {
+  /** The worker and the number of the transfer, as in `3/17`. */
+  readonly id: string
+  readonly isCommitted: boolean
+  /** After `CommitUnknown`, `isCommitted` is the result of `Store.outcome`. */
+  readonly error?: "CommitUnknown" | "Unavailable"
 }
 
 export const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
+/** How often each transfer has taken effect, by its id. */
 export const counts = DMap.make("counts", { key: Schema.String, value: Schema.Int })
 export const accountsCount = 32
 
 export const of = (found: Option.Option<number>): number => Option.getOrElse(found, () => 0)
 
-const transfer = (worker: string, from: number, to: number) =>
+/** The accounts of a transfer. */
+export const accountsOf = (id: string) => {
+  const number = Number(id.split("/")[1])
+  return { from: number % accountsCount, to: (number * 3 + 1) % accountsCount }
+}
+
+const transfer = (id: string) =>
   Tx.transact(
     Effect.gen(function* () {
+      const { from, to } = accountsOf(id)
       yield* accounts.set(from, of(yield* accounts.get(from)) - 1)
       yield* accounts.set(to, of(yield* accounts.get(to)) + 1)
-      yield* counts.set(worker, of(yield* counts.get(worker)) + 1)
+      yield* counts.set(id, of(yield* counts.get(id)) + 1)
     })
   )
 
@@ -53,21 +61,20 @@ if (process.argv[1] === import.meta.filename) {
   process.on("disconnect", orphaned)
   let isOver = false
   process.once("message", () => (isOver = true))
-  let [acknowledged, unknown, refused] = [0, 0, 0]
+  const report = (report: Report): void => void process.send!(report)
 
-  const resolve = ({ sequence, client }: CommitUnknown) =>
+  const resolve = (id: string, { sequence, client }: CommitUnknown) =>
     Store.outcome({ client, sequence }).pipe(
       Effect.retry(Schedule.spaced("50 millis")),
       Effect.map(({ _tag }) => {
         if (_tag === "Forgotten") throw new Error(`the outcome of ${client} ${sequence} is forgotten`)
-        unknown++
-        if (_tag === "Committed") acknowledged++
+        report({ id, isCommitted: _tag === "Committed", error: "CommitUnknown" })
       })
     )
-  const failed = (error: StoreError) => {
-    if (error.reason._tag === "CommitUnknown") return resolve(error.reason)
+  const failed = (id: string, error: StoreError) => {
+    if (error.reason._tag === "CommitUnknown") return resolve(id, error.reason)
     if (error.reason._tag !== "Unavailable") return Effect.fail(error)
-    refused++
+    report({ id, isCommitted: false, error: "Unavailable" })
     return Effect.sleep(50)
   }
   const openStore = Layer.build(Layer.fresh(Store.layer(layerOf(place), store))).pipe(
@@ -79,12 +86,13 @@ if (process.argv[1] === import.meta.filename) {
       // Each worker ends with a transfer that succeeds after the trouble.
       for (let i = seed + worker, isDone = false; !isDone; i++) {
         const isLast = isOver
-        yield* transfer(`${seed + worker}`, i % accountsCount, (i * 3 + 1) % accountsCount).pipe(
+        const id = `${seed + worker}/${i}`
+        yield* transfer(id).pipe(
           Effect.map(() => {
-            acknowledged++
+            report({ id, isCommitted: true })
             isDone = isLast
           }),
-          Effect.catchTag("StoreError", failed),
+          Effect.catchTag("StoreError", (error) => failed(id, error)),
           Effect.provide(context)
         )
         started()
@@ -101,5 +109,5 @@ if (process.argv[1] === import.meta.filename) {
     Effect.forEach([...waiting], (worker) => work(worker, started(worker)), { concurrency: "unbounded" })
   )
   process.off("disconnect", orphaned)
-  process.send!({ acknowledged, unknown, refused } satisfies Told, () => process.disconnect())
+  process.send!("done", () => process.disconnect())
 }

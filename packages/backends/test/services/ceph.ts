@@ -1,4 +1,4 @@
-/** Ceph clusters for tests, over `kit.ts`: one monitor and some osds, on loopback, without systemd or a manager. */
+/** Ceph clusters for tests, over `kit.ts`: monitors and osds, on loopback, without systemd or a manager. */
 import { execFile, spawnSync } from "node:child_process"
 import { randomBytes, randomUUID } from "node:crypto"
 import * as fs from "node:fs"
@@ -15,11 +15,16 @@ export const withoutCeph = (): string | undefined => missing({ program: "ceph-os
 export interface Settings {
   /** "memstore" starts fast and keeps nothing. "bluestore" writes as in production. */
   readonly store?: "memstore" | "bluestore" | undefined
+  /** 1 or 3. They are `mon.a`, `mon.b` and `mon.c`. */
+  readonly monitors?: number | undefined
   /** With three, the pool has three copies and needs two. */
   readonly osds?: number | undefined
   /** Keeps the data here. The daemons go on running when this process ends, and write their ids to `*.pid`. */
   readonly directory?: string | undefined
 }
+
+/** The cluster of a suite that disturbs no daemon. `npm run check:ceph` gives it the size of a real one. */
+export const suiteCluster: Settings = process.env["WEFT_CEPH_REPLICATED"] === "1" ? { monitors: 3, osds: 3 } : {}
 
 /** A new key in Ceph's format: type, time, length and 16 random bytes. */
 const newKey = (): string => {
@@ -45,10 +50,10 @@ export class CephCluster {
   private readonly daemons = new Map<string, Running>()
   private readonly isDetached: boolean
 
-  constructor(directory: string, port: number, key: string, isDetached = false) {
+  constructor(directory: string, monitors: string, key: string, isDetached = false) {
     this.isDetached = isDetached
     this.directory = directory
-    this.monitors = `127.0.0.1:${port}`
+    this.monitors = monitors
     this.key = key
   }
 
@@ -127,21 +132,24 @@ export class CephCluster {
 export const startCeph = async (settings: Settings = {}): Promise<CephCluster> => {
   const { osds = 1, store = "memstore" } = settings
   const directory = settings.directory ?? temporaryDirectory("ceph", store === "memstore")
-  const port = await freePort()
+  const ids = ["a", "b", "c"].slice(0, settings.monitors ?? 1)
+  const addresses = await Promise.all(ids.map(async () => `127.0.0.1:${await freePort()}`))
   const key = newKey()
   const fsid = randomUUID()
-  const cluster = new CephCluster(directory, port, key, settings.directory !== undefined)
+  const cluster = new CephCluster(directory, addresses.join(), key, settings.directory !== undefined)
   const file = (name: string) => path.join(directory, name)
-  fs.writeFileSync(cluster.conf, configuration(directory, fsid, port, settings))
+  fs.writeFileSync(cluster.conf, configuration(directory, fsid, addresses, settings))
   fs.writeFileSync(
     file("keyring"),
     `[mon.]\nkey = ${newKey()}\ncaps mon = "allow *"\n[client.admin]\nkey = ${key}\ncaps mon = "allow *"\ncaps osd = "allow *"\n`
   )
-  const monmap = ["--create", "--fsid", fsid, "--addv", "a", `[v2:127.0.0.1:${port}]`]
+  const monmap = ["--create", "--fsid", fsid, ...ids.flatMap((id, i) => ["--addv", id, `[v2:${addresses[i]}]`])]
   run("monmaptool", ...monmap, "--set-min-mon-release", "pacific", file("monmap"))
-  fs.mkdirSync(file("mon.a"))
-  run("ceph-mon", "-c", cluster.conf, "-i", "a", "--mkfs", "--monmap", file("monmap"), "--keyring", file("keyring"))
-  cluster.start("mon.a")
+  for (const id of ids) {
+    fs.mkdirSync(file(`mon.${id}`))
+    run("ceph-mon", "-c", cluster.conf, "-i", id, "--mkfs", "--monmap", file("monmap"), "--keyring", file("keyring"))
+  }
+  for (const id of ids) cluster.start(`mon.${id}`)
   const make = async (id: number): Promise<void> => {
     const uuid = randomUUID()
     await cluster.ask({ prefix: "osd new", uuid, id })
@@ -158,10 +166,14 @@ export const startCeph = async (settings: Settings = {}): Promise<CephCluster> =
   return cluster
 }
 
-const configuration = (directory: string, fsid: string, port: number, settings: Settings): string => `[global]
+const configuration = (
+  directory: string,
+  fsid: string,
+  monitors: Array<string>,
+  settings: Settings
+): string => `[global]
 fsid = ${fsid}
-mon host = v2:127.0.0.1:${port}
-mon initial members = a
+mon host = ${monitors.map((address) => `v2:${address}`).join()}
 auth allow insecure global id reclaim = false
 keyring = ${directory}/keyring
 public addr = 127.0.0.1
