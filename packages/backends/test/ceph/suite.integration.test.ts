@@ -7,7 +7,7 @@ import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as CephBackend from "../../src/CephBackend.ts"
-import { type CephCluster, startCeph, withoutCeph } from "../services/ceph.ts"
+import { type CephCluster, startCeph, suiteCluster, withoutCeph } from "../services/ceph.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
 
@@ -16,7 +16,7 @@ const without = withoutCeph()
 describeUnless(without, "on Ceph", () => {
   let cluster: CephCluster
   let names = 0
-  beforeAll(async () => void (cluster = await startCeph()))
+  beforeAll(async () => void (cluster = await startCeph(suiteCluster)))
   afterAll(() => cluster?.remove())
 
   const place = (limits?: CephBackend.Options["limits"]) => {
