@@ -7,7 +7,7 @@
  * The stores of a process share one connection if they have the same `monitors`, `client`, `key` and `responseTimeout`.
  *
  * Needs the package `koffi` (`npm install koffi`) and the library `librados2`, version 15 or later.
- * docs/internals/CEPH.md has the settings.
+ * docs/operations/ceph.md says how to set up the cluster.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

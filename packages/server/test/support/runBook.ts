@@ -10,7 +10,12 @@ import * as Scope from "effect/Scope"
 import { assert } from "vitest"
 import { type Machine, machine } from "./machine.ts"
 
-const page = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/operations/run-books.md"), "utf8")
+/** Returns the text under a heading of a page in docs/operations. */
+export const sectionOf = (page: string, heading: string): string =>
+  fs
+    .readFileSync(path.join(import.meta.dirname, "../../../../docs/operations", page), "utf8")
+    .split(/^## /m)
+    .find((section) => section.startsWith(`${heading}\n`)) ?? ""
 
 /** An operator repeats these commands until they show what the page does. */
 const onlyLooks = /^weft (status|member list)\b/
@@ -55,7 +60,6 @@ export const site = Effect.gen(function* () {
     if (!machines.has(name)) machines.set(name, yield* Scope.provide(machine(name), scope))
     return machines.get(name)!
   })
-  const follow = (heading: string) =>
-    followSteps(local(page.split(/^## /m).find((section) => section.startsWith(`${heading}\n`)) ?? ""), on)
+  const follow = (heading: string) => followSteps(local(sectionOf("run-books.md", heading)), on)
   return { follow, local, on }
 })
