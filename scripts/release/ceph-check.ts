@@ -14,8 +14,9 @@ const versions = ["ceph-mon", "ceph-osd", "rados"].map(
   (program) => `${program}: ${execFileSync(program, ["--version"], { encoding: "utf8" }).trim()}`
 )
 
+const reporters = ["--reporter=default", "--reporter=./scripts/tests/ProgressReporter.ts"]
 // Each file has its own cluster, and several at once would starve each other.
-const { status } = runProgram("vitest", ["run", "--maxWorkers=2", "--reporter=default", ...selection], {
+const { status } = runProgram("vitest", ["run", "--maxWorkers=2", ...reporters, ...selection], {
   stdio: "inherit",
   env: { ...process.env, WEFT_CEPH_REPLICATED: "1", WEFT_REQUIRE_SERVICES: "1" }
 })
