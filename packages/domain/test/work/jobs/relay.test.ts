@@ -78,3 +78,17 @@ it("`process` relays a row that arrives while it waits, and still tells its call
     yield* Effect.sleep("1 second")
     assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
   }).pipe(simulated))
+
+it("callers of `process` that wait in line relay a row, although the first of them never waits long", () =>
+  Effect.gen(function* () {
+    const inbox = { call: () => ({ strings: [], values: [] }), watch: () => Effect.void }
+    const { run } = yield* openProcess({ ...remote(MemoryBackend.make()), inbox })
+    const sent: Array<string> = []
+    const send = Effect.forever(mails.process((mail) => Effect.sync(() => void sent.push(mail))))
+    for (let i = 0; i < 8; i++) yield* Effect.forkScoped(run(send))
+    yield* Effect.forkScoped(run(Effect.forever(Effect.delay(mails.add("other"), 20))))
+    yield* Effect.sleep("500 millis")
+    yield* run(addRow("row"))
+    yield* Effect.sleep("500 millis")
+    assert.include(sent, "row")
+  }).pipe(simulated))
