@@ -86,7 +86,12 @@ const answerAsLeader = (driver: Driver | undefined, request: LeaderRequest): Eff
     }
     const change = requestedChange(current.configuration, request)
     if (change !== undefined) return Effect.sync(driver.changeMembership({ ...change, force: false }, done))
-    return resume(Effect.succeed(unchanged))
+    if (request._tag === "Join") return resume(Effect.succeed(unchanged))
+    // A leader that was deposed without knowing it lacks the members that have joined since. It would report them as
+    // removed. So it first confirms that it still leads.
+    const confirm = (index: number | undefined) =>
+      resume(Effect.succeed(index === undefined ? denialOf(undefined, "NotLeader") : unchanged))
+    return Effect.sync(driver.read("readIndex", confirm))
   })
 
 /** Sends a request to the leader, which may be this node. `address`: whom to ask if no leader is known. */
@@ -121,14 +126,15 @@ const removalIntervalMillis = 1000
  */
 export const awaitRemoval = (
   driver: Driver,
-  connections: Connections,
+  connections: Pick<Connections, "ask">,
   given: Configuration["addresses"]
 ): Effect.Effect<void> => {
   let asked = 0
   const isRemoved = Effect.gen(function* () {
-    const { id, leader, recoverTo } = driver.raft
-    // A node that is still joining has `recoverTo` set. It may be no member yet, which is no removal.
-    if (leader !== undefined || recoverTo > 0) return false
+    const { id, leader, lineage, recoverTo } = driver.raft
+    // A node that is still joining has `recoverTo` set. It may be no member yet, which is no removal. The same holds for
+    // a founder without data, which has no lineage: a recovered cluster lacks it until it has joined again.
+    if (leader !== undefined || recoverTo > 0 || lineage === undefined) return false
     const others = [addressesOf(driver), given].flatMap((book) => Object.entries(book))
     const addresses = [...new Set(others.flatMap(([other, address]) => (other === id ? [] : [address])))]
     const address = addresses[asked++ % addresses.length]
