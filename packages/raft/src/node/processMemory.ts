@@ -75,7 +75,7 @@ class Meter {
     if (this.last !== undefined && now < this.dueMillis) return this.last
     this.dueMillis = now + intervalMillis
     const full = this.profiler?.stop().statistics.findLast(({ gcType }) => gcType === "MarkSweepCompact")
-    this.profiler = startProfiler()
+    this.profiler &&= startProfiler()
     this.liveBytes = full?.afterGC.heapStatistics.usedHeapSize ?? this.liveBytes
     return (this.last = {
       heap: { usedBytes: this.liveBytes, maxBytes: this.maxHeapBytes },
@@ -85,6 +85,8 @@ class Meter {
 
   stop(): void {
     this.profiler?.stop()
+    // A node that has stopped may still be asked for its limits.
+    this.profiler = undefined
   }
 }
 

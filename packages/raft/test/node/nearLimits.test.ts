@@ -2,6 +2,7 @@ import { Clock, Effect, Logger, Metric, Schedule } from "effect"
 import { expect, it } from "vitest"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { nearLimitsOf } from "../../src/node/nearLimits.ts"
+import { measureMemory } from "../../src/node/processMemory.ts"
 import { Unreachable } from "../../src/RaftError.ts"
 import type { Transport } from "../../src/Transport.ts"
 import { certificates } from "../support/certificates.ts"
@@ -60,3 +61,8 @@ it("a connected member that can't be asked is a warning, and one that is down is
     yield* startNode({ id: "b", members, transport })
     expect(yield* a.nearLimits).toEqual([{ level: "warning", message: expect.stringMatching(/^Raft node "b"/) }])
   }).pipe(Effect.scoped, Effect.runPromise))
+
+it("the memory can still be read after the last node has stopped", async () => {
+  const measure = await Effect.runPromise(Effect.scoped(measureMemory))
+  expect(measure().resident.usedBytes).toBeGreaterThan(0)
+})
