@@ -12,6 +12,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { IsCommand } from "@weft/backends/internal"
 import { DMap, type Store, Tx } from "@weft/domain"
 import { weftVersion } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -94,5 +95,6 @@ const bench = Command.make(
 Command.run(bench, { version: weftVersion }).pipe(
   Effect.provide(NodeServices.layer),
   Effect.provideService(Logger.LogToStderr, true),
+  Effect.provideService(IsCommand, true),
   NodeRuntime.runMain
 )
