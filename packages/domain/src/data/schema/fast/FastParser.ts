@@ -170,10 +170,12 @@ class Compiler {
     }
   }
 
+  /** Declines a value whose parser needs a fiber, because it may read a `Context.Reference` of the caller. */
   private byEffect(ast: AST): Parser {
-    const parse = SchemaParser.decodeUnknownExit(Schema.make<Schema.Codec<unknown>>(bare(ast)), this.options)
+    const parse = SchemaParser.decodeUnknownEffect(Schema.make<Schema.Codec<unknown>>(bare(ast)), this.options)
     return (input) => {
       const exit = parse(input)
+      if (!Exit.isExit(exit)) return decline()
       return Exit.isSuccess(exit) ? exit.value : exit.cause.reasons.every(Cause.isFailReason) ? misfit : decline()
     }
   }
