@@ -10,6 +10,7 @@
  * 3. At the moment when the batch leaves the send queue, its calls enter it with their numbers.
  */
 import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -43,7 +44,7 @@ const minInFlight = 4
 
 /**
  * How many calls of an operation go alone after a batch did not pay. After a refusal, the number doubles each time,
- * because a refusal costs the later writes a backoff.
+ * because a refusal delays the later writes.
  */
 const pauses = { afterOne: 64, afterRefusal: 256, max: 16_384 }
 
@@ -60,6 +61,8 @@ class Batched {
   /** How many more calls go alone. */
   paused = 0
   nextPause = pauses.afterRefusal
+  /** How many of its batches were refused. */
+  refusals = 0
   private codecs: ReturnType<typeof codecsOf> | undefined
 
   constructor(tag: string, operation: Call<any, any, any>, member: string) {
@@ -93,8 +96,10 @@ const codecsOf = ({ payload, success }: Call<any, any, any>) => {
 
 interface Batch {
   readonly of: Batched
-  /** The fiber of its first call. The batch runs in that context. */
-  readonly starter: AnyFiber
+  /** The context in which its first call began. That fiber may have been interrupted since, and have another. */
+  readonly context: Context.Context<never>
+  /** `of.refusals` when it began. */
+  readonly refusals: number
   /** The payloads. Each copy of the batch has those that are present at its time. */
   readonly calls: Array<string>
   /** Continues the caller of each call, or is `undefined` if that does not wait for a result any more. */
@@ -179,6 +184,9 @@ class Batcher {
     return Effect.callback((resume) => {
       const last = this.open.get(of.lane)
       const hasRoom = last?.of === of && !last.keys.has(key) && this.fits(of, last.length + text.length)
+      if (!hasRoom) this.cutShort(of.lane)
+      // If that batch has failed at once, its callers have continued, and may have begun another. This call precedes it.
+      if (!hasRoom && this.open.has(of.lane)) return resume(this.again(of, text))
       const batch = hasRoom ? last : this.begin(of, fiber)
       const index = batch.calls.push(text) - 1
       batch.callers.push(resume)
@@ -190,8 +198,17 @@ class Batcher {
   }
 
   private begin(of: Batched, starter: AnyFiber): Batch {
-    this.cutShort(of.lane)
-    const batch = { of, starter, calls: [], callers: [], keys: new Set(), length: 0, wasSent: false, fiber: undefined }
+    const batch: Batch = {
+      of,
+      context: starter.context,
+      refusals: of.refusals,
+      calls: [],
+      callers: [],
+      keys: new Set(),
+      length: 0,
+      wasSent: false,
+      fiber: undefined
+    }
     this.open.set(of.lane, batch)
     if (this.isDue) return batch
     this.isDue = true
@@ -214,12 +231,12 @@ class Batcher {
     const batch = this.open.get(lane)
     if (batch === undefined) return
     this.open.delete(lane)
-    const { callers, calls, of, starter } = batch
+    const { callers, calls, context, of } = batch
     if (callers.filter((caller) => caller !== undefined).length < 2) return this.split(batch)
     of.inFlight += calls.length
     const payload = encodedPayload({ tag: of.tag, calls })
     const sent = Effect.withFiber((fiber) => this.sender.send(of.tag, payload, fiber, this.positionOf(batch)))
-    batch.fiber = Effect.runForkWith(starter.context)(withoutYields(sent))
+    batch.fiber = Effect.runForkWith(context)(withoutYields(sent))
     batch.fiber.addObserver((exit) => {
       const texts = Exit.isSuccess(exit) ? (exit.value as ReadonlyArray<string>) : undefined
       if (texts !== undefined) of.noteOutcome(4 * texts.filter((text) => text === absent).length <= texts.length)
@@ -233,10 +250,15 @@ class Batcher {
   private positionOf(batch: Batch): BatchPosition {
     const { calls, length, of } = batch
     let isUnwelcome = false
+    let wasLost = false
+    const followsRefusal = () => of.refusals > batch.refusals
     return {
       tag: batchTag,
       calls: calls.length,
+      onLoss: () => void (wasLost = true),
       refuseCopy: () => {
+        // The batches behind a refused one may be refused, too. One by one, that could take longer than their timeout.
+        if (followsRefusal() && !wasLost) return Effect.fail(batchRefused)
         // A server that only takes no writes can still tell the outcome of an earlier copy.
         const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
         isUnwelcome = !mayAsk && !this.fits(of, length)
@@ -248,7 +270,10 @@ class Batcher {
         if (Exit.isSuccess(exit)) return
         const error = Cause.squash(exit.cause)
         if (!isBatchRefused(error) && !(isUnwelcome && StoreError.is(error) && !error.mayHaveTakenEffect)) return
-        of.noteOutcome(false)
+        if (!followsRefusal()) {
+          of.refusals++
+          of.noteOutcome(false)
+        }
         this.split(batch, number)
       }
     }

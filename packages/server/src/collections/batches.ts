@@ -27,8 +27,13 @@ export const absent = ""
 /** The JSON of each call's payload, or of its result. */
 export const Texts = Schema.Array(Schema.String).check(Schema.isMaxLength(maxBatchCalls))
 
+/** The limits in bytes count the payloads as texts, which take far more memory once they are parsed. */
+const isShort = Schema.makeFilter(
+  (texts: ReadonlyArray<string>) => texts.reduce((length, text) => length + text.length, 0) <= maxBatchLength
+)
+
 /** `tag` names the operation of the calls. */
-export const batchFields = { tag: Schema.String, calls: Texts }
+export const batchFields = { tag: Schema.String, calls: Texts.check(isShort) }
 export type BatchPayload = Schema.Struct.Type<typeof batchFields>
 
 /** No copy of the batch has changed anything, or ever will. */

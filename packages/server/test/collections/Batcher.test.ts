@@ -1,6 +1,7 @@
 /** A call that travels in a batch has the result, the effect and the order that it would have alone. */
 import {
   Array,
+  Context,
   Effect,
   Exit,
   Fiber,
@@ -9,7 +10,9 @@ import {
   Redacted,
   Schedule,
   Schema,
+  SchemaGetter,
   SchemaTransformation,
+  Scope,
   Stream,
   Tracer
 } from "effect"
@@ -21,9 +24,10 @@ import { any } from "@weft/tuplespace/TupleSpace"
 import * as RetryPolicy from "@weft/domain/RetryPolicy"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Collections from "../../src/Collections.ts"
-import { batchTag } from "../../src/collections/batches.ts"
+import { batchFields, batchTag, maxBatchLength } from "../../src/collections/batches.ts"
 import { planOf } from "../../src/collections/plan.ts"
 import * as Permissions from "../../src/Permissions.ts"
+import { fencesHeader } from "../../src/protocol/calls/sessionHeaders.ts"
 import { tokenOf } from "../client/simulation/Cluster.ts"
 import { type SimulatedApi, withApi } from "../support/simulatedApi.ts"
 
@@ -31,6 +35,9 @@ const { Int } = Schema
 const Lowercase = Schema.String.pipe(
   Schema.decodeTo(Schema.String, SchemaTransformation.transform({ decode: (s) => s.toLowerCase(), encode: (s) => s }))
 )
+const Suffix = Context.Reference("Suffix", { defaultValue: () => "" })
+const withSuffix = SchemaGetter.transformEffect((text: string) => Effect.map(Suffix, (suffix) => text + suffix))
+const Suffixed = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode: withSuffix, encode: withSuffix }))
 const defect = 666
 const api = {
   map: DMap.indexed("map", {
@@ -53,6 +60,7 @@ const api = {
 }
 const others = {
   loose: DMap.make("loose", { key: Int, value: Schema.Unknown }),
+  suffixed: DMap.make("suffixed", { key: Int, value: Schema.ReadonlySet(Suffixed) }),
   bounded: DQueue.make("bounded", { value: Int, capacity: 6 }),
   locks: Lock.make("locks")
 }
@@ -119,6 +127,8 @@ const rows: Readonly<Record<string, (i: number) => Work>> = {
   "topic.publishAll": (i) => topic.publish(i),
   "jobs.add": (i) => Effect.asVoid(jobs.add(i)),
   "jobs.add with ids": (i) => jobs.submit(20 + i, { id: `job ${9 - (i % 10)}` }),
+  "jobs.add with groups": (i) =>
+    jobs.submit(30 + i, { id: `${i}`, group: i < 4 || i % 2 ? undefined : { key: "a", concurrency: 9 } }),
   "jobs.get": (i) =>
     Effect.map(
       jobs.get(`job ${i}`),
@@ -196,7 +206,7 @@ describe("each operation that has batches", () => {
     async (setting) => {
       const [expected, { contents, results, sent }] = [await alone(), await play(burst, setting)]
       expect({ contents, results }).toEqual({ contents: expected.contents, results: expected.results })
-      expect(contents).toMatchObject({ jobs: Array.range(0, 11).concat(Array.range(20, 29)) })
+      expect(contents).toMatchObject({ jobs: Array.range(0, 11).concat(Array.range(20, 41)) })
       expect(Object.values(expected.sent).flat()).not.toContain(batchTag)
       for (const [name, tags] of Object.entries(sent)) {
         expect(tags, name).toContain(batchTag)
@@ -235,6 +245,45 @@ describe("a call in a batch", () => {
       const play = (run: typeof burst, from: number) =>
         Effect.all([run((i) => remote.loose.set(from + i, values[i])), run((i) => remote.loose.get(from + i))])
       expect(yield* use(play(burst, 0))).toStrictEqual(yield* use(play(oneByOne, count)))
+    }))
+
+  it("is encoded and decoded in the context of its caller", () =>
+    withClient(function* ({ use }) {
+      const withOwn = (call: (i: number) => Work) => burst((i) => Effect.provideService(call(i), Suffix, `${i}`))
+      yield* use(withOwn((i) => remote.suffixed.set(i, new Set([""]))))
+      const found = yield* use(withOwn((i) => remote.suffixed.get(i)))
+      expect(found).toEqual(Array.makeBy(count, (i) => Option.some(new Set([`${i}${i}`]))))
+    }))
+
+  it("takes nothing from the finalizer of an interrupted call that has begun its batch", () =>
+    withClient(function* ({ sent, start }) {
+      const finalizer = RpcClient.withHeaders(Effect.sleep(1), { [fencesHeader]: "not a lock" })
+      const add = (i: number) => start(Effect.onInterrupt(outcomeOf(set.add(i)), () => finalizer))
+      const fibers = yield* Effect.forEach(Array.range(0, count - 1), add)
+      fibers[4]!.interruptUnsafe()
+      expect([yield* Fiber.joinAll(fibers.slice(5)), batchesIn(sent)]).toEqual([Array.replicate(true, count - 5), 1])
+    }))
+
+  it("waits for one refusal, however many batches before it would be refused, and needs no retry for that", () =>
+    withClient(function* ({ connect }) {
+      const { sent, use } = yield* connect("server", { retry: Schedule.recurs(0), timeout: 200 })
+      yield* use(set.size)
+      // Each third call repeats a key, and so begins a batch. Each batch has a value that is not unique.
+      const sets = Array.makeBy(22, (i) => outcomeOf(map.set(i < 4 ? 10 + i : (i - 4) % 3, i % 3 === 0 ? 0 : i)))
+      const expected = Array.makeBy(22, (i) => (i > 0 && i % 3 === 0 ? "NotUnique" : undefined))
+      expect([yield* use(together(sets)), batchesIn(sent)]).toEqual([expected, 6])
+    }))
+
+  it("fails if its client has closed, also while the other callers try again", () =>
+    withClient(function* ({ connect }) {
+      const scope = yield* Scope.make()
+      const { start, use } = yield* Scope.provide(connect("server"), scope)
+      yield* use(set.size)
+      const caller = (i: number) => start(Effect.replicateEffect(outcomeOf(set.add(i % 6)), 5))
+      const fibers = yield* Effect.forEach(Array.range(0, 2 * count - 1), caller)
+      yield* Scope.close(scope, Exit.void)
+      const outcomes = yield* Effect.timeout(Fiber.joinAll(fibers), "1 minute")
+      expect(outcomes.map((each) => each.at(-1))).toEqual(Array.replicate("Closed", 2 * count))
     }))
 
   it("keeps its place before and after a removeRange", () =>
@@ -341,6 +390,12 @@ describe("a call in a batch", () => {
       },
       { hasNoCache: true, retries: 2, storeMillis: 5 }
     ))
+})
+
+it("a server takes no batch that is longer than a client makes it", () => {
+  const half = " ".repeat(maxBatchLength / 2)
+  const isValid = Schema.is(batchFields.calls)
+  expect([isValid([half, half]), isValid([half, half, " "])]).toEqual([true, false])
 })
 
 describe("a call goes alone", () => {

@@ -140,11 +140,21 @@ const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): Any
 }
 
 /**
+ * Runs writes concurrently and discards them, so that they fetch together. Then runs one after the other. This is for
+ * jobs, which are ordered by a time that they draw. A branch that runs again after a conflict would lose its place.
+ */
+const afterDryRun: typeof inBranches = (store, writes) => {
+  const dryRun = (write: AnyEffect) =>
+    Effect.catchCauseIf(Tx.transactWith(Effect.andThen(write, refuse), { store }), isOfCall, () => Effect.void)
+  return Effect.andThen(Effect.forEach(writes, dryRun, { concurrency: "unbounded" }), Effect.all(writes))
+}
+
+/**
  * Returns a function that runs writes with the effect of running one after the other. It does just that until one needs
  * a round trip to the store, because branches cost a quarter more. The first write doesn't count, because it also
  * reads what the collection needs once in each transaction.
  */
-const inSequence = (store: StoreKey<any>) => {
+const inSequence = (store: StoreKey<any>, fetchingTogether: typeof inBranches) => {
   let lastHasFetched = false
   return (writes: ReadonlyArray<AnyEffect>): AnyEffect<Array<unknown>> =>
     Effect.withFiber((fiber) => {
@@ -158,7 +168,7 @@ const inSequence = (store: StoreKey<any>) => {
         step: (result) => void (results.push(result) === 1 && ({ roundTrips } = transaction))
       })
       return Effect.map(
-        Effect.flatMap(first, () => inBranches(store, writes.slice(results.length))),
+        Effect.flatMap(first, () => fetchingTogether(store, writes.slice(results.length))),
         (rest) => {
           lastHasFetched = hasFetched()
           return [...results, ...rest]
@@ -187,7 +197,7 @@ const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
   const { decode, encode } = codecsOf(single)
   const description = Description.of(handle)
   const requireDistinctKeys = requiringDistinctKeys(store, single, description?.key)
-  const runAll = inSequence(store)
+  const runAll = inSequence(store, description?.kind === "DJobs" ? afterDryRun : inBranches)
   const write = Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
     // The audit log has a record for each commit. A bounded queue could drop an item that no stream has shown.
     if ((yield* IsAudited) || description?.queueCells?.capacity.isBounded === true) return yield* refuse
