@@ -20,6 +20,7 @@ import { Store } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
 import { toData } from "@weft/tuplespace/internal/client"
+import { batchTag, withBatchRpc } from "../../packages/server/src/collections/batches.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { orderHeader } from "../../packages/server/src/protocol/calls/callOrder.ts"
@@ -64,6 +65,8 @@ export const byWebSocket = (port: number, cookie: string): Way => ({
 
 export interface Request {
   readonly tag: string
+  /** For a batch, the tag of its calls. Its success counts as theirs. */
+  readonly tagOfCalls?: string
   /** Bytes or JSON, by the format. */
   readonly payload: unknown
   /** Whether it may never end, so that the client interrupts it. */
@@ -99,7 +102,7 @@ export const makeRequests = Effect.fnUntraced(function* (
   const { codecFor } = yield* Effect.provide(RpcSerialization, format)
   const { group, served: members } = planOf(served)
   const rpcs = new Map<string, Rpc.AnyWithProps>(
-    [StoreRpcs, MemberRpcs, CatalogRpcs, group].flatMap(({ requests }) => [...requests])
+    [StoreRpcs, MemberRpcs, CatalogRpcs, withBatchRpc(group)].flatMap(({ requests }) => [...requests])
   )
   const waiting = new Set(
     members.flatMap(([tag, { table }]) =>
@@ -144,7 +147,7 @@ export const makeRequests = Effect.fnUntraced(function* (
     }
     const sample = prng.pick(samples.get(tag)!)
     const changed = aimed(sample)
-    return encoded(tag, fits(tag)(changed) ? changed : sample)
+    return fits(tag)(changed) ? changed : sample
   })
   const request = (tag: string, payload: Option.Option<unknown>): Request => ({
     tag,
@@ -156,11 +159,28 @@ export const makeRequests = Effect.fnUntraced(function* (
       return !Predicate.hasProperty(exit.value, "replies") || JSON.stringify(exit.value.replies).includes("Committed")
     }
   })
+  const batchable = new Set(
+    members.flatMap(([tag, { table }]) =>
+      Object.keys(table).flatMap((name) => (table[name]!.batchBy ? `${tag}.${name}` : []))
+    )
+  )
+  /** A batch with calls of `tag`, some of which may be damaged, or no JSON. */
+  const batchOf = Effect.fnUntraced(function* (tag: string) {
+    const payloads = yield* Effect.replicateEffect(generated(tag), prng.below(4))
+    const calls = payloads.map((payload) =>
+      prng.chance(0.1) ? prng.pick(words) : JSON.stringify(prng.chance(0.1) ? damaged(payload, prng) : payload)
+    )
+    const tagOfCalls = prng.chance(0.9) ? tag : prng.pick([batchTag, tag.replace(/\w+$/, "__proto__"), prng.pick(tags)])
+    return { ...request(batchTag, encoded(batchTag, { tag: tagOfCalls, calls })), tagOfCalls }
+  })
   let position = 0
   const order = prng.shuffle(tags)
   const next = Effect.gen(function* () {
     const [tag, payload] = prng.chance(0.5) ? raw.next() : [order[position++ % order.length]!, undefined]
-    const made = request(tag, payload === undefined ? yield* generated(tag) : encoded(tag, payload))
+    const made: Request =
+      batchable.has(tag) && prng.chance(0.4)
+        ? yield* batchOf(tag)
+        : request(tag, encoded(tag, payload ?? (yield* generated(tag))))
     if (prng.chance(0.1)) return { ...made, payload: damaged(made.payload, prng) }
     return prng.chance(0.01) ? { ...made, tag: prng.pick([`${tag}s`, "", "constructor"]) } : made
   })
@@ -236,8 +256,10 @@ export class HostileClient {
     if (message._tag !== "Exit" && message._tag !== "Chunk" && message._tag !== "Push") return
     const { requestId } = message
     const request = this.open.get(String(requestId))
-    if (request !== undefined && (message._tag !== "Exit" || request.hasSucceeded(message.exit)))
-      this.successes.set(request.tag, (this.successes.get(request.tag) ?? 0) + 1)
+    if (request !== undefined && (message._tag !== "Exit" || request.hasSucceeded(message.exit))) {
+      const tag = request.tagOfCalls ?? request.tag
+      this.successes.set(tag, (this.successes.get(tag) ?? 0) + 1)
+    }
     if (message._tag === "Chunk") send({ _tag: "Ack", requestId })
     if (message._tag === "Exit") this.open.delete(String(requestId))
   }
@@ -253,7 +275,7 @@ export class HostileClient {
       // Under an old id, a call gets the result that this user had before, whatever it asks for now.
       const isCopy = headers.some(([, value]) => value === sharedCall)
       this.open.set(id, isCopy ? { ...request, hasSucceeded: () => false } : request)
-      this.sent.add(request.tag)
+      this.sent.add(request.tag).add(request.tagOfCalls ?? request.tag)
       send({
         _tag: "Request",
         id,
