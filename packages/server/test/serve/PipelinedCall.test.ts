@@ -1,7 +1,7 @@
 /** The calls of a function behind a slow one. The servers have their default limits. */
 import { Array, Effect, Fiber, Option, Schema } from "effect"
 import { expect, it } from "vitest"
-import { DMap } from "@weft/domain"
+import { DJobs, DMap } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import { type SimulatedApi, withApi } from "../support/simulatedApi.ts"
@@ -22,7 +22,7 @@ const place = ServerFunction.make("place", {
   })
 })
 
-const api = { orders, place }
+const api = { orders, place, jobs: DJobs.make("jobs", { value: Schema.Int }) }
 const remote = Collections.remote(api)
 
 type Payload = Parameters<typeof place>[0]
@@ -118,3 +118,25 @@ it("slow calls that conflict with each other are still refused before their time
     // They don't all run again for each commit.
     expect(runs).toBeLessThan(5 * (60 - errors.length) + 10)
   }))
+
+it.each([
+  { count: 4, hasNoCache: true },
+  { count: 4, hasNoCache: false },
+  { count: 150, hasNoCache: false }
+])("$count concurrent jobs wait in the order of their calls, although only some fetch (%o)", ({ count, hasNoCache }) =>
+  withApi(
+    api,
+    function* ({ connect, serve }) {
+      yield* serve("server", 10)
+      const { use } = yield* connect("server")
+      yield* use(remote.jobs.add(-1))
+      const optionsOf = (i: number) => (i % 3 === 0 ? { id: `${i}`, group: { key: `${i}`, concurrency: 9 } } : {})
+      const add = (i: number) =>
+        i === 2 ? Effect.asVoid(remote.jobs.addMany([{ value: i }])) : Effect.asVoid(remote.jobs.add(i, optionsOf(i)))
+      yield* use(Effect.all(Array.makeBy(count, add), { concurrency: "unbounded" }))
+      const waiting = yield* use(remote.jobs.list("waiting", { limit: 200 }))
+      expect(waiting.map(({ value }) => Option.getOrThrow(value))).toEqual(Array.range(-1, count - 1))
+    },
+    { hasNoCache }
+  )
+)

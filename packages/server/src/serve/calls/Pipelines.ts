@@ -62,6 +62,7 @@ export class Pipelines {
         last: undefined,
         arrivals: 0,
         successes: 0,
+        passes: 0,
         open: new Map(),
         owed: new Map()
       }

@@ -197,7 +197,7 @@ const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
   const { decode, encode } = codecsOf(single)
   const description = Description.of(handle)
   const requireDistinctKeys = requiringDistinctKeys(store, single, description?.key)
-  const runAll = inSequence(store, description?.kind === "DJobs" ? afterDryRun : inBranches)
+  const runAll = inSequence(store, single.isOrderedByTime === true ? afterDryRun : inBranches)
   const write = Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
     // The audit log has a record for each commit. A bounded queue could drop an item that no stream has shown.
     if ((yield* IsAudited) || description?.queueCells?.capacity.isBounded === true) return yield* refuse
@@ -216,6 +216,7 @@ const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
 /** Returns the operation that runs the batches of `single`, which is an operation of `handle`. */
 export const batchOperationOf = (store: StoreKey<any>, single: Single, handle: unknown): Single & Batching => ({
   mode: single.mode,
+  isOrderedByTime: single.isOrderedByTime,
   payload: batchFields,
   success: Texts,
   error: BatchRefused,
