@@ -155,6 +155,8 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
       )
       const staying = stores.slice(4)
       const takes = yield* Effect.forEach(stores, ({ run }) => Effect.forkChild(run(inbox.take)))
+      // A client of an earlier test may still be closing, in a thread of its own.
+      yield* untilConnections(1)
       const counts = yield* countBlockingCalls
       const resume = yield* pause("mon.a", "osd.0")
       for (const { run } of stores) yield* Effect.forkChild(run(visits.add(1)))
@@ -164,8 +166,6 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
       expect(yield* Effect.flip(Fiber.join(opening))).toMatchObject({ reason: { _tag: "Unavailable" } })
       expect(counts.most).toBe(1)
       yield* resume
-      // After such a pause, a lone osd may go on delaying requests. Marking it down makes it peer again.
-      yield* ask({ prefix: "osd down", ids: ["0"] })
       for (const { run } of staying) yield* Effect.eventually(run(inbox.offer("back")))
       expect(yield* Fiber.joinAll(takes.slice(4))).toEqual(staying.map(() => "back"))
       yield* untilConnections(1)

@@ -188,6 +188,8 @@ err to stderr = true
 osd pool default size = ${(settings.osds ?? 1) >= 3 ? 3 : 1}
 osd pool default min size = ${(settings.osds ?? 1) >= 3 ? 2 : 1}
 osd pool default pg autoscale mode = off
+# A lone osd whose read lease has run out, as in a pause, delays all requests until it peers again.
+${(settings.osds ?? 1) === 1 ? "osd pool default read lease ratio = 1000" : ""}
 osd crush chooseleaf type = 0
 [mon]
 mon data = ${directory}/mon.$id
