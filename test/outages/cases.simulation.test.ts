@@ -9,6 +9,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { backendLogs, makeBackendLog } from "../../packages/domain/src/backend/backendLogs.ts"
 import { away, busy, everywhere, type Fault, onStage, open, type Stage, unknown } from "./stage.ts"
 
 const value = Schema.Int
@@ -21,6 +22,7 @@ const shop = {
 }
 const { jobs, queue, space, visits } = shop
 const remote = Collections.remote(shop)
+const notes = DMap.make("notes", { key: Schema.String, value })
 const second = Effect.sleep("1 second")
 const unanswered: Fault = { response: unknown, outcome: away }
 
@@ -260,6 +262,44 @@ for (const [way, label, connect, items] of [
       expect(yield* lines).toEqual([1, 1])
     })
   )
+
+for (const [what, label, connect, noWrite] of [
+  ["clearing an empty map", "the store", (stage: Stage) => stage.local, notes.clear],
+  ["a typed poll of an empty queue", "the server", (stage: Stage) => stage.client(shop), remote.queue.poll]
+] as const)
+  it(
+    `${what} does not end an outage of writes in the log`,
+    onStage(
+      function* (stage) {
+        const process = yield* connect(stage)
+        const own = label === "the store" ? shop : remote
+        // The first use of a collection records its Schema.
+        yield* Effect.all([process.run<unknown, unknown>(noWrite), process.run(own.queue.offer(1))])
+        const take = Effect.timeoutOption(process.run(own.queue.take), "8 seconds")
+        yield* stage.outage({ commit: away }, Effect.all([Effect.flip(process.run(own.visits.increment)), take]))
+        yield* (yield* stage.healthy).run(queue.poll)
+        yield* Effect.all([process.run<unknown, unknown>(noWrite), Effect.sleep("10 seconds")])
+        expect([stage.countLogs(`${label} fail`), stage.countLogs(`${label} succeed`)]).toEqual([1, 0])
+        yield* Effect.all([process.run(own.visits.increment), second])
+        expect(stage.countLogs(`${label} succeed`)).toBe(1)
+      },
+      { reportInterval: 0 }
+    )
+  )
+
+it(
+  "the unanswered write of a closed store does not prolong an outage in the log that it shared",
+  onStage(function* (stage) {
+    const backend = yield* Effect.provide(Backend, stage.faulty)
+    backendLogs.set(backend, yield* makeBackendLog(backend.read({ keys: [], ranges: [] })))
+    const [writer, reader] = [yield* stage.local, yield* stage.local]
+    yield* Effect.all([writer.run(visits.increment), reader.fork(Stream.runDrain(queue.changes())), second])
+    yield* stage.outage({ commit: "silence" }, Effect.all([writer.fork(visits.increment), second, writer.close]))
+    yield* stage.outage(everywhere(away), Effect.sleep("5 seconds"))
+    yield* Effect.sleep("10 seconds")
+    expect([stage.countLogs("the store fail"), stage.countLogs("the store succeed")]).toEqual([1, 1])
+  })
+)
 
 it(
   "an outage does not end in the log while reads are back, and a write still has no response",

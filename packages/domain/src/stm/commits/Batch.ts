@@ -9,7 +9,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import { type CommitRequest, type Reply, rejectsOnlyThisCopy } from "../../core/commits/Commit.ts"
+import { type CommitRequest, type Reply, rejectsOnlyThisCopy, type Taken } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
@@ -62,9 +62,15 @@ export class Batch {
     return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
   }
 
-  /** Whether the store has committed a write of the batch, or has failed in an outage. `undefined`: neither. */
+  /**
+   * Whether the batch has certainly changed a cell, or has failed in an outage. `undefined`: neither. A full store may
+   * commit a request that changes nothing.
+   */
   hasWritten(answers: ReadonlyArray<Answer>): boolean | undefined {
-    if (answers.some(({ _tag }, i) => _tag === "Committed" && this.commits[i]!.writes.length > 0)) return true
+    for (let i = 0; i < answers.length; i++) {
+      const answer = answers[i]!
+      if (answer._tag === "Committed" && (this.commits[i]!.takesVersion || hasMoved(answer.taken))) return true
+    }
     return answers.some((answer) => answer._tag === "Failed" && answer.error.isOutage) ? false : undefined
   }
 
@@ -117,6 +123,8 @@ export class Batch {
     })
   }
 }
+
+const hasMoved = (taken: Taken | undefined): boolean => taken?.some((moved) => moved.length > 0) === true
 
 const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
 

@@ -233,6 +233,8 @@ export class GroupCommit {
     this.inFlight = []
     this.queue = []
     this.sentCount = 0
+    // Other engines may share the log, and must not wait for these responses.
+    if (inFlight.length > 0) this.engine.outages.owner.log.isWriting = false
     const closed = Exit.fail(this.engine.closedError())
     for (const { answers, commits } of inFlight)
       this.recordOutcomes(commits, answers ?? commits.map((pending) => unknownOutcome(this.engine, pending, closed)))
