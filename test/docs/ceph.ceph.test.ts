@@ -94,7 +94,9 @@ const poolIsCopied = Effect.fnUntraced(function* ({ follow, url }: Administrator
   yield* follow(copy!)
   const undone = yield* set("undone")
   for (const text of [moveAside!, section("Create the pool"), restore!]) yield* follow(text)
-  const client = yield* open(url)
+  assert.include((yield* Effect.flip(open(url))).message, "Restart the process")
+  // With another timeout, the store gets a new client of librados, as after a restart.
+  const client = yield* open(`${url}?responseTimeout=4s`)
   assert.strictEqual(yield* client.get("a"), "copied")
   assert.isAbove(Version.epochOf(yield* client.version), Version.epochOf(undone))
 }, Effect.scoped)

@@ -95,6 +95,18 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
     })
   )
 
+  it.live("a store that could only read can write once its user may, and it is opened again", () =>
+    Effect.gen(function* () {
+      const caps = (osd: string) => ["mon", "allow r", "osd", osd]
+      const url = yield* addUser("reader", ...caps("allow r"))
+      yield* open(`${cluster().address}?${url.split("?")[1]}`)
+      // This store stays open, and so does its connection.
+      yield* fails((yield* open(url))(visits.add(1)), { _tag: "Denied" }, /open the store again/)
+      yield* ask({ prefix: "auth caps", entity: "client.reader", caps: caps("allow rwx") })
+      yield* (yield* open(url))(visits.add(1))
+    })
+  )
+
   for (const hasReconnected of [false, true])
     it.live(`a pool that was created again is another store${hasReconnected ? ", after a reconnection" : ""}`, () =>
       Effect.gen(function* () {
@@ -115,12 +127,38 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
         const otherStore = { _tag: "Denied", code: "OtherStore" }
         for (const call of [Fiber.join(waiting), run(visits.get), run(visits.add(1)), open(url), open(inPool(pool))])
           yield* fails<unknown, any>(call, otherStore, /Restart the process/)
+        const refused = yield* Effect.promise(() => runWeft({})("list", "--store", url))
+        expect(refused.errors).toMatch(/Restart the process/)
         yield* beside(visits.add(1))
         // Another client is like another process, and finds that nothing was written to the new pool.
         const listed = yield* Effect.promise(() => runWeft({})("list", "--store", `${url}&responseTimeout=60s`))
         expect(listed).toMatchObject({ exitCode: 1, errors: expect.stringMatching(/does not exist/) })
       })
     )
+
+  it.live("a pool that was created again is another store after all stores were closed, as idle tenants are", () =>
+    Effect.gen(function* () {
+      const pool = "idle"
+      yield* createPool(pool)
+      const url = inPool(pool)
+      yield* Effect.scoped(open(url))
+      yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
+      yield* createPool(pool)
+      yield* fails(open(url), { _tag: "Denied", code: "OtherStore" }, /Restart the process/)
+    })
+  )
+
+  it.live("a pool that was deleted before this process first opened it is missing, until it is created", () =>
+    Effect.gen(function* () {
+      const pool = "missing"
+      yield* createPool(pool)
+      yield* open(address())
+      yield* ask({ prefix: "osd pool delete", pool, pool2: pool, yes_i_really_really_mean_it: true })
+      yield* fails(open(inPool(pool)), { _tag: "Unavailable" }, /does not exist. Create it/)
+      yield* createPool(pool)
+      yield* (yield* open(inPool(pool)))(visits.add(1))
+    })
+  )
 
   it.live("a pool that was created again before this process first opened it is no other store", () =>
     Effect.gen(function* () {

@@ -17,6 +17,7 @@ import { codes } from "../../src/internal/ceph/radosError.ts"
 import { Client, nextChange } from "../redis/support.ts"
 import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
+import { clientOf, objectsOf, sets } from "./support.ts"
 
 onCeph("a connection to Ceph", ({ cluster, fresh }) => {
   it("names stay in memory until the library has copied them", async () => {
@@ -56,6 +57,25 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
     )
     await objects.close()
   })
+
+  it.live("a commit whose writes time out asks the monitors only twice, because they may be silent, too", () =>
+    Effect.gen(function* () {
+      const store = yield* objectsOf({ ...fresh(), retries: 3 })
+      const calls: Array<string> = []
+      const isFull = store.cluster.isFull.bind(store.cluster)
+      // As if a replica hung: the primary osd still answers reads.
+      store.cluster.write = async () => {
+        calls.push("write")
+        return codes.timedOut
+      }
+      store.cluster.isFull = () => {
+        calls.push("ask")
+        return isFull()
+      }
+      yield* Effect.exit(clientOf(store).commit(sets(0, 1)))
+      assert.deepStrictEqual(calls, ["write", "ask", "write", "write", "write", "ask"])
+    })
+  )
 
   it("a client without answers connects again, because the library can miss that an osd is back", async () => {
     const options = { ...fresh(), storeLabel: "a test", client: "admin", namespace: "", responseTimeoutSeconds: 1 }

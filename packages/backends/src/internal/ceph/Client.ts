@@ -8,7 +8,8 @@
  * - **Reconnecting.** Calls use the old connection until the new one has opened all pools. The old one then ends its
  *   watches, which their stores renew, and closes after its last call.
  * - **Pools.** A name stands for the pool that had it when this client first opened it. A later pool of that name may
- *   be in the middle of an import, so no connection opens it.
+ *   be in the middle of an import, so no connection opens it. Idle tenants close and open again by themselves, so a
+ *   client without stores disconnects, but keeps these names.
  */
 import { Connection, type Options } from "./Connection.ts"
 import type { Librados } from "./librados.ts"
@@ -42,7 +43,6 @@ export class Client {
   connecting: Promise<number> | undefined
   private readonly lib: Librados
   private readonly options: Options
-  private readonly id: string
   private stores = 0
   /** The pool identity (`Connection.ts`) for each name that was opened. */
   private readonly pools = new Map<string, string>()
@@ -51,17 +51,16 @@ export class Client {
   /** Resolves when the connections that were given up have closed. */
   private retired: Promise<void> = Promise.resolve()
 
-  private constructor(lib: Librados, options: Options, id: string) {
+  private constructor(lib: Librados, options: Options) {
     this.lib = lib
     this.options = options
-    this.id = id
   }
 
   /** Returns the client for these options, which may not be connected yet. Call `release` once. */
   static acquire(lib: Librados, { client, key, monitors, responseTimeoutSeconds }: Options): Client {
     const options = { monitors, client, key, responseTimeoutSeconds }
     const id = JSON.stringify(options)
-    const shared = radosClients.get(id) ?? new Client(lib, options, id)
+    const shared = radosClients.get(id) ?? new Client(lib, options)
     radosClients.set(id, shared)
     shared.stores++
     return shared
@@ -70,12 +69,8 @@ export class Client {
   /** Disconnects if this was the last store. Waits for that at most twice the `responseTimeout`. */
   async release(): Promise<void> {
     if (--this.stores > 0) return
-    // The client stays in `radosClients` until its steps have ended. Otherwise each new attempt to open a store in an
-    // outage could take another thread.
     const closed = this.inTurn(() => {
-      if (this.stores > 0 || radosClients.get(this.id) !== this) return
-      radosClients.delete(this.id)
-      this.switchTo(undefined)
+      if (this.stores === 0) this.switchTo(undefined)
     }).then(() => this.retired)
     const late = Promise.withResolvers<void>()
     const timer = setTimeout(late.resolve, 2000 * this.options.responseTimeoutSeconds)
@@ -89,25 +84,29 @@ export class Client {
    */
   async openPool(name: string, storeLabel: string): Promise<PoolState | undefined> {
     const refusal = (code: number) => notConnected({ ...this.options, storeLabel }, code)
-    const connected = this.connection === undefined ? await this.connect() : 0
-    if (connected < 0) throw refusal(connected)
+    // A connection keeps the capabilities that its user had when it was made. After a denial, the user may have more.
+    const connected = this.connection === undefined || this.connection.wasDenied ? await this.connect() : 0
+    if (this.connection === undefined) throw refusal(connected)
+    const known = this.pools.get(name)
     // To look up an unknown name, the library waits for a monitor without a time limit. This question has one.
     const listing = await this.listPools()
     if (listing === codes.timedOut) throw refusal(listing)
     const listed = find(name, listing)
-    const opened = this.pools.get(name) ?? (await this.inTurn(() => this.addPool(name, listed?.pool_id)))
+    if (known !== undefined && listed !== undefined && !isSame(known, listed))
+      throw toStoreError(storeLabel, codes.poolDeleted)
+    const opened = known ?? (await this.inTurn(() => this.addPool(name, listing)))
     // The monitors send no map of the cluster to a user without the capability.
     if (opened === codes.timedOut && listing === codes.denied) throw refusal(listing)
     if (typeof opened === "number") throw toStoreError(storeLabel, opened)
     return listed && { copies: listed.size, minCopies: listed.min_size }
   }
 
-  private async addPool(name: string, listedId: number | undefined): Promise<string | number> {
+  private async addPool(name: string, listing: Listing): Promise<string | number> {
     const known = this.pools.get(name)
     if (known !== undefined) return known
     let opened = await this.connection!.openPool(name)
     // An idle connection gets no new maps, so it may know this name from a pool that was deleted.
-    if (typeof opened === "string" && listedId !== undefined && !opened.endsWith(`/${listedId}`))
+    if (typeof opened === "string" && typeof listing !== "number" && !isSame(opened, find(name, listing)))
       opened = (await this.replaceConnection()) || (await this.connection!.openPool(name))
     if (typeof opened === "string") this.pools.set(name, opened)
     return opened
@@ -127,7 +126,7 @@ export class Client {
       try {
         return JSON.parse((await this.connection?.ask({ prefix: "osd pool ls", detail: "detail" })) ?? "[]")
       } catch (error) {
-        return (error as Error).cause ?? []
+        return (error as Error).cause ?? codes.invalid
       } finally {
         this.listing = undefined
       }
@@ -172,6 +171,9 @@ export class Client {
     return result
   }
 }
+
+const isSame = (identity: string, listed: ListedPool | undefined): boolean =>
+  listed !== undefined && identity.endsWith(`/${listed.pool_id}`)
 
 const find = (name: string, listing: Listing): ListedPool | undefined =>
   typeof listing === "number" ? undefined : listing.find((each) => each.pool_name === name)

@@ -255,8 +255,9 @@ export class Committer {
         const outcome = outcomeOf(code)
         if (outcome === "done") return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible }
         if (outcome === "unknown") unanswered++
-        // A full pool shows only as a missing response.
-        if (code === codes.timedOut && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
+        // A full pool shows only as a missing response. The monitors may be silent, too, so ask only first and last.
+        const asks = code === codes.timedOut && (unanswered === 1 || unanswered > retries)
+        if (asks && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
         if (outcome === "refused" || unanswered > retries) throw toStoreError(storeLabel, code)
         await catchUp()
         isCurrent = true

@@ -51,6 +51,8 @@ const outOfReach = String(2 ** 50)
 export class Connection {
   /** Whether the cluster has blocklisted this connection. That is permanent. */
   isBlocklisted = false
+  /** Whether a call has failed for lack of a capability. */
+  wasDenied = false
   private readonly lib: Librados
   private readonly handle: bigint
   /** The registered callbacks of the library: for a completed call, for a notification, and for a failed watch. */
@@ -164,6 +166,7 @@ export class Connection {
     this.pending.delete(completion)
     this.lib.release(completion)
     if (code === codes.shutDown) this.isBlocklisted = true
+    if (code === codes.notPermitted || code === codes.denied) this.wasDenied = true
     resolve?.(code)
     this.endUse()
   }
