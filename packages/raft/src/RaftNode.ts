@@ -147,12 +147,6 @@ export interface RaftNode {
   // For frequent calls: callbacks instead of effects.
   /** @internal */
   readonly driver: Driver
-  // Asks the members which of their limits they are near.
-  /** @internal */
-  readonly nearLimits: Effect.Effect<ReadonlyArray<NearLimit>>
-  // Waits until a leader has said that this node is no longer a member.
-  /** @internal */
-  readonly removed: Effect.Effect<void>
   /**
    * Replicates a command, applies it, and returns the response of the state machine. The log keeps the bytes
    * themselves, so never change them afterwards.
@@ -241,6 +235,12 @@ export interface RaftNode {
    * failed.
    */
   readonly stopped: Effect.Effect<void, RaftError>
+  // Asks the members which of their limits they are near.
+  /** @internal */
+  readonly nearLimits: Effect.Effect<ReadonlyArray<NearLimit>>
+  // Waits until a leader has said that this node is no longer a member.
+  /** @internal */
+  readonly removed: Effect.Effect<void>
 }
 
 /** Room for the other fields of a message, besides its data, in bytes. */
