@@ -87,10 +87,10 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       const named = (name: string) => url.replace(/name=.*/, `name=${name}`)
       // This store keeps the connection open.
       yield* open(named("first"))
-      yield* fails(open(named("second")), denied, /lacks a capability.*osd "allow rwx"/)
+      yield* fails(open(named("second")), denied, /lacks a capability.*osd "allow rw"/)
       yield* open(`${cluster().address}?name=second`)
       yield* fails((yield* open(named("second")))(visits.add(1)), denied, /lacks a capability/)
-      yield* ask({ prefix: "auth caps", entity: "client.narrow", caps: caps("allow rwx") })
+      yield* ask({ prefix: "auth caps", entity: "client.narrow", caps: caps("allow rw") })
       yield* (yield* open(named("third")))(visits.add(1))
     })
   )
@@ -102,7 +102,7 @@ onCeph("the errors of Ceph", ({ address, cluster }) => {
       yield* open(`${cluster().address}?${url.split("?")[1]}`)
       // This store stays open, and so does its connection.
       yield* fails((yield* open(url))(visits.add(1)), { _tag: "Denied" }, /open the store again/)
-      yield* ask({ prefix: "auth caps", entity: "client.reader", caps: caps("allow rwx") })
+      yield* ask({ prefix: "auth caps", entity: "client.reader", caps: caps("allow rw") })
       yield* (yield* open(url))(visits.add(1))
     })
   )

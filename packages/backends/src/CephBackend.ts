@@ -115,10 +115,10 @@ const keepToOwnStore = async (store: CephStore, options: Resolved): Promise<void
 const open = Effect.fnUntraced(function* (options: Resolved, mayCreate: boolean) {
   const scopeEnd = yield* Effect.abortSignal
   let store: CephStore | undefined
-  const opening = yield* Effect.acquireRelease(
-    Effect.sync(() => connect(options, mayCreate, scopeEnd).then((opened) => (store = opened))),
+  const { opening } = yield* Effect.acquireRelease(
+    Effect.sync(() => ({ opening: connect(options, mayCreate, scopeEnd).then((opened) => (store = opened)) })),
     (started) => {
-      const closed = started.then((opened) => opened.close(), constVoid)
+      const closed = started.opening.then((opened) => opened.close(), constVoid)
       return store === undefined ? Effect.void : Effect.promise(() => closed)
     }
   )

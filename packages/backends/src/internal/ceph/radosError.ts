@@ -83,7 +83,7 @@ const nameOf = (code: number): string => `error ${-code} (${getSystemErrorName(c
 /** The error if the objects of a store are of different age. */
 export const partlyRestored = (storeLabel: string): StoreError =>
   unavailable(
-    `Some data of ${storeLabel} is newer than its log, so its objects were not restored to one point in time. Nothing was read or written. Restore the whole pool from a snapshot, or from a copy that was made while no process had the store open.`
+    `Some data of ${storeLabel} is newer than its log, so its objects were not restored to one point in time. Nothing was read or written. Restore a backup of Weft, or a copy of the whole pool that was made while no process had the store open.`
   )
 
 /** The error if a commit has waited for a flush in vain. */
@@ -99,7 +99,7 @@ export const toStoreError = (storeLabel: string, code: number): StoreError => {
     case codes.notPermitted:
     case codes.denied:
       return denied(
-        `The Ceph user lacks a capability for ${storeLabel} (error ${-code}). Nothing was read or written. Give it osd "allow rwx" for the pool and the store's namespace, and open the store again.`
+        `The Ceph user lacks a capability for ${storeLabel} (error ${-code}). Nothing was read or written. Give it osd "allow rw" for the pool and the store's namespace, and open the store again.`
       )
     case codes.poolDeleted:
       return denied(
