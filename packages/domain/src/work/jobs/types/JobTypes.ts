@@ -77,7 +77,7 @@ export interface Job<out A, out B = unknown> {
   readonly attempts: number
   /** The last error and its causes, truncated to 500 characters. `DJobs.failures` has more. */
   readonly failure: string | undefined
-  /** What the handler last reported. */
+  /** What the handler last reported. It is cleared if that attempt fails or its worker dies. */
   readonly progress: Schema.Json | undefined
   /** The JSON of the last checkpoint, as it is stored. A completed job has none. */
   readonly checkpoint?: Schema.Json
