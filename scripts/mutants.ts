@@ -32,10 +32,11 @@ const tests = Fs.globSync("{packages/*/test,test}/**/*.test.ts", { cwd: root })
 
 /** `NAME.test.ts` also names `NAME.laws.test.ts` and the like, so that a test can move to a slow project. */
 const named = (paths: ReadonlyArray<string>, name: string) =>
-  paths.filter((path) =>
-    [path, path.replace(/\.(chaos|integration|laws|simulation)\.test\.ts$/, ".test.ts")].some((each) =>
-      each.endsWith(`/${name}`)
-    )
+  paths.filter(
+    (path) =>
+      path.endsWith(`/${name}`) ||
+      (name.endsWith(".test.ts") &&
+        path.replace(/\.(chaos|integration|laws|simulation)\.test\.ts$/, ".test.ts").endsWith(`/${name}`))
   )
 
 export const load = (): ReadonlyArray<Mutant> =>
@@ -54,6 +55,21 @@ export const testFiles = ({ test }: Mutant): ReadonlyArray<string> => {
   const paths = named(tests, test)
   if (paths.length === 0) throw new Error(`no test file is called ${test}`)
   return paths
+}
+
+/**
+ * Returns the test files that kill the mutants of some source files. For a file without a mutant, it returns those of
+ * its folder. Imports can't tell which tests guard a file, because each test loads the whole engine.
+ */
+export const killersOf = (paths: ReadonlyArray<string>): ReadonlyArray<string> => {
+  const rows = load().flatMap((mutant) =>
+    mutant.edits.flatMap(({ file }) => named(sources, file)).map((source) => ({ mutant, source }))
+  )
+  const nearest = paths.flatMap((path) => {
+    const own = rows.filter(({ source }) => source === path)
+    return own.length > 0 ? own : rows.filter(({ source }) => Path.dirname(source) === Path.dirname(path))
+  })
+  return [...new Set(nearest.flatMap(({ mutant }) => testFiles(mutant)))]
 }
 
 /** The files that a mutant changes, with their new text. Throws unless each edit matches exactly once. */

@@ -2,14 +2,16 @@
  * `npm run test:mutate -- [COMMIT] [--source PATH]... [--test FILE]... [--list]`: lets Stryker break the lines of the
  * packages that have changed since a commit, and prints the mutants that survive. Installs Stryker at the first run.
  *
- * By default, it runs the changed test files and the quick ones that are nearest to the changed sources. Stryker edits
- * the sources in place, because in a copy the packages would still import each other's originals.
+ * By default, it runs the changed test files, those that `test/mutants` names for the changed sources, and the nearest
+ * quick ones. Stryker edits the sources in place, because in a copy the packages would still import each other's
+ * originals.
  */
 import { execFileSync, spawnSync } from "node:child_process"
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { parseArgs } from "node:util"
 import { root } from "./files.ts"
+import { killersOf } from "./mutants.ts"
 import { installPackagesOf } from "./programs.ts"
 import { changedLines, nearestTests } from "./tests/changedLines.ts"
 import { isSlow } from "./tests/slowFiles.ts"
@@ -34,11 +36,13 @@ const newSources = untracked(...values.source)
 const mutate = [...lines.map(({ file, first, last }) => `${file}:${first}-${last}`), ...newSources]
 
 const quickTests = filesOf(git("ls-files", "*.test.ts")).filter((file) => !isSlow(file))
+const changedSources = [...new Set([...lines.map(({ file }) => file), ...newSources])]
 const testFiles = values.test ?? [
   ...new Set([
     ...filesOf(diff("--name-only", "--", "*.test.ts")),
     ...untracked("*.test.ts"),
-    ...[...lines.map(({ file }) => file), ...newSources].flatMap((source) => nearestTests(source, quickTests))
+    ...killersOf(changedSources),
+    ...changedSources.flatMap((source) => nearestTests(source, quickTests))
   ])
 ]
 

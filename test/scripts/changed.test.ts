@@ -1,8 +1,9 @@
 /** Which slow tests run for a change, and which run again with a seed that has failed. */
-import { existsSync } from "node:fs"
+import { existsSync, readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { describe, expect, it } from "vitest"
 import { root } from "../../scripts/files.ts"
+import { killersOf } from "../../scripts/mutants.ts"
 import { failedSeeds } from "../../scripts/tests/failedSeeds.ts"
 import { longFiles } from "../../scripts/tests/longFiles.ts"
 import { testsOfChange } from "../../scripts/tests/slowFiles.ts"
@@ -10,6 +11,28 @@ import { testsOfChange } from "../../scripts/tests/slowFiles.ts"
 it("the lists of long files and of failed seeds name only files that exist", () => {
   const listed = [...longFiles, ...failedSeeds.map(({ file }) => file)]
   expect(listed.filter((file) => !existsSync(join(root, file)))).toEqual([])
+})
+
+it("test/README.md has a row for each folder", () => {
+  const folders = readdirSync(join(root, "test"), { withFileTypes: true }).filter((entry) => entry.isDirectory())
+  const rows = readFileSync(join(root, "test/README.md"), "utf8").matchAll(/^\| `(\w+)`/gm)
+  expect(Array.from(rows, ([, name]) => name)).toEqual(folders.map(({ name }) => name).toSorted())
+})
+
+describe("the tests that the mutants name", () => {
+  const folder = "packages/domain/src/stm/commits"
+  const batchesInFlight = [
+    "packages/domain/test/stm/engine/batchesInFlight.test.ts",
+    "packages/domain/test/stm/verify/batchesInFlight.simulation.test.ts"
+  ]
+
+  it("are those of a file's own mutants", () =>
+    expect(killersOf([`${folder}/BatchFootprint.ts`]).toSorted()).toEqual(batchesInFlight))
+
+  it("are those of its folder, if a file has no mutant", () =>
+    expect(killersOf([`${folder}/New.ts`])).toEqual(expect.arrayContaining(batchesInFlight)))
+
+  it("are none for a document", () => expect(killersOf(["README.md"])).toEqual([]))
 })
 
 describe("the slow files of a change", () => {
