@@ -1,9 +1,9 @@
 /**
  * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, a vitest project,
- * `combined`, `cheap`, or a shard of the mutants, such as `mutants:2/8`.
+ * `shorter`, `longer`, `cheap`, or a shard of the mutants, such as `mutants:2/8`.
  * The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
  *
- * - Without a flag, it runs the checks and `projectsOfCi`, and stops at the first step that fails.
+ * - Without a flag, it runs the checks and `projectsOfCi`, short files first, and stops at the first step that fails.
  * - `--all` runs every test with its fixed seed, and with those that have failed (`tests/failedSeeds.ts`).
  * - `--search` runs every test with a new seed.
  */
@@ -16,7 +16,7 @@ import { checkRun, count, describeFailures, type Report, slowestFiles, type Test
 import { pathOf, root } from "./files.ts"
 import { runProgram } from "./programs.ts"
 import { type FailedSeed, failedSeeds } from "./tests/failedSeeds.ts"
-import { cheap, combined, projectOfMode } from "./tests/projects.ts"
+import { cheap, longer, projectOfMode, shorter } from "./tests/projects.ts"
 
 /** One fault can make hundreds of tests wait for their time limit. So a short run ends after so many failed tests. */
 const maxFailures = 3
@@ -28,7 +28,7 @@ const { positionals, values } = parseArgs({ allowPositionals: true, options })
 const mode = values.search ? "search" : values.all ? "all" : "short"
 const seed = process.env["WEFT_SEED"] ?? String(randomInt(2 ** 30))
 const { defaultSteps, variables } = {
-  short: { defaultSteps: ["check", "quick", combined.name, cheap.name], variables: { WEFT_MEASURE: "1" } },
+  short: { defaultSteps: ["quick", shorter.name, cheap.name, "check", longer.name], variables: { WEFT_MEASURE: "1" } },
   all: { defaultSteps: ["check", "quick", "slow"], variables: { WEFT_MEASURE: "1" } },
   search: { defaultSteps: ["quick", "slow"], variables: { WEFT_SEED: seed } }
 }[mode]

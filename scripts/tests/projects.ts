@@ -43,12 +43,15 @@ export const maxCheapSeconds = 10
 
 const otherProjects = slowProjects.filter((name) => !slowProjectsOfCi.includes(name))
 
-/** The cheap files of the other projects, for `vitest --mode=cheap`. A new file counts until its duration is recorded. */
+/** A new file counts as cheap until its duration is recorded. */
+const isCheap = (file: string): boolean => (durations[file] ?? 0) <= maxCheapSeconds
+
+const isOfOtherProject = (file: string): boolean => otherProjects.some((name) => file.endsWith(`.${name}.test.ts`))
+
+/** The cheap files of the other projects, for `vitest --mode=cheap`. */
 export const cheap = {
   name: "cheap",
-  include: slowFiles()
-    .filter((file) => otherProjects.some((name) => file.endsWith(`.${name}.test.ts`)))
-    .filter((file) => (durations[file] ?? 0) <= maxCheapSeconds),
+  include: slowFiles().filter(isOfOtherProject).filter(isCheap),
   testTimeout
 }
 
@@ -59,7 +62,7 @@ export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
  * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. `test/swarm` checks the
  * results of the same operations, with the same kinds of Schema.
  */
-const leftToAll = [
+export const leftToAll = [
   "packages/domain/test/data/collections/longPrograms.simulation.test.ts",
   "packages/domain/test/data/collections/schemaKinds.test.ts",
   "packages/domain/test/stm/verify/opacity.simulation.test.ts",
@@ -69,17 +72,14 @@ const leftToAll = [
   "test/reruns/law.simulation.test.ts"
 ]
 
+const slowFilesOfCi = slowFiles().filter((file) => !isOfOtherProject(file) && !leftToAll.includes(file))
+
 /**
- * The slow projects of CI as one, for `vitest --mode=combined`. A worker serves only one project, and each new worker
- * must load and optimize all code again. Also, simulations use the cores while other files wait for servers.
+ * The slow projects of CI, divided by duration, for `vitest --mode=NAME`. A worker serves only one project, and each new
+ * worker must load and optimize all code again. Also, simulations use the cores while other files wait for servers.
  */
-export const combined = {
-  name: "combined",
-  include: slow.filter(({ name }) => slowProjectsOfCi.includes(name)).flatMap(({ include }) => include),
-  exclude: leftToAll,
-  execArgv,
-  testTimeout
-}
+export const shorter = { name: "shorter", include: slowFilesOfCi.filter(isCheap), execArgv, testTimeout }
+export const longer = { name: "longer", include: slowFilesOfCi.filter((file) => !isCheap(file)), execArgv, testTimeout }
 
 /** Returns the project that `vitest --mode=NAME` runs instead of `projects`, if there is one. */
-export const projectOfMode = (mode: string) => [combined, cheap].find(({ name }) => name === mode)
+export const projectOfMode = (mode: string) => [shorter, longer, cheap].find(({ name }) => name === mode)

@@ -6,7 +6,15 @@ import { checkRun, count, describeFailures, type Report, slowestFiles, type Test
 import { root } from "../../scripts/files.ts"
 import { notRun } from "../../scripts/tests/notRun.ts"
 import { durations } from "../../scripts/tests/durations.ts"
-import { cheap, combined, maxCheapSeconds, projects, projectsOfCi } from "../../scripts/tests/projects.ts"
+import {
+  cheap,
+  leftToAll,
+  longer,
+  maxCheapSeconds,
+  projects,
+  projectsOfCi,
+  shorter
+} from "../../scripts/tests/projects.ts"
 import { slowFiles, slowProjects } from "../../scripts/tests/slowFiles.ts"
 
 const report = (more: Partial<Report> = {}): Report => ({
@@ -78,11 +86,15 @@ it("GitHub has a job for each project of a change, and of a night", () => {
     assert.include(workflow, JSON.stringify(["check", ...names]))
 })
 
-it("a change runs each cheap file once, whatever its project", () => {
-  const ofProjects = (file: string) => combined.include.some((pattern) => matchesGlob(file, pattern))
-  const others = slowFiles().filter((file) => !ofProjects(file))
-  const costly = others.filter((file) => durations[file]! > maxCheapSeconds)
-  assert.sameMembers([...cheap.include, ...costly], others)
+it("the early steps of CI run each cheap file once, whatever its project", () => {
+  const cheapFiles = slowFiles().filter((file) => (durations[file] ?? 0) <= maxCheapSeconds)
+  assert.sameMembers([...shorter.include, ...cheap.include], cheapFiles)
+})
+
+it("CI runs each other file of its slow projects once, unless that is left to --all", () => {
+  const patterns = projects.filter(({ name }) => name !== "quick" && projectsOfCi.includes(name))
+  const files = slowFiles().filter((file) => patterns.some(({ include }) => include.some((p) => matchesGlob(file, p))))
+  assert.sameMembers([...shorter.include, ...longer.include, ...leftToAll], files)
 })
 
 describe("the end of a test run", () => {
