@@ -438,7 +438,7 @@ export const fn: {
     throw new TypeError('Tx.fn needs a name, which labels its transactions: Tx.fn("transfer")(function* () { ... })')
   checkOptions("Tx.fn", options, fnOptionNames)
   const definition = Definition.ofFunction(name, callSite())
-  const all = { ...options, label: name, definition, recordsError: true as const }
+  const all = { ...options, label: name, definition }
   const store = all.store ?? Store
   return (first: any, ...changes: Array<any>) => {
     const body = typeof first === "function" ? first : changes.shift().bind(first.self)

@@ -124,8 +124,8 @@ describe("the stack of a failure", () => {
   it("is not captured for a call that succeeds, even with a tracer", () =>
     run(
       Effect.gen(function* () {
-        const frame = yield* reseat(References.CurrentStackFrame)
-        expect([frame?.name, frame?.stack(), frame?.parent]).toEqual(["reseat", undefined, undefined])
+        expect(yield* reseat(References.CurrentStackFrame)).toBeUndefined()
+        expect(namesIn(yield* stackOf(reseat(missing)))).toEqual(["reseat"])
       }).pipe(Effect.withTracer(Tracer.make({ span: (options) => new Tracer.NativeSpan(options) })))
     ))
 

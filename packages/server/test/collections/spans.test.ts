@@ -107,7 +107,7 @@ describe("a store", () => {
     }).pipe(Effect.provide(Store.layerMemory), traced, run)
   })
 
-  it.each(["read", "commit"])("records only the type of a failed %s, except in the span of a Tx.fn", (method) => {
+  it.each(["read", "commit"])("records only the type of a failed %s, also in the span of a Tx.fn", (method) => {
     const { spans, text, traced } = recording()
     const server = { ...MemoryBackend.make() }
     const fill = Tx.fn("fill")(function* () {
@@ -118,9 +118,9 @@ describe("a store", () => {
       Object.assign(server, { [method]: () => Effect.fail(denied("secret")) })
       yield* Effect.flip(Tx.transactWith(stock.getAndSet("b", ""), { label: "named" }))
       expect(attributesOf(spans.at(-1))).toMatchObject({ "db.operation.name": method, "error.type": "Denied" })
-      expect(text()).not.toContain("secret")
       yield* Effect.flip(fill())
-      expect(text()).toContain("secret")
+      expect(attributesOf(spans.findLast(({ name }) => name === "fill"))).toMatchObject({ "error.type": "Denied" })
+      expect(text()).not.toContain("secret")
     }).pipe(Effect.provide(far(server)), traced, run)
   })
 

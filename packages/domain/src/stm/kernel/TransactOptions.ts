@@ -22,8 +22,6 @@ export interface TransactOptions {
   readonly definition?: Readonly<Record<"around" | "aroundUnmasked", Wrapper>> | undefined
   /** The label is Weft's own, not the user's. */
   readonly isOwn?: boolean | undefined
-  /** Its span records its whole error, as that of an `Effect.fn` does. Other spans record only the error's type. */
-  readonly recordsError?: true | undefined
   /** The body only repeats one operation, until that has its result. */
   readonly isOneOperation?: true | undefined
   /** The transaction has priority over all keys, from its first attempt on. */

@@ -63,9 +63,8 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       const { label } = options
       // Without a tracer no span is made, because a span costs more than a transaction in memory.
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
-      const withSpan: typeof withRedactedSpan = options.recordsError === true ? Effect.withSpan : withRedactedSpan
       const spanOptions = { attributes: { "weft.store": store.key }, captureStackTrace: false }
-      return withSpan(startLazily(self, engine, options), label, spanOptions)
+      return withRedactedSpan(startLazily(self, engine, options), label, spanOptions)
     }
     if (attempt.engine !== engine)
       return inOtherEngine(
