@@ -45,7 +45,6 @@ import {
 } from "./PendingCommit.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
 import { UnknownOutcomes } from "./UnknownOutcomes.ts"
-import { VersionGaps } from "./VersionGaps.ts"
 
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
@@ -91,7 +90,6 @@ export class GroupCommit {
   private inFlight: Array<Batch> = []
   /** Number of their commits. */
   private sentCount = 0
-  private readonly gaps = new VersionGaps()
   /** The highest version that a read has shown. */
   private noticedVersion: Version = -1
   private isRecording = false
@@ -338,9 +336,9 @@ export class GroupCommit {
     if (company === 1) return this.openCount === 1 && !this.isSyncSlow
     const { length } = this.queue
     if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
-    const { backend, foreignVersion, lastVersion, stats } = this.engine
+    const { backend, gaps, lastVersion, stats } = this.engine
     const isCallCheap = backend.capabilities.durability === "memory" && backend.hasWriterLease === undefined
-    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
+    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - gaps.foreign > 2 * company
   }
 
   /** The fiber that sends the batches which `flush` has not sent at once. Runs as long as the store is open. */
@@ -610,7 +608,7 @@ export class GroupCommit {
       this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length
       this.recordOutcomes(batch.commits, batch.answers)
-      this.gaps.answered(batch.last.position)
+      this.engine.gaps.answered(batch.last.position)
       removeFirst(this.inFlight)
       this.onResponse?.()
       this.notifyAll(batch.commits)
@@ -672,7 +670,7 @@ export class GroupCommit {
    * commits may be among them.
    */
   isLocalSince(base: Version, now: Version, unanswered = this.sentCount): boolean {
-    return this.gaps.mayBeOwn(base, unanswered) && now <= this.engine.lastVersion + unanswered
+    return this.engine.gaps.mayBeOwn(base, unanswered) && now <= this.engine.lastVersion + unanswered
   }
 
   private recordOutcome(pending: PendingCommit, resolution: Resolution): void {
@@ -680,8 +678,7 @@ export class GroupCommit {
     if (pending.writes.length === 0) return
     if (resolution._tag === "Committed") {
       const { position } = this.inFlight.at(-1)?.last ?? pending
-      this.gaps.committed(resolution.version, this.engine.lastVersion, this.sentCount, position)
-      this.engine.recordCommit(resolution.version)
+      this.engine.recordCommit(resolution.version, this.sentCount, position)
       this.engine.stats.commits++
       this.speculativeReads.committed(pending, resolution.version)
     } else this.speculativeReads.failed(pending)

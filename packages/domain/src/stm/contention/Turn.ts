@@ -243,11 +243,8 @@ export class Turn {
 
   /** Whether another process may have changed the spot since this process last had a turn on it. */
   private hasChangedElsewhere(spot: Spot): boolean {
-    const {
-      backend: { readCache },
-      foreignVersion
-    } = this.engine
-    const version = readCache?.version() ?? foreignVersion
+    const { readCache } = this.engine.backend
+    const version = readCache?.version() ?? this.engine.gaps.foreign
     if (version <= spot.version) return false
     const commits = readCache?.recentKeys?.(spot.version, version, [channelOf(spot)]) ?? []
     return commits.length === 0 || commits.some((keys) => keys.some((key) => spot.start <= key && key < spot.end))

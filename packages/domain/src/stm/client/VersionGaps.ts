@@ -6,8 +6,8 @@
 import type { Version } from "../../core/commits/Version.ts"
 
 export class VersionGaps {
-  /** The newest version that counts as another engine's. */
-  private foreign: Version = -1
+  /** The newest version known to come from another engine. */
+  foreign: Version = -1
   /** Each skipped version, with the position of the last commit in flight that may have made it. */
   private readonly open = new Map<Version, number>()
 

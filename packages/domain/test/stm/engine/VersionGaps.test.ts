@@ -1,6 +1,6 @@
 /** A batch that overtakes an earlier one is not mistaken for another process. */
 import { expect, it } from "vitest"
-import { VersionGaps } from "../../../src/stm/commits/VersionGaps.ts"
+import { VersionGaps } from "../../../src/stm/client/VersionGaps.ts"
 
 /** The first commit after version 10 has got `version`. The second is in flight. */
 const afterFirst = (version: number): VersionGaps => {
