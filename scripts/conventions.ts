@@ -29,7 +29,7 @@ const privateClasses =
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
-  "codecs last problems waits checkTimer known sharedWriter knownFits lastSession warned frozen kinds maps " +
+  "codecs last problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
   "contentsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
   "quietUntilMillis atExit knownKept rotas outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients"
 

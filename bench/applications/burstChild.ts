@@ -1,7 +1,7 @@
 /** A process of `burst.ts`. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { below } from "../support/callers.ts"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { now } from "../support/counts.ts"
 import type { Address } from "../support/systems.ts"
 import { openBank, type Style } from "./banks.ts"
@@ -30,4 +30,4 @@ const api = {
 
 export type Api = typeof api
 
-answer(api)
+serveParent(api)

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { Effect } from "effect"
 import { Redis } from "ioredis"
 import { Coordination, Store } from "@weft/domain"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { openStoreAt } from "../support/store.ts"
 import type { Address } from "../support/systems.ts"
 
@@ -84,4 +84,4 @@ const api = {
 
 export type Api = typeof api
 
-answer(api)
+serveParent(api)

@@ -1,5 +1,5 @@
 /** The process of `idleTenants.ts`. The tenants of each system share connections where they can. */
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { ownCpuMicros } from "../support/counts.ts"
 import { postgresUrl } from "../support/postgresUrl.ts"
 import type { Address, System } from "../support/systems.ts"
@@ -72,4 +72,4 @@ const api = {
   cpuMicros: ownCpuMicros
 }
 export type Api = typeof api
-answer(api)
+serveParent(api)

@@ -1,7 +1,7 @@
 /** A producer or a worker of `jobs.ts`. The handlers only note that their job has started. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { type Plan, range, runCallers } from "../support/callers.ts"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { type Counts, now, ownCpuMicros } from "../support/counts.ts"
 import type { Address, System } from "../support/systems.ts"
 import type { Jobs, Mail } from "./jobsModel.ts"
@@ -87,4 +87,4 @@ const api = {
   counts: (): Counts => ({ ...jobs.counts(), cpuMicros: ownCpuMicros() })
 }
 export type Api = typeof api
-answer(api)
+serveParent(api)

@@ -6,7 +6,7 @@ import { Effect, Layer, Logger, ManagedRuntime, Schema, Stream } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { DMap, Move, Store } from "@weft/domain"
 import * as Backup from "@weft/domain/Backup"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { now, peakMegabytes } from "../support/counts.ts"
 
 export interface Settings {
@@ -99,4 +99,4 @@ const api = {
   }
 }
 export type Api = typeof api
-answer(api)
+serveParent(api)

@@ -1,5 +1,5 @@
 /** A process with terminals, for `orders.ts`. */
-import { answerAs } from "../support/callers.ts"
+import { serveApplication } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import type { Isolation } from "../support/pg.ts"
 import type { Address } from "../support/systems.ts"
@@ -26,7 +26,7 @@ const { isWarm, ...settings } = childSettings() as Address & Choices
 const shop = await open(settings)
 const { acknowledged, transact } = makeTerminals(Math.random)
 
-answerAs({
+serveApplication({
   load: shop.load,
   prepare: isWarm === true ? shop.readAhead : undefined,
   once: (terminal) => transact(shop, terminal),

@@ -114,20 +114,20 @@ export const plain = {
   })
 }
 
-const atOnce = { concurrency: "unbounded" } as const
+const concurrently = { concurrency: "unbounded" } as const
 
 const tuned = {
   order: Tx.fn("newOrder")(function* ({ customer, district, lines, warehouse }: Order) {
     const [id, prices, stocks] = yield* Effect.all(
       [
         found(nextIds.get([warehouse, district])),
-        Effect.forEach(lines, ({ item }) => found(items.get(item)), atOnce),
-        Effect.forEach(lines, ({ item, supplier }) => found(stock.get([supplier, item])), atOnce),
+        Effect.forEach(lines, ({ item }) => found(items.get(item)), concurrently),
+        Effect.forEach(lines, ({ item, supplier }) => found(stock.get([supplier, item])), concurrently),
         found(warehouses.get(warehouse)),
         found(districts.get([warehouse, district])),
         found(customers.get([warehouse, district, customer]))
       ],
-      atOnce
+      concurrently
     )
     yield* nextIds.set([warehouse, district], id + 1)
     yield* stock.setMany(lines.map((line, n) => [[line.supplier, line.item], taken(stocks[n]!, line.quantity)]))
@@ -142,7 +142,7 @@ const tuned = {
           ])
         )
       ],
-      atOnce
+      concurrently
     )
   }),
   pay: Tx.fn("payment")(function* ({ amount, customer, district, home, warehouse }: Payment) {
@@ -153,7 +153,7 @@ const tuned = {
         customers.modify([home, district, customer], (old) => charged(old, amount)),
         history.set(crypto.randomUUID(), { warehouse, district, customer, amount, at: Date.now() })
       ],
-      atOnce
+      concurrently
     )
     yield* paidToWarehouse[warehouse - 1]!.add(amount)
     yield* paidToDistrict[warehouse - 1]![district - 1]!.add(amount)

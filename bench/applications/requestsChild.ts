@@ -2,7 +2,7 @@
 import { strict as assert } from "node:assert"
 import { setTimeout as sleep } from "node:timers/promises"
 import { below, type Plan, range, runCallers } from "../support/callers.ts"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { type Counts, growth } from "../support/counts.ts"
 import type { Address } from "../support/systems.ts"
 
@@ -150,4 +150,4 @@ const api = {
   })
 }
 export type Api = typeof api
-answer(api)
+serveParent(api)

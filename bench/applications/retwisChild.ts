@@ -1,6 +1,6 @@
 /** The process with the callers of `retwis.ts`. At first, each of 2,000 users follows 20 others and has one post. */
 import { strict as assert } from "node:assert"
-import { answerAs, below, range } from "../support/callers.ts"
+import { serveApplication, below, range } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import type { Address } from "../support/systems.ts"
 import type { Network, Style } from "./retwisModel.ts"
@@ -38,7 +38,7 @@ const read = async (reader: number): Promise<void> => {
   assert.ok(page.length > 0 && isRight, "A timeline is empty, or out of order")
 }
 
-answerAs({
+serveApplication({
   load: async () => {
     const batches = range(users / BATCH).map((n) => range(BATCH).map((i) => n * BATCH + i))
     for (const batch of batches)

@@ -1,5 +1,5 @@
 /** A process with callers, for `transfers.ts`. */
-import { answerAs, below, range } from "../support/callers.ts"
+import { serveApplication, below, range } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import type { Address } from "../support/systems.ts"
 import { openBank, type Style } from "./banks.ts"
@@ -11,7 +11,7 @@ const { accounts, style, ...address } = childSettings() as Address & {
 const bank = await openBank(address, style, accounts)
 const added = range(accounts).map(() => 0)
 
-answerAs({
+serveApplication({
   ...bank,
   once: async () => {
     const [from, cents] = [below(accounts), 1 + below(100)]

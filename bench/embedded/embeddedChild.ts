@@ -1,7 +1,7 @@
 /** A process of `embedded`. It loads only the modules of its own subject. */
 import * as Layer from "effect/Layer"
 import { cpuMillis } from "../lib.ts"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { countAllocations, type Counts, growth } from "../support/counts.ts"
 import type { Driver, Load } from "./model.ts"
 
@@ -55,4 +55,4 @@ const api = {
 
 export type Api = typeof api
 
-answer(api)
+serveParent(api)

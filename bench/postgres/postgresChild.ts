@@ -1,5 +1,5 @@
 /** A process with callers, for `postgres.ts`. Each kind of work loads only the libraries that it uses. */
-import { answerAs, type Application, CALLERS } from "../support/callers.ts"
+import { serveApplication, type Application, CALLERS } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import { postgresUrl } from "../support/postgresUrl.ts"
 import type { Address } from "../support/systems.ts"
@@ -105,4 +105,8 @@ const settings = childSettings() as Settings
 const work = await works[settings.work](settings)
 let acknowledged = 0
 
-answerAs({ ...work, once: (caller) => work.once(caller).then(() => acknowledged++), acknowledged: () => acknowledged })
+serveApplication({
+  ...work,
+  once: (caller) => work.once(caller).then(() => acknowledged++),
+  acknowledged: () => acknowledged
+})

@@ -4,7 +4,7 @@ import { Effect, Layer, Option, Redacted, Schema, Scope } from "effect"
 import { PgBoss } from "pg-boss"
 import { PostgresBackend, PostgresTx } from "@weft/backends"
 import { DJobs, DMap } from "@weft/domain"
-import { answerAs, range } from "../support/callers.ts"
+import { serveApplication, range } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import { sqlPool } from "../support/pg.ts"
 import { postgresUrl } from "../support/postgresUrl.ts"
@@ -161,7 +161,7 @@ create table accounts (id int primary key, n int);
 insert into accounts select generate_series(0, 9999), 0;
 analyze accounts`
 
-answerAs({
+serveApplication({
   load: async () => {
     if (settings.system === "Weft on PostgreSQL") await connect().pool.query(createTables)
     for (const client of range(settings.clients)) requests.push(await open(client))

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import { Pool } from "pg"
 import { CALLERS, type Plan, runCallers } from "../support/callers.ts"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { now } from "../support/counts.ts"
 import { postgresUrl } from "../support/postgresUrl.ts"
 import type { Address } from "../support/systems.ts"
@@ -89,4 +89,4 @@ const api = {
 
 export type Api = typeof api
 
-answer(api)
+serveParent(api)

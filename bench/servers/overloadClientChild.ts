@@ -5,7 +5,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import * as Tcp from "@weft/server/Tcp"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import {
   type Flow,
   type FlowResult,
@@ -117,4 +117,4 @@ const run = Effect.fnUntraced(function* (ports: Ports, flows: ReadonlyArray<Flow
   return { results, keptLocks: (yield* Fiber.join(locks)).every(Boolean) }
 })
 
-answer({ run: (...given) => Effect.runPromise(Effect.scoped(run(...given))) } satisfies LoadApi)
+serveParent({ run: (...given) => Effect.runPromise(Effect.scoped(run(...given))) } satisfies LoadApi)

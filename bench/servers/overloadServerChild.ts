@@ -9,7 +9,7 @@ import { Backend } from "@weft/domain/Backend"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Permissions from "@weft/server/Permissions"
 import * as StoreServer from "@weft/server/StoreServer"
-import { answer, childSettings } from "../support/children.ts"
+import { serveParent, childSettings } from "../support/children.ts"
 import { orders, served, type ServerApi, type Settings, tokenOf, users } from "./overloadModel.ts"
 
 // `overload.ts` has passed them.
@@ -60,7 +60,7 @@ const serve = Effect.gen(function* () {
   }
   const raw = yield* Layer.build(StoreServer.layer(options))
   const typed = yield* Layer.build(StoreServer.layerWith(served, options))
-  answer({
+  serveParent({
     ports: () => ({ raw: portOf(raw), typed: portOf(typed) }),
     memory: () => {
       collectGarbage()

@@ -8,7 +8,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Store } from "@weft/domain/Store"
 import * as StoreServer from "@weft/server/StoreServer"
-import { answer } from "../support/children.ts"
+import { serveParent } from "../support/children.ts"
 
 export const locks = { desk: Lock.make("desk") }
 
@@ -29,4 +29,4 @@ const api = {
 
 export type Api = typeof api
 
-if (process.argv[1] === import.meta.filename) answer(api)
+if (process.argv[1] === import.meta.filename) serveParent(api)

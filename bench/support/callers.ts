@@ -4,7 +4,7 @@
  */
 import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises"
 import { type Measure, percentile, warmUp } from "../lib.ts"
-import { answer } from "./children.ts"
+import { serveParent } from "./children.ts"
 import { type Counts, growth, now, ownCpuMicros, sum } from "./counts.ts"
 
 /** Callers of all processes together, unless a workload says otherwise. */
@@ -98,8 +98,8 @@ const apiOf = <Stored, Acknowledged>({
 export type ApplicationApi<Stored, Acknowledged> = ReturnType<typeof apiOf<Stored, Acknowledged>>
 
 /** In a child: serves the calls of `rateOfApplication`. */
-export const answerAs = <Stored, Acknowledged>(application: Application<Stored, Acknowledged>): void =>
-  answer(apiOf(application))
+export const serveApplication = <Stored, Acknowledged>(application: Application<Stored, Acknowledged>): void =>
+  serveParent(apiOf(application))
 
 /** A figure with its counts for each operation. */
 export const withCounts = (value: number, { attempts, ...details }: Counts): Measure =>

@@ -21,7 +21,7 @@ interface Response {
 const READY = 0
 
 export interface Child<Api extends Functions> {
-  /** Calls a function that the child has passed to {@link answer}. Fails if the child ends first. */
+  /** Calls a function that the child has passed to {@link serveParent}. Fails if the child ends first. */
   readonly call: <Name extends keyof Api & string>(
     name: Name,
     ...args: Parameters<Api[Name]>
@@ -89,7 +89,7 @@ export const withChildren = async <Api extends Functions, A>(
 export const childSettings = (): unknown => JSON.parse(process.argv[2]!)
 
 /** In a child: serves the parent's calls. If a function throws, the child prints the error and ends. */
-export const answer = (api: Functions): void => {
+export const serveParent = (api: Functions): void => {
   process.on("message", async ({ args, id, name }: Request) => {
     const result: unknown = await Reflect.apply(api[name]!, undefined, args)
     process.send!({ id, result } satisfies Response)

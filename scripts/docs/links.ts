@@ -10,12 +10,12 @@ export const link = /```.*?```|`[^`\n]*`|!?\[((?:[^[\]]|\[[^\]]*\])*)\]\((?![a-z
  * `placeOf` says where the copy of a file of the repository is. A link to a file without a copy, such as a test,
  * becomes text. A link that is wrong in the repository stays, so that the check of the copies reports it.
  */
-export const withMovedLinks = ({ path, text }: Source, placeOf: (path: string) => string | undefined): string =>
+export const withMovedLinks = ({ path, text }: Source, targetOf: (path: string) => string | undefined): string =>
   text.replace(link, (whole: string, words: string, target?: string) => {
     if (!target) return whole
     const source = posix.join(posix.dirname(path), target)
     if (!existsSync(join(root, source))) return whole
-    const place = placeOf(source)
-    if (place === undefined) return words
-    return whole.replace(`](${target}`, `](${posix.relative(posix.dirname(placeOf(path)!), place)}`)
+    const moved = targetOf(source)
+    if (moved === undefined) return words
+    return whole.replace(`](${target}`, `](${posix.relative(posix.dirname(targetOf(path)!), moved)}`)
   })

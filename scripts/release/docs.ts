@@ -8,7 +8,7 @@ const pathsOf = (patterns: Array<string>, cwd: string): Array<string> =>
   globSync(patterns, { cwd }).map((path) => path.replaceAll("\\", "/"))
 
 /** Returns where a file of the repository is in the package `name`. The package may lack it. */
-const placeIn = (name: string, path: string): string => {
+const pathIn = (name: string, path: string): string => {
   if (path.startsWith(`packages/${name}/`)) return path.slice(`packages/${name}/`.length)
   if (path === "docs/AGENTS.md") return "AGENTS.md"
   if (/^(README|CONTRIBUTING|SECURITY)\.md$/.test(path)) return `docs/${path}`
@@ -26,13 +26,13 @@ export const stageDocs = (name: string, to: string): void => {
   )
   const files = paths.filter((path) => statSync(join(root, path)).isFile())
   for (const path of files) {
-    mkdirSync(join(to, posix.dirname(placeIn(name, path))), { recursive: true })
-    cpSync(join(root, path), join(to, placeIn(name, path)))
+    mkdirSync(join(to, posix.dirname(pathIn(name, path))), { recursive: true })
+    cpSync(join(root, path), join(to, pathIn(name, path)))
   }
-  const copyOf = (path: string) => (existsSync(join(to, placeIn(name, path))) ? placeIn(name, path) : undefined)
+  const copyOf = (path: string) => (existsSync(join(to, pathIn(name, path))) ? pathIn(name, path) : undefined)
   for (const path of files.filter((each) => each.endsWith(".md"))) {
     const text = readFileSync(join(root, path), "utf8")
-    writeFileSync(join(to, placeIn(name, path)), withMovedLinks({ path, text }, copyOf))
+    writeFileSync(join(to, pathIn(name, path)), withMovedLinks({ path, text }, copyOf))
   }
 }
 

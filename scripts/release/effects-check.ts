@@ -63,13 +63,13 @@ const checkValues = async (older: string, newer: string) => {
 /** Bit n of an execution's number says which Effect runs its stage n. So each order of upgrades and rollbacks occurs. */
 const checkWorkflows = async (...effects: readonly [string, string]) => {
   const stages = 4
-  const endings = ["shipped", "refused"]
+  const outcomes = ["shipped", "refused"]
   const numbers = Array.from({ length: 2 ** stages }, (_, number) => number)
   const events: Array<readonly [string, string]> = []
   for (let stage = 0; stage < stages; stage++) {
     for (const [bit, effect] of effects.entries()) {
       const own = numbers.filter((number) => ((number >> stage) & 1) === bit)
-      const ids = endings.flatMap((ending) => own.map((number) => `${ending} ${number}`))
+      const ids = outcomes.flatMap((outcome) => own.map((number) => `${outcome} ${number}`))
       const output = await run(effect, "workflowWorker.ts", [join(folder, "workflows.weft"), String(stage), ...ids])
       events.push(...JSON.parse(output))
     }
@@ -77,8 +77,8 @@ const checkWorkflows = async (...effects: readonly [string, string]) => {
   const historyOf = (execution: string) => events.filter(([id]) => id === execution).map(([, event]) => event)
   assert.match(historyOf("shipped 0").at(-1)!, /"ada".* signal child true$/)
   assert.deepEqual(historyOf("refused 0").slice(-3), ["undo pay 1", "undo reserve 1", "Refused"])
-  for (const ending of endings)
-    for (const number of numbers) assert.deepEqual(historyOf(`${ending} ${number}`), historyOf(`${ending} 0`))
+  for (const outcome of outcomes)
+    for (const number of numbers) assert.deepEqual(historyOf(`${outcome} ${number}`), historyOf(`${outcome} 0`))
 }
 
 const checkRaft = async (older: string, newer: string) => {

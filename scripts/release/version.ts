@@ -6,7 +6,7 @@ import { root, type Source, sources } from "../files.ts"
 const manifests = /(^|\/)package(-lock)?\.json$/
 
 /** Another package may have the same version as Weft, so the text before a version decides. */
-const places: ReadonlyArray<{ readonly files: RegExp; readonly before: RegExp }> = [
+const occurrences: ReadonlyArray<{ readonly files: RegExp; readonly before: RegExp }> = [
   { files: manifests, before: /"name": "(weft|@weft\/[\w-]+)",\s+"version": "/ },
   { files: manifests, before: /"@weft\/[\w-]+": "/ },
   { files: /\/backend\/copies\.ts$/, before: /weftVersion: string = "/ },
@@ -19,7 +19,7 @@ export const withVersion = ({ path, text }: Source, version: string): Source => 
   if (!/^(0|[1-9]\d*)(\.(0|[1-9]\d*)){2}$/.test(version)) {
     throw new Error(`The version "${version}" is not three numbers. No file was changed. Give one such as 1.2.3.`)
   }
-  const patterns = places
+  const patterns = occurrences
     .filter(({ files }) => files.test(path))
     .map(({ before }) => new RegExp(`(${before.source})\\d+\\.\\d+\\.\\d+`, "g"))
   return { path, text: patterns.reduce((all, pattern) => all.replace(pattern, (_, start) => start + version), text) }

@@ -14,7 +14,7 @@ const documents = [
 const listings = ["apps/billing/{src,test,web}/*", "deploy/*"]
 
 /** Returns the path of a file's page. A name such as `main.ts.html` would be taken for a download. */
-const placeOf = (path: string): string =>
+const targetOf = (path: string): string =>
   /\.(md|png|jpg)$/.test(path)
     ? path.replace(/^docs\//, "").replace(/README\.md$/, "index.md")
     : `${path.replaceAll(".", "-")}.md`
@@ -22,8 +22,8 @@ const placeOf = (path: string): string =>
 const languages: Readonly<Record<string, string>> = { Dockerfile: "docker", service: "ini" }
 
 const listing = (path: string, code: string): string => {
-  const ending = path.split(/[./]/).at(-1)!
-  return `---\nsearch: false\n---\n\n# ${path}\n\n\`\`\`\`${languages[ending] ?? ending}\n${code}\`\`\`\`\n`
+  const extension = path.split(/[./]/).at(-1)!
+  return `---\nsearch: false\n---\n\n# ${path}\n\n\`\`\`\`${languages[extension] ?? extension}\n${code}\`\`\`\`\n`
 }
 
 const pathsOf = (patterns: Array<string>): Array<string> =>
@@ -36,11 +36,11 @@ export const pagesOfRepository = (): ReadonlyArray<Source> => {
   const shown = new Set([...paths, ...pathsOf(["docs/images/*"])])
   return paths.map((path) => {
     const text = readFileSync(join(root, path), "utf8")
-    if (!path.endsWith(".md")) return { path: placeOf(path), text: listing(path, text) }
-    const moved = withMovedLinks({ path, text }, (each) => (shown.has(each) ? placeOf(each) : undefined))
+    if (!path.endsWith(".md")) return { path: targetOf(path), text: listing(path, text) }
+    const moved = withMovedLinks({ path, text }, (each) => (shown.has(each) ? targetOf(each) : undefined))
     // VitePress takes an image without a leading dot for a package.
     const plain = moved.replace(/(?<=!\[[^\]]*\]\()(?=\w+\/)/g, "./")
     // The first page gives the room of its outline to its programs.
-    return { path: placeOf(path), text: path === "README.md" ? `---\naside: false\n---\n\n${plain}` : plain }
+    return { path: targetOf(path), text: path === "README.md" ? `---\naside: false\n---\n\n${plain}` : plain }
   })
 }

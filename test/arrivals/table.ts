@@ -37,16 +37,16 @@ export interface Row {
   readonly maxProcesses?: number
 }
 
-const atOnce = { concurrency: "unbounded" } as const
+const concurrently = { concurrency: "unbounded" } as const
 
 /** So many that a consumer is free for each item. */
 const consumers = 64
 
-const inLoops = (step: Step): Step => Effect.all(Array.replicate(Effect.forever(step), consumers), atOnce)
+const inLoops = (step: Step): Step => Effect.all(Array.replicate(Effect.forever(step), consumers), concurrently)
 
 const fillMap: Prepare = ({ map }, numbers) => map.setMany(numbers.map((n) => [n, n]))
 const fillQueue: Prepare = ({ queue }, numbers) => queue.offerAll(numbers)
-const fillSpace: Prepare = ({ space }, numbers) => Effect.forEach(numbers, (n) => space.out(["n", n]), atOnce)
+const fillSpace: Prepare = ({ space }, numbers) => Effect.forEach(numbers, (n) => space.out(["n", n]), concurrently)
 const fillJobs: Prepare = ({ jobs }, numbers) => jobs.addMany(numbers.map((value) => ({ value })))
 
 const tools = Coordination.make()
@@ -69,7 +69,8 @@ export const table: Readonly<Record<string, Row>> = {
   "concurrent reads in a transaction": {
     maxRoundTrips: 5,
     prepare: fillMap,
-    call: ({ map }, n) => Tx.transact(Effect.andThen(Effect.all([map.get(n), map.get(-1)], atOnce), map.set(n, 0))),
+    call: ({ map }, n) =>
+      Tx.transact(Effect.andThen(Effect.all([map.get(n), map.get(-1)], concurrently), map.set(n, 0))),
     isLocal: true
   },
   "a range beside writes": {

@@ -13,7 +13,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { Store, Tx } from "@weft/domain"
 import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { hangMillis } from "@weft/domain/test/patience"
+import { hangMillis } from "@weft/domain/test/timeouts"
 import { customers, invoices } from "../../apps/billing/src/data.ts"
 import { Customer, dollars, type Invoice } from "../../apps/billing/src/model.ts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -24,7 +24,7 @@ import { root } from "../../scripts/files.ts"
 const commits = isFullScale ? 1_000 : 60
 const app = join(root, "apps", "billing")
 const secret = "only for this test, and 32 letters"
-const patience = { timeout: hangMillis, interval: 10 }
+const polling = { timeout: hangMillis, interval: 10 }
 
 /** Ada has the even numbers, and Bob the odd ones. */
 const [ada, bob] = [1, 2]
@@ -88,7 +88,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
         await closed
       },
       port: async () => {
-        await expect.poll(() => listening.test(own) || child.exitCode !== null, patience).toBe(true)
+        await expect.poll(() => listening.test(own) || child.exitCode !== null, polling).toBe(true)
         expect(own).toMatch(listening)
         return Number(listening.exec(own)![1])
       }
@@ -126,7 +126,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     port = await servers[0]!.port()
     const page = await browser.newPage()
     const errors: Array<Error> = []
-    page.on("pageerror", (error) => errors.push(error)).setDefaultTimeout(patience.timeout)
+    page.on("pageerror", (error) => errors.push(error)).setDefaultTimeout(polling.timeout)
     onTestFinished(async () => {
       await page.close()
       return expect(errors).toEqual([])
@@ -178,7 +178,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
           .slice(0, length)
           .map(([id, { cents, status }]) => [`Invoice ${id}`, dollars(cents), status === "open" ? "Pay" : status])
         return expected.join("\n") === rows.join("\n") || { rows, expected }
-      }, patience)
+      }, polling)
       .toBe(true)
 
   it("logs in by a link, and gives a customer nothing of another one, by any call", async () => {
@@ -211,7 +211,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
 
     await page.getByText("Send me a link").click()
     const link = /mail to bob@example.com: Log in at \S+(\/login\?token=[\w.-]+)\s/
-    await expect.poll(() => log, patience).toMatch(link)
+    await expect.poll(() => log, polling).toMatch(link)
     await page.goto(site() + link.exec(log)![1])
     await agrees(page, bob, Infinity)
     const found = await intrude()
@@ -267,13 +267,13 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     await setCookie(bobs, bob, 3600)
     await bobs.reload()
     await agrees(bobs, bob, Infinity)
-    await expect.poll(() => Date.now(), patience).toBeGreaterThan(adasExpiry)
+    await expect.poll(() => Date.now(), polling).toBeGreaterThan(adasExpiry)
 
     // The server dies after the commit of one payment, before its response. Another payment finds no server at all.
     const [answerless, offline] = [await issue(), await issue()]
-    line.swallowAnswers()
+    line.swallowResponses()
     await answerless.pay()
-    await expect.poll(answerless.status, patience).not.toBe("open")
+    await expect.poll(answerless.status, polling).not.toBe("open")
     await servers[0]!.kill()
     await adas.getByText("Reconnecting…").waitFor()
     await offline.pay()

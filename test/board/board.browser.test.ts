@@ -7,7 +7,7 @@ import { type Browser, chromium } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
 import { Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { hangMillis } from "@weft/domain/test/patience"
+import { hangMillis } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
 import { proxy } from "../../packages/server/test/support/connection.ts"
@@ -15,7 +15,7 @@ import { edits, members, secret, tasksOf } from "./data.ts"
 import { startSite } from "./site.ts"
 
 const offlineMillis = isFullScale ? 120_000 : 3_000
-const patience = { timeout: hangMillis, interval: 50 }
+const polling = { timeout: hangMillis, interval: 50 }
 const team = "red"
 
 type Site = Awaited<ReturnType<typeof startSite>>
@@ -47,7 +47,7 @@ const openTab = async (browser: Browser, site: Site, user: string, release = 1) 
   await page.context().addCookies([{ name: "login", value: await token.sign(secret), url }])
   const received: Array<string> = []
   page.on("websocket", (socket) => socket.on("framereceived", ({ payload }) => received.push(String(payload))))
-  page.setDefaultTimeout(patience.timeout)
+  page.setDefaultTimeout(polling.timeout)
   await page.addInitScript(watchForFaults)
   await page.goto(`${url}/?team=${team}&release=${release}`)
   await page.locator("ul[aria-busy=false]").waitFor({ state: "attached" })
@@ -65,7 +65,7 @@ const openTab = async (browser: Browser, site: Site, user: string, release = 1) 
     line.cut()
     await page.context().setOffline(value)
   }
-  const shown = (selector: string) => expect.poll(() => page.locator(selector).allTextContents(), patience)
+  const shown = (selector: string) => expect.poll(() => page.locator(selector).allTextContents(), polling)
   const applied = async () => (await site.run(edits.values())).flatMap(([by, text]) => (by === user ? [text] : []))
   return { applied, edit, line, made, page, received, setOffline, shown, user }
 }
@@ -116,9 +116,9 @@ const suite = () => {
   it(`loses no edit in ${offlineMillis / 1000} seconds offline`, async () => {
     const { ada, bob } = await start()
     // The outage begins with edits that take effect, and whose responses are lost.
-    ada.line.swallowAnswers()
+    ada.line.swallowResponses()
     await work(ada)
-    await expect.poll(ada.applied, patience).not.toEqual([])
+    await expect.poll(ada.applied, polling).not.toEqual([])
     await ada.setOffline(true)
     await ada.shown("output").toEqual(["reconnecting"])
     const rounds = isFullScale ? 24 : 3

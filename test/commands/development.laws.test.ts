@@ -8,7 +8,7 @@ import * as Backends from "@weft/backends/Backends"
 import { DJobs, DMap, Migrations, Tx } from "@weft/domain"
 import { epochOf } from "@weft/domain/core/commits/Version"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { temporaryDirectory } from "../../packages/backends/test/services/kit.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
@@ -53,7 +53,7 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
 
   it.live("each opening of a temporary store has its own, and leaves no row", () =>
     Effect.gen(function* () {
-      const store = patientStore(Backends.layer(`${url()}?temporary=true`))
+      const store = longLeaseStore(Backends.layer(`${url()}?temporary=true`))
       const test = (n: number) => Effect.provide(Effect.andThen(users.set(`${n}`, n), users.values()), store)
       expect(yield* Effect.forEach([1, 2, 3], test, { concurrency: 3 })).toEqual([[1], [2], [3]])
       const rows = "select from weft.stores union all select from weft.cells union all select from weft.log"
@@ -67,7 +67,7 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
       yield* ask("select queued.add_job('mails', '1')")
       yield* Migrations.reset()
       expect(yield* ask("select from queued.inbox")).toEqual([])
-    }).pipe(Effect.provide(patientStore(Backends.layer(`${url()}?weftSchema=queued`))))
+    }).pipe(Effect.provide(longLeaseStore(Backends.layer(`${url()}?weftSchema=queued`))))
   })
 
   it.live("a store can be emptied more often than it has epochs, while a worker runs", () =>
@@ -82,6 +82,6 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
         yield* Migrations.reset()
       }
       expect(yield* epoch).toBe(first)
-    }).pipe(Effect.provide(patientStore(Backends.layer(address()))))
+    }).pipe(Effect.provide(longLeaseStore(Backends.layer(address()))))
   )
 })

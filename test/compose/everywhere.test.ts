@@ -9,46 +9,46 @@ import { until } from "@weft/domain/test/until"
 import { run } from "../../packages/server/test/support/served.ts"
 import { publicModules } from "../../scripts/api/modules.ts"
 import { type Feature, features, others, type Step } from "./features.ts"
-import { type Place, places } from "./places.ts"
+import { type CallSite, callSites } from "./callSites.ts"
 import { Failures } from "./served.ts"
 
 /** Advice that needs a place outside the transaction. */
 const leaving = /outside|(before|after|around) the transaction|out of it|provide the same store/
 
 /** Returns the advice that a cell must give, or `undefined` if its call must work. */
-const adviceOf = ({ kind: place }: Place, { count, kind, name }: Feature): RegExp | undefined => {
-  if (place === "plain" || kind === "reads") return undefined
-  if (place === "workflow")
+const adviceOf = ({ kind: siteKind }: CallSite, { count, kind, name }: Feature): RegExp | undefined => {
+  if (siteKind === "plain" || kind === "reads") return undefined
+  if (siteKind === "workflow")
     return count === undefined || isSafeToReplay.test(name) ? undefined : /outside a step.* Activity/
   if (kind === "commitsAlone") return undefined
-  if (kind === "writes") return place === "query" ? /may only read.* server function/ : undefined
-  if (place === "query") return /client make the other call.* RPC of your own/
-  return place === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : leaving
+  if (kind === "writes") return siteKind === "query" ? /may only read.* server function/ : undefined
+  if (siteKind === "query") return /client make the other call.* RPC of your own/
+  return siteKind === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : leaving
 }
 
 /** What the function of a workflow may do outside its steps, besides reading. */
 const isSafeToReplay = /^(WeftWorkflow|WeftPersistence)/
 
 /** Returns what is wrong with a cell, if anything. */
-const faultOf = Effect.fnUntraced(function* (place: Place, feature: Feature, call: (name: string) => Step) {
+const faultOf = Effect.fnUntraced(function* (site: CallSite, feature: Feature, call: (name: string) => Step) {
   const { before = Effect.void, count, isLate, name } = feature
   yield* before
   const exit = yield* Effect.exit(call(name))
   const failure = (yield* Failures).get(name) ?? (Exit.isFailure(exit) ? String(Cause.squash(exit.cause)) : undefined)
-  const advice = adviceOf(place, feature)
+  const advice = adviceOf(site, feature)
   if (advice === undefined ? failure !== undefined : !advice.test(failure ?? "")) return failure ?? "is not refused"
-  if (["function", "query"].includes(place.kind) && leaving.test(failure ?? "")) return `leads nowhere: ${failure}`
+  if (["function", "query"].includes(site.kind) && leaving.test(failure ?? "")) return `leads nowhere: ${failure}`
   const wanted = advice === undefined ? 1 : 0
   const times = yield* until(count ?? Effect.succeed(wanted), (found) => isLate !== true || found >= wanted)
   // The guide says that these take effect in each attempt.
-  const isPerAttempt = feature.kind === "commitsAlone" && ["transaction", "function"].includes(place.kind)
+  const isPerAttempt = feature.kind === "commitsAlone" && ["transaction", "function"].includes(site.kind)
   return times === wanted || (isPerAttempt && times === 2) ? undefined : `has taken effect ${times} times`
 })
 
-it.for(places)("each feature works in $name, or is refused with an advice for that place", (place) =>
+it.for(callSites)("each feature works in $name, or is refused with an advice for that place", (site) =>
   Effect.gen(function* () {
-    const { call, context } = yield* place.open
-    const cells = Effect.forEach(features, (feature) => faultOf(place, feature, call))
+    const { call, context } = yield* site.open
+    const cells = Effect.forEach(features, (feature) => faultOf(site, feature, call))
     const faults = yield* Effect.provideContext(cells, context)
     expect(features.flatMap(({ name }, i) => (faults[i] === undefined ? [] : `${name}: ${faults[i]}`))).toEqual([])
   }).pipe((test) => run(test as Effect.Effect<void>))

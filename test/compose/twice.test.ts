@@ -30,7 +30,7 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import * as StoreServer from "@weft/server/StoreServer"
 import * as Tcp from "@weft/server/Tcp"
 import { ignoringStalls } from "../../packages/raft/test/support/stalls.ts"
-import { patient } from "../../packages/server/test/support/patient.ts"
+import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
 import { memory, open } from "./twiceKit.ts"
 
 const directory = mkdtempSync(join(tmpdir(), "weft-twice-"))
@@ -59,7 +59,7 @@ const clientAt = <S, E>(make: (host: string) => Layer.Layer<S, E>) =>
   Layer.unwrap(SocketServer.SocketServer.useSync(({ address }) => make(String(address))))
 
 const portOf = (host: string) => Number(host.split(":").at(-1))
-const typedServer = () => onStore(StoreServer.layerWith(shop, { port: 0, rawStore: true, ...patient }))
+const typedServer = () => onStore(StoreServer.layerWith(shop, { port: 0, rawStore: true, ...longQueueTime }))
 const rawClient = () => clientAt((host) => Store.layer(RemoteStore.layer({ url: `weft://${host}` })))
 
 let runs = 0
@@ -144,7 +144,7 @@ const rows = {
     Cluster.use((it) => it.objects.visits.add(1))
   ),
   "StoreServer.layer and RemoteStore.layer": row(
-    () => Layer.provide(rawClient(), onStore(StoreServer.layer({ port: 0, ...patient }))),
+    () => Layer.provide(rawClient(), onStore(StoreServer.layer({ port: 0, ...longQueueTime }))),
     visit
   ),
   "StoreServer.layerWith and RemoteStore.layer": row(() => Layer.provide(rawClient(), typedServer()), visit),

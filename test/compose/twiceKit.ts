@@ -6,7 +6,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Client } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
-import { patient } from "../../packages/server/test/support/patient.ts"
+import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
 
 /** Returns a backend whose data outlives its Layer. */
 export const memory = () => Layer.succeed(Backend, MemoryBackend.make())
@@ -17,7 +17,7 @@ export const open = (backend = memory()) =>
 
 /** Serves an API from a new store. `local` runs an effect in that store. */
 export const serve = Effect.fnUntraced(function* (api: object) {
-  const server = StoreServer.layerWith(api as {}, { port: 0, ...patient })
+  const server = StoreServer.layerWith(api as {}, { port: 0, ...longQueueTime })
   const context = yield* Layer.build(Layer.provideMerge(server, Store.layer(memory())))
   const { address } = Context.get(context, SocketServer.SocketServer)
   const clientOf = (known: object) => Client.layer(known as {}, `weft://${address}`)

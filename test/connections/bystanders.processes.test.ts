@@ -11,13 +11,13 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
 /** An empty store: its address, and how a process opens it by any address. */
-interface Place {
+interface StoreLocation {
   readonly url: string
   readonly layer: (url: string) => Layer.Layer<Backend, unknown>
 }
@@ -33,7 +33,7 @@ const delayed = (millis: () => number) =>
   })
 
 /** Starts a process with connections of its own. `received` has all that the store has sent it, as latin1. */
-const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place, delayMillis: () => number = () => 0) {
+const openProcess = Effect.fnUntraced(function* ({ layer, url }: StoreLocation, delayMillis: () => number = () => 0) {
   const address = new URL(url)
   const port = Number(address.port)
   const sockets = new Set<net.Socket>()
@@ -52,7 +52,7 @@ const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place, delayMil
   )
   // A server on TCP has an address with a port.
   address.port = String((proxy.address() as net.AddressInfo).port)
-  const context = yield* Layer.build(patientStore(layer(address.href)))
+  const context = yield* Layer.build(longLeaseStore(layer(address.href)))
   const cache = Context.get(context, Store).engine.backend.readCache!
   return Object.assign(line, { cache, run: Effect.provideContext(context) })
 })
@@ -73,10 +73,10 @@ const rounds = isFullScale ? 400 : 8
 
 const toQueue = Stream.toQueue({ capacity: "unbounded" })
 
-const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = false): void => {
+const register = (location: Effect.Effect<StoreLocation, unknown, Scope.Scope>, isPolled = false): void => {
   it.live("a report gets the old values of what it reads, and nothing of 40 MB in another collection", () =>
     Effect.gen(function* () {
-      const shared = yield* place
+      const shared = yield* location
       const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
       const upload = Effect.forEach(Array(200).keys(), (id) => foreign.set(id, "x".repeat(100_000)))
       const setFlags = (value: string) => flags.setMany(["first", "second"].map((key) => [key, value]))
@@ -94,7 +94,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
 
   it.live("a live query, a change stream and an idle worker get nothing of another collection, and miss nothing", () =>
     Effect.gen(function* () {
-      const shared = yield* place
+      const shared = yield* location
       const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
       const { version } = yield* writer.run(Tx.versioned(flags.set("step", "0")))
       const results = yield* reader.run(toQueue(Tx.live(flags.get("step"))))
@@ -133,7 +133,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
 
   it.live("a process that reads and writes keeps its cache, and gets no keys of another collection", () =>
     Effect.gen(function* () {
-      const shared = yield* place
+      const shared = yield* location
       const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
       const append = flags.modify("own", (text) => `${text}x`)
       yield* reader.run(Effect.andThen(flags.set("own", "cached "), flags.get("shared")))
@@ -153,7 +153,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
 
   it.live("a live query gets no values of its own collection but those that it reads", () =>
     Effect.gen(function* () {
-      const shared = yield* place
+      const shared = yield* location
       const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
       const results = yield* reader.run(toQueue(Tx.live(flags.get("step"))))
       yield* Queue.take(results)
@@ -167,7 +167,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
 
   it.live(`no change is missed while interests come and go on slow connections that break (WEFT_SEED=${seed})`, () =>
     Effect.gen(function* () {
-      const shared = yield* place
+      const shared = yield* location
       const draw = new Prng.Prng(seed)
       const writer = yield* openProcess(shared)
       const reader = yield* openProcess(shared, () => (draw.chance(0.3) ? draw.below(10) : 0))
@@ -200,7 +200,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
 }
 
 const onPostgresAt = ({ fresh }: OnPostgres, isPooled: boolean) =>
-  Effect.sync((): Place => {
+  Effect.sync((): StoreLocation => {
     const { schema, url } = fresh()
     return { url, layer: (at) => PostgresBackend.layer({ url: at, schema, ...(isPooled && { pollInterval: 10 }) }) }
   })

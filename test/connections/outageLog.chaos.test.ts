@@ -10,7 +10,7 @@ import { until } from "@weft/domain/test/until"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { networkTo } from "./Network.ts"
-import { type Place, stores, typedClients } from "./places.ts"
+import { type Target, stores, typedClients } from "./targets.ts"
 
 const makeLog = () => {
   const lines: Array<string> = []
@@ -31,7 +31,7 @@ const makeLog = () => {
   return { layer: Logger.layer([logger]), check }
 }
 
-const law = Effect.fnUntraced(function* <R>({ layer, office, start }: Place<R>, how: "refuses" | "is silent") {
+const law = Effect.fnUntraced(function* <R>({ layer, office, start }: Target<R>, how: "refuses" | "is silent") {
   const { servers, url } = yield* start
   const network = yield* networkTo(servers)
   const log = makeLog()
@@ -41,12 +41,12 @@ const law = Effect.fnUntraced(function* <R>({ layer, office, start }: Place<R>, 
   yield* log.check(write, Effect.sync(network.beginOutage(how)))
 })
 
-const register = <R>(place: Place<R>) =>
+const register = <R>(target: Target<R>) =>
   describeUnless(
-    place.lacking,
-    place.name,
+    target.lacking,
+    target.name,
     () => {
-      for (const how of ["refuses", "is silent"] as const) it.live(`the server ${how}`, () => law(place, how))
+      for (const how of ["refuses", "is silent"] as const) it.live(`the server ${how}`, () => law(target, how))
     },
     { concurrent: true }
   )

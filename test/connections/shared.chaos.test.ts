@@ -2,16 +2,16 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer } from "effect"
 import { Store, Tx } from "@weft/domain"
-import { hangMillis, withLongLease } from "@weft/domain/test/patience"
+import { hangMillis, withLongLease } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { networkTo } from "./Network.ts"
-import { type Place, stores } from "./places.ts"
+import { type Target, stores } from "./targets.ts"
 
 const tenantCount = 8
 const pauseMillis = 50
 
-const law = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, start }: Place<Store>) {
+const law = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, start }: Target<Store>) {
   const { servers, url } = yield* start
   const network = yield* networkTo(servers)
   const open = (address: string, n: number) =>
@@ -59,10 +59,11 @@ const law = Effect.fnUntraced(function* ({ layer, office: { bell }, purposes, st
   }
 }, withLongLease)
 
-for (const place of stores.filter(({ name }) => ["Redis", "Redis Cluster", "PostgreSQL", "PgBouncer"].includes(name)))
+for (const target of stores.filter(({ name }) => ["Redis", "Redis Cluster", "PostgreSQL", "PgBouncer"].includes(name)))
   describeUnless(
-    place.lacking,
-    place.name,
-    () => it.live("a silent connection of idle stores is replaced, and none of them misses a commit", () => law(place)),
+    target.lacking,
+    target.name,
+    () =>
+      it.live("a silent connection of idle stores is replaced, and none of them misses a commit", () => law(target)),
     { concurrent: true }
   )

@@ -6,10 +6,10 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { until } from "@weft/domain/test/until"
-import { hangMillis, withLongLease } from "@weft/domain/test/patience"
+import { hangMillis, withLongLease } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { type Network, networkTo, type Wire } from "./Network.ts"
-import { type Place, stores, typedClients } from "./places.ts"
+import { type Target, stores, typedClients } from "./targets.ts"
 
 const pauseMillis = 50
 
@@ -48,7 +48,7 @@ const silence = (network: Network, name: string) =>
   })
 
 /** Follows the bell. The result checks that each of several commits of another process is pushed, and wakes the stream. */
-const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Place<R>, url: string, network: Network) {
+const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Target<R>, url: string, network: Network) {
   const ring = Effect.provideContext(Effect.orDie(office.bell.increment), yield* Layer.build(layer(url)))
   let [wakeUps, pushes] = [0, 0]
   network.onResponse = ({ purpose }, text) => {
@@ -67,9 +67,9 @@ const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Place<R>
   })
 })
 
-const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffic" | "at rest") {
-  const { servers, url } = yield* place.start
-  const { desk, writes } = place.office
+const law = Effect.fnUntraced(function* <R>(target: Target<R>, mode: "under traffic" | "at rest") {
+  const { servers, url } = yield* target.start
+  const { desk, writes } = target.office
   const network = yield* networkTo(servers)
   let [commits, stallMillis] = [0, 0]
   const commit = Effect.gen(function* () {
@@ -80,7 +80,7 @@ const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffi
   })
   const print = (name: string, startMillis: number) => {
     const figures = `replaced after ${Math.round(performance.now() - startMillis)} ms, longest call ${Math.round(stallMillis)} ms`
-    if (isFullScale) console.log(`${place.name}, ${mode}, ${name}: ${figures}`)
+    if (isFullScale) console.log(`${target.name}, ${mode}, ${name}: ${figures}`)
   }
 
   const loseConnection = Effect.fnUntraced(function* (name: string) {
@@ -105,31 +105,31 @@ const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffi
   yield* Effect.gen(function* () {
     yield* commit
     print("the first handshake", startMillis)
-    const wakesUp = yield* follow(place, url, network)
+    const wakesUp = yield* follow(target, url, network)
     const silenceEach = Effect.gen(function* () {
-      const names = yield* settled(network, place.purposes)
+      const names = yield* settled(network, target.purposes)
       for (const name of [...names, "all"]) {
         yield* loseConnection(name)
         yield* wakesUp
-        assert.sameMembers(yield* settled(network, place.purposes), names)
+        assert.sameMembers(yield* settled(network, target.purposes), names)
       }
     })
     yield* wakesUp
     yield* desk.write("/import").withLock(Effect.replicateEffect(silenceEach, isFullScale ? 3 : 1, { discard: true }))
   }).pipe(
     Effect.scoped,
-    Effect.provide(Layer.provideMerge(place.layer(network.through(url)), network.logger)),
+    Effect.provide(Layer.provideMerge(target.layer(network.through(url)), network.logger)),
     withLongLease
   )
 })
 
-const register = <R>(place: Place<R>) =>
+const register = <R>(target: Target<R>) =>
   describeUnless(
-    place.lacking,
-    place.name,
+    target.lacking,
+    target.name,
     () =>
       it.live("each silent connection is replaced and logged, and costs no lock, call or wake-up", () =>
-        Effect.all([law(place, "under traffic"), law(place, "at rest")], { concurrency: 2 })
+        Effect.all([law(target, "under traffic"), law(target, "at rest")], { concurrency: 2 })
       ),
     { concurrent: true }
   )

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as PostgresTx from "@weft/backends/PostgresTx"
-import { bothLayers, makeTable, placeAt } from "../../packages/backends/test/postgres/withSql/support.ts"
+import { bothLayers, makeTable, locationAt } from "../../packages/backends/test/postgres/withSql/support.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { loadCopy, second } from "./loadCopy.ts"
 
@@ -10,9 +10,9 @@ const copy = await loadCopy<typeof PostgresTx>(second, "@weft/backends/PostgresT
 
 onPostgres("PostgresTx of a second copy", ({ url }) => {
   it.live("commits both sides or neither", () => {
-    const place = placeAt(url())
+    const location = locationAt(url())
     return Effect.gen(function* () {
-      const { write, written } = yield* makeTable(place)
+      const { write, written } = yield* makeTable(location)
       const failing = Effect.andThen(write("a"), Effect.fail("no"))
       assert.strictEqual(yield* Effect.flip(copy.transact(failing)), "no")
       yield* copy.transact(Effect.andThen(write("b"), Effect.flip(PostgresTx.transact(failing))))
@@ -21,6 +21,6 @@ onPostgres("PostgresTx of a second copy", ({ url }) => {
         ["b", "c"],
         ["b", "c"]
       ])
-    }).pipe(Effect.provide(bothLayers(place)))
+    }).pipe(Effect.provide(bothLayers(location)))
   })
 })

@@ -7,7 +7,7 @@ import * as path from "node:path"
 import { createInterface } from "node:readline"
 import { type Browser, chromium, type Page } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
-import { hangMillis } from "@weft/domain/test/patience"
+import { hangMillis } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
 

@@ -8,7 +8,7 @@ import { Activity, Workflow } from "effect/workflow"
 import { Backends } from "@weft/backends"
 import { DJobs, DQueue } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
-import { patientMillis, patientStore } from "@weft/domain/test/patience"
+import { generousMillis, longLeaseStore } from "@weft/domain/test/timeouts"
 
 export type Release = "old" | "new"
 
@@ -34,8 +34,8 @@ export const releaseOf = (release: Release) => {
 }
 
 export const servicesAt = (address: string) =>
-  WeftWorkflow.layer({ grace: patientMillis, concurrency: 64 }).pipe(
-    Layer.provideMerge(patientStore(Backends.layer(address)))
+  WeftWorkflow.layer({ grace: generousMillis, concurrency: 64 }).pipe(
+    Layer.provideMerge(longLeaseStore(Backends.layer(address)))
   )
 
 const work = (name: string, millis: number, attempt = 1) =>
@@ -53,12 +53,12 @@ if (process.argv[1] === import.meta.filename) {
     })
   )
   const takeItems = Effect.forever(
-    items.process(({ millis, n }, { deliveries }) => work(`item ${n}`, millis, deliveries), { grace: patientMillis })
+    items.process(({ millis, n }, { deliveries }) => work(`item ${n}`, millis, deliveries), { grace: generousMillis })
   )
   const workers = [
     jobs.worker(({ millis, n }, { attempts }) => work(`job ${n}`, millis, attempts), {
       concurrency: 16,
-      grace: patientMillis
+      grace: generousMillis
     }),
     ...Array.from({ length: 16 }, () => takeItems),
     Layer.launch(workflows),

@@ -28,7 +28,7 @@ const Transfer = Workflow.make("Transfer", {
   error: Schema.String,
   idempotencyKey: ({ id }) => id
 })
-const Patient = Transfer.annotate(Workflow.SuspendOnFailure, true)
+const Suspending = Transfer.annotate(Workflow.SuspendOnFailure, true)
 
 type Step<A = number> = Effect.Effect<
   A,
@@ -108,10 +108,10 @@ describe.each([
 
   it.live("that fails and suspends its workflow writes nothing", () =>
     Effect.gen(function* () {
-      const id = yield* Patient.execute({ id: "one" }, { discard: true })
-      yield* until(Effect.map(Patient.poll(id), Option.isSome))
+      const id = yield* Suspending.execute({ id: "one" }, { discard: true })
+      yield* until(Effect.map(Suspending.poll(id), Option.isSome))
       assert.strictEqual(yield* balance.get, 100)
-    }).pipe(Effect.provide(cluster(withdrawThen(Effect.fail("closed")), Patient)))
+    }).pipe(Effect.provide(cluster(withdrawThen(Effect.fail("closed")), Suspending)))
   )
 
   it.live("that sleeps durably is woken, and its writes count once", () => {
@@ -179,7 +179,7 @@ describe.each([
 
   describe.each([
     ["", Transfer],
-    [", in a workflow that suspends on failures", Patient]
+    [", in a workflow that suspends on failures", Suspending]
   ])("is not ended by Weft%s", (_, workflow) => {
     it.live.each([
       ["", Effect.orDie(approvals.take)],

@@ -60,10 +60,10 @@ describe("a cluster on a file", () => {
             yield* signal(`runner ${kill}`, "SIGKILL")
             if (isFullScale) yield* start(`runner ${kill + 2}`)
           }
-          const answers = yield* Fiber.join(sending)
+          const replies = yield* Fiber.join(sending)
           const payments = numbers.filter((n) => n % 2 === 0)
           assert.deepStrictEqual(
-            payments.map((n) => answers[n]),
+            payments.map((n) => replies[n]),
             payments
           )
           const times = yield* runs.entries()
@@ -78,7 +78,7 @@ describe("a cluster on a file", () => {
             )
           }
           // The same requests again, to other runners: the same responses, and nothing runs.
-          assert.deepStrictEqual(yield* sendAll(numbers), answers)
+          assert.deepStrictEqual(yield* sendAll(numbers), replies)
           assert.deepStrictEqual(yield* runs.entries(), times)
           assert.deepStrictEqual(yield* violations.values(), [])
         })
@@ -100,12 +100,12 @@ describe("a cluster on a file", () => {
           yield* Tx.transact(Effect.flatMap(active.has(names[1]!), Tx.check))
           yield* signal("a", "SIGSTOP")
           yield* start("b")
-          const answers = yield* Fiber.join(sending)
+          const replies = yield* Fiber.join(sending)
           yield* signal("a", "SIGCONT")
           // It serves requests again when it has noticed.
           yield* signal("b", "SIGKILL")
           yield* sendAll([57])
-          assert.strictEqual(new Set(answers).size, answers.length)
+          assert.strictEqual(new Set(replies).size, replies.length)
           assert.deepStrictEqual(yield* balances.entries(), [[names[1]!, 1 + 9 + 17 + 25 + 33 + 41 + 49 + 57]])
         })
         yield* Effect.provide(program, layer(file, {}, true))

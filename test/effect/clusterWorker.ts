@@ -111,8 +111,8 @@ const accounts = (me: string) =>
         Pay: ({ payload: { cents, key }, requestId }) =>
           Effect.gen(function* () {
             const replies = yield* storage.repliesForUnfiltered([requestId])
-            const isAnswered = replies.length > 0 && Option.isSome(yield* holding(me, shard))
-            if (isAnswered) yield* violations.add(`${key} runs although it has a response`)
+            const hasReply = replies.length > 0 && Option.isSome(yield* holding(me, shard))
+            if (hasReply) yield* violations.add(`${key} runs although it has a response`)
             yield* runs.modifyAt(key, (times) => Option.some(Option.getOrElse(times, () => 0) + 1))
             yield* Effect.sleep("5 millis")
             return cents

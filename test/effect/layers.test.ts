@@ -194,7 +194,7 @@ describe("RateLimiter", () => {
           const refillRate = Duration.millis(250)
           const [kind, epoch, seconds] = [yield* between(0, 3), yield* between(0, 6), yield* between(1, 30)]
           const limit = (yield* between(0, 1)) === 0 ? undefined : 5
-          const answers = yield* Effect.forEach(both, (store): Effect.Effect<unknown, unknown> => {
+          const results = yield* Effect.forEach(both, (store): Effect.Effect<unknown, unknown> => {
             if (kind === 0) return store.fixedWindow({ key, tokens, refillRate, limit })
             if (kind === 1) {
               const allowOverflow = limit === undefined
@@ -212,7 +212,7 @@ describe("RateLimiter", () => {
             const retryAfter = Duration.seconds(seconds)
             return store.adaptiveFeedback({ key, tokens: 1, epoch, status: 429, retryAfter })
           })
-          assert.deepStrictEqual(answers[0], answers[1], `step ${step}; replay: WEFT_SEED=${seed}`)
+          assert.deepStrictEqual(results[0], results[1], `step ${step}; replay: WEFT_SEED=${seed}`)
           yield* TestClock.adjust((yield* between(0, 3)) * 500)
         }
       })

@@ -9,7 +9,7 @@ import { Client, Collections, ServerFunction } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
 import { byteCodec, uncheckedCodec } from "../../packages/raft/src/replicated/Definition.ts"
 import { layerSerialization } from "../../packages/server/src/protocol/store/StoreRpcs.ts"
-import { patient } from "../../packages/server/test/support/patient.ts"
+import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
 import { unions } from "./unions.ts"
 
 const samples = Object.entries(unions).map(([name, sample]) => ({ name, ...sample }))
@@ -54,7 +54,7 @@ describe("a union with a member without a tag", () => {
       assert.deepStrictEqual(yield* remote.map.get("a"), Option.some(value))
       assert.deepStrictEqual(yield* Effect.flip(remote.refuse({ value })), value)
     })
-    const server = StoreServer.layerWith(api, { port: 0, ...patient })
+    const server = StoreServer.layerWith(api, { port: 0, ...longQueueTime })
     return SocketServer.SocketServer.use(({ address }) =>
       Effect.provide(calls, Client.layer(api, `weft://${address}`))
     ).pipe(Effect.provide(Layer.provideMerge(server, Store.layerMemory)))

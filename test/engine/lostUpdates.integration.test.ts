@@ -7,7 +7,7 @@ import { it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Backends } from "@weft/backends"
 import { checkUpdates, kindNames } from "@weft/domain/test/collections/lostUpdateLaw"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { directory } from "../effect/stores.ts"
@@ -37,7 +37,7 @@ const check = (url: string) =>
       yield* Effect.promise(() => Promise.all(workers.map((update) => update(kind))))
       yield* checkUpdates(kind, workers.length)
     }
-  }).pipe(Effect.provide(patientStore(Backends.layer(url))))
+  }).pipe(Effect.provide(longLeaseStore(Backends.layer(url))))
 
 const title = "three processes lose no update"
 

@@ -3,9 +3,9 @@ import { createInterface } from "node:readline"
 import { ManagedRuntime } from "effect"
 import { Backends } from "@weft/backends"
 import { makeUpdates } from "@weft/domain/test/collections/lostUpdateLaw"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 
-const runtime = ManagedRuntime.make(patientStore(Backends.layer(process.argv[2]!)))
+const runtime = ManagedRuntime.make(longLeaseStore(Backends.layer(process.argv[2]!)))
 for await (const kind of createInterface(process.stdin)) {
   await runtime.runPromise(makeUpdates(kind))
   console.log("done")

@@ -5,7 +5,7 @@ import { DCounter, DJobs, DList, DMap, Partitions, Store, Tx } from "@weft/domai
 import type { StoreError } from "@weft/domain/StoreError"
 import { Api, ServerFunction } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
-import { patient } from "../../packages/server/test/support/patient.ts"
+import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
 
 /** What the bank gives each new account. */
 export const gift = 100
@@ -101,7 +101,7 @@ export const inOneStore = (url: string) => {
   const store = Store.layer(Backends.layer(url))
   const serve = (port: number, onReady: Effect.Effect<unknown>) =>
     Effect.andThen(onReady, credits.worker(receive, { concurrency })).pipe(
-      Effect.provide(Layer.provideMerge(StoreServer.layerWith(functions, { port, ...patient }), store))
+      Effect.provide(Layer.provideMerge(StoreServer.layerWith(functions, { port, ...longQueueTime }), store))
     )
   return { serve, store }
 }
@@ -126,7 +126,7 @@ export const inPartitions = (urls: ReadonlyArray<string>) => {
     })
   })
   const serve = (port: number, onReady: Effect.Effect<unknown>) => {
-    const server = Layer.provide(StoreServer.layerWith(functions, { port, ...patient }), Bank.at(0))
+    const server = Layer.provide(StoreServer.layerWith(functions, { port, ...longQueueTime }), Bank.at(0))
     return Effect.provide(
       Effect.andThen(onReady, Bank.worker(credits, receive, { concurrency })),
       Layer.provideMerge(server, Bank.layer)

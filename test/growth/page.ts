@@ -30,7 +30,7 @@ export const openPage = Effect.fnUntraced(function* (
   const through = Effect.fnUntraced(function* <E, R>(copy: Effect.Effect<unknown, E, R>, next: Urls) {
     server ??= yield* serve(port, urls)
     const before = yield* edit
-    link.swallowAnswers()
+    link.swallowResponses()
     const lost = yield* Effect.forkChild(edit)
     yield* until(stored, (visits) => visits > before)
     yield* kill(server)

@@ -122,7 +122,7 @@ export const makeRequests = Effect.fnUntraced(function* (
   const formOf = byTag((tag) =>
     fields.has(tag) ? Schema.toEncoded(JsonCodec.of(Schema.Struct(fields.get(tag)!))) : schemaOf(tag)
   )
-  const fits = byTag((tag) => Schema.is(formOf(tag)))
+  const isValid = byTag((tag) => Schema.is(formOf(tag)))
   const encoder = byTag((tag) => Schema.encodeUnknownOption(codecFor(schemaOf(tag))))
   const encoded = (tag: string, payload: unknown) => encoder(tag)(payload)
   const arbitraryOf = byTag((tag) => Arbitrary.schema(formOf(tag)))
@@ -147,7 +147,7 @@ export const makeRequests = Effect.fnUntraced(function* (
     }
     const sample = prng.pick(samples.get(tag)!)
     const changed = aimed(sample)
-    return fits(tag)(changed) ? changed : sample
+    return isValid(tag)(changed) ? changed : sample
   })
   const request = (tag: string, payload: Option.Option<unknown>): Request => ({
     tag,
@@ -295,7 +295,7 @@ export class HostileClient {
   })
 
   /** The tags of the calls that have no response yet. */
-  get unanswered(): ReadonlyArray<string> {
+  get pending(): ReadonlyArray<string> {
     return [...this.open.values()].filter(({ mayWait }) => !mayWait).map(({ tag }) => tag)
   }
 }

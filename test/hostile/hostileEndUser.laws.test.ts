@@ -14,7 +14,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { hangMillis, withLongLease } from "@weft/domain/test/patience"
+import { hangMillis, withLongLease } from "@weft/domain/test/timeouts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { liveTag } from "../../packages/server/src/protocol/live/liveFrames.ts"
 import { run } from "../../packages/server/test/support/served.ts"
@@ -124,7 +124,7 @@ const hostileRun = Effect.gen(function* () {
     ])
     yield* Effect.timeoutOrElse(Effect.all(steps, { concurrency: prng.pick([1, 4]) }), {
       duration: hangMillis,
-      orElse: () => Effect.die(new Error(`No response to ${clients.flatMap((each) => each.unanswered).join(", ")}`))
+      orElse: () => Effect.die(new Error(`No response to ${clients.flatMap((each) => each.pending).join(", ")}`))
     })
     expect(clients.flatMap(({ leaks }) => leaks)).toEqual([])
     if (isFullScale && round % 100 === 99) process.stderr.write(`${(round + 1) * perRound} requests\n`)
@@ -137,8 +137,8 @@ const hostileRun = Effect.gen(function* () {
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFullScale ? 1 : tags.length * 0.8)
   for (const client of clients) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
   const needsNoPermission = planOf(served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, permission }]) =>
-      isUpkeep === true || permission === "own" ? [`${tag}.${name}`] : []
+    Object.entries(table).flatMap(([name, { isKeepAlive, permission }]) =>
+      isKeepAlive === true || permission === "own" ? [`${tag}.${name}`] : []
     )
   )
   // Everybody has the right to these, though some of them always fail.

@@ -34,7 +34,7 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import { permissions } from "@weft/server/Permissions"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { hangMillis, withLongLease } from "@weft/domain/test/patience"
+import { hangMillis, withLongLease } from "@weft/domain/test/timeouts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { kinds } from "../../packages/server/src/collections/kinds.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
@@ -168,7 +168,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
       const sent = [openSession, ...(yield* Effect.replicateEffect(next, perRound))]
       yield* Effect.timeoutOrElse(eve.round(sent), {
         duration: hangMillis,
-        orElse: () => Effect.die(new Error(`No response to ${eve.unanswered.join(", ")}`))
+        orElse: () => Effect.die(new Error(`No response to ${eve.pending.join(", ")}`))
       })
     }
     yield* Fiber.join(working)
@@ -189,12 +189,12 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   const succeeded = [...eve.successes.keys()]
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
   // A call that only changes what the user holds needs no right, and finds nothing.
-  const upkeep = planOf(world.served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, permission }]) =>
-      isUpkeep === true || permission === "own" ? [`${tag}.${name}`] : []
+  const keepAlives = planOf(world.served).served.flatMap(([tag, { table }]) =>
+    Object.entries(table).flatMap(([name, { isKeepAlive, permission }]) =>
+      isKeepAlive === true || permission === "own" ? [`${tag}.${name}`] : []
     )
   )
-  expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])
+  expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !keepAlives.includes(tag))).toEqual([])
   expect(eve.successes.get("Store.commit")).toBeGreaterThan(requests / 100)
 
   // Once the user has lost its permissions, none of its locks is left.

@@ -31,15 +31,15 @@ const callsDuring = (stage: Stage, wait: Effect.Effect<void>) =>
     return Effect.map(wait, () => stage.calls - before)
   })
 
-const keepsItsPlace = "It keeps its place among the waiters, which the session holds."
+const keepsItsPosition = "It keeps its place among the waiters, which the session holds."
 const isPolling = "The row itself reads again and again."
 
 /** The rows that don't rest, with the reason. */
 const awake: Record<string, string> = {
-  "TupleSpace.take": keepsItsPlace,
-  "TupleSpace.process": keepsItsPlace,
-  "TupleSpace.takeLeased": keepsItsPlace,
-  "Barrier.await": keepsItsPlace,
+  "TupleSpace.take": keepsItsPosition,
+  "TupleSpace.process": keepsItsPosition,
+  "TupleSpace.takeLeased": keepsItsPosition,
+  "Barrier.await": keepsItsPosition,
   "RangeReads.stream, of a map": isPolling,
   "RangeReads.stream, of an index": isPolling
 }
@@ -71,13 +71,13 @@ const restTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string
   }
 })
 
-const resting = Record.mapKeys(
+const idle = Record.mapKeys(
   Record.filter(table, (_, name) => !(name in awake)),
   (name) => name.replaceAll(/\W+/g, "_")
 )
 
 describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
-  it.for(Object.entries(resting))("%s has no timer", ([name, row]) => {
+  it.for(Object.entries(idle))("%s has no timer", ([name, row]) => {
     const stage = new Stage()
     return stage.run(Effect.andThen(restTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
   })
@@ -85,7 +85,7 @@ describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
   // The connection keeps the timers that notice its silence. They make a rest costly to simulate, so all rows share one.
   it("in a client of a server", () => {
     const stage = new Stage()
-    const served = Record.filter(resting, ({ isLocal }) => isLocal !== true)
+    const served = Record.filter(idle, ({ isLocal }) => isLocal !== true)
     return stage.run(restTwice(stage, served, true))
   })
 })

@@ -13,7 +13,7 @@ import * as Backends from "@weft/backends/Backends"
 import { Migrations, Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
-import { hangMillis } from "../../packages/domain/test/support/patience.ts"
+import { hangMillis } from "../../packages/domain/test/support/timeouts.ts"
 import { type Release, releases, userOf } from "./releases.ts"
 import type { Report, Task } from "./server.ts"
 

@@ -5,13 +5,13 @@
 import { Effect, Schema } from "effect"
 import { Backends } from "@weft/backends"
 import { DJobs, Sessions, Store } from "@weft/domain"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 
 export const leaseMillis = 3_000
 export const collections = { pdfs: DJobs.make("pdfs", { value: Schema.Int, keepCompleted: "1 day" }) }
 
 /** Blocks the event loop without using the CPU. */
-const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, patientMillis)
+const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, generousMillis)
 const getStuck = () => Effect.callback<void>(() => void process.send!("started", block))
 
 const run = (worker: Effect.Effect<never, unknown>) =>

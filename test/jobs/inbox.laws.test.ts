@@ -7,7 +7,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/test/until"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as Client from "@weft/server/Client"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
@@ -73,7 +73,7 @@ onPostgres("the inbox", ({ url }) => {
       }
     })
     /** Whether a worker has found neither a job nor a row, and waits for changes of its queue. */
-    const isResting = (queue: string) =>
+    const isIdle = (queue: string) =>
       followed.has(encodePart(queue)) && relayed.has(InboxCells.rangeOf(queue, "waiting").start)
     type Jobs<R> = Pick<DJobs.DJobs<string, unknown, R>, "counts" | "remove" | "worker">
     const gets = Effect.fnUntraced(function* <R>(jobs: Jobs<R>, queue: string) {
@@ -83,7 +83,7 @@ onPostgres("the inbox", ({ url }) => {
       followed.clear()
       const got = yield* Deferred.make<string>()
       yield* Effect.forkScoped(jobs.worker((job) => Deferred.succeed(got, job)))
-      yield* until(() => isResting(queue))
+      yield* until(() => isIdle(queue))
       yield* add("served", queue, '"late"')
       assert.strictEqual(yield* Deferred.await(got), "late")
       yield* until(jobs.counts, ({ active }) => active === 0)
@@ -93,7 +93,7 @@ onPostgres("the inbox", ({ url }) => {
       const { address } = yield* SocketServer
       const server = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       yield* Effect.provide(gets(Collections.remote({ typed }).typed, "typed"), Client.layer({ typed }, server))
-      yield* Effect.provide(gets(raw, "raw"), patientStore(RemoteStore.layer({ url: server })))
+      yield* Effect.provide(gets(raw, "raw"), longLeaseStore(RemoteStore.layer({ url: server })))
     }).pipe(Effect.provide(Layer.provide(StoreServer.layerWith({ typed }, { port: 0, rawStore: true }), store)))
   })
 })

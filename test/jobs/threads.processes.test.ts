@@ -8,7 +8,7 @@ import { Duration, Effect, Fiber, Logger, Option } from "effect"
 import { CloseTimeout } from "effect/workers/Worker"
 import { JobThreads, Store } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
-import { longLease } from "@weft/domain/test/patience"
+import { longLease } from "@weft/domain/test/timeouts"
 import { memoryDirectory } from "../../packages/backends/test/file/support.ts"
 import { orders, TooLarge } from "./thread.ts"
 

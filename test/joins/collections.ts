@@ -110,7 +110,7 @@ const subscription = {
 }
 const viewed = DRef.make("viewed", { value, initial: 0 })
 const view = { open: View.make(viewed.get), fill: () => viewed.set(1) }
-const places = { from: MemoryBackend.layer(), to: MemoryBackend.layer(), name: "new" }
+const locations = { from: MemoryBackend.layer(), to: MemoryBackend.layer(), name: "new" }
 
 const rangeRows = <H>(of: Subject<H>, readsOf: (handle: H) => DMap.RangeReads<number, number, number>) =>
   rowsOf("RangeReads", of, {
@@ -372,5 +372,5 @@ export const collectionRows: ReadonlyArray<Row> = [
       reset: () => Migrations.reset()
     }
   }),
-  ...rowsOf("Move", map, { isRefused: { run: () => Move.run(places), cancel: () => Move.cancel(places) } })
+  ...rowsOf("Move", map, { isRefused: { run: () => Move.run(locations), cancel: () => Move.cancel(locations) } })
 ]

@@ -12,7 +12,7 @@ import { fence, sqlFence } from "@weft/domain/core/MoveCells"
 import * as StoreServer from "@weft/server/StoreServer"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { permissions } from "../../packages/server/src/auth/Permissions.ts"
-import { patient } from "../../packages/server/test/support/patient.ts"
+import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
 import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 import { busyClient, serveStoreHere } from "../../packages/server/test/support/serveHere.ts"
 import { directory } from "../../packages/server/test/support/serveProcess.ts"
@@ -20,7 +20,12 @@ import { move, on, tryMove } from "./bank.ts"
 
 const visits = DCounter.make("visits")
 
-const options = { ...patient, port: 0, token: Redacted.make("administrator"), users: { ada: Redacted.make("ada") } }
+const options = {
+  ...longQueueTime,
+  port: 0,
+  token: Redacted.make("administrator"),
+  users: { ada: Redacted.make("ada") }
+}
 
 const servers = {
   layer: () => StoreServer.layer(options),
@@ -33,8 +38,8 @@ for (const [name, server] of Object.entries(servers)) {
     Effect.gen(function* () {
       const here = yield* directory
       const [from, to] = [`file:${here}/first`, `file:${here}/next`]
-      const places = Layer.succeed(Move.Locations, () => Backends.layer(to))
-      const served = yield* Layer.build(server().pipe(Layer.provide(Backends.layer(from)), Layer.provide(places)))
+      const locations = Layer.succeed(Move.Locations, () => Backends.layer(to))
+      const served = yield* Layer.build(server().pipe(Layer.provide(Backends.layer(from)), Layer.provide(locations)))
       const { port } = Context.get(served, SocketServer).address as { port: number }
       const [admin, ada] = [`weft://administrator@127.0.0.1:${port}`, `weft://ada@127.0.0.1:${port}`]
       yield* on(admin)(permissions.set("ada", { read: ["*"], write: ["*"] }))
@@ -61,8 +66,8 @@ it.live.each(["busy", "idle"])("the %s client of a server learns the limits of t
     const here = yield* directory
     const from = Backends.layer(`file:${here}/first`)
     const to = Backends.layer(`file:${here}/next?limits.valueBytes=100000`)
-    const places = Layer.succeed(Move.Locations, () => to)
-    const served = yield* Layer.build(servers.layer().pipe(Layer.provide(from), Layer.provide(places)))
+    const locations = Layer.succeed(Move.Locations, () => to)
+    const served = yield* Layer.build(servers.layer().pipe(Layer.provide(from), Layer.provide(locations)))
     const { port } = Context.get(served, SocketServer).address as { port: number }
     yield* Effect.gen(function* () {
       if (client === "busy") yield* visits.add(1)

@@ -11,7 +11,7 @@ import {
   clientLayer,
   makeTable,
   names,
-  placeAt,
+  locationAt,
   startProxy
 } from "../../packages/backends/test/postgres/withSql/support.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
@@ -138,7 +138,7 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
         Layer.succeed(Move.Locations, () => to)
       )
       yield* Effect.gen(function* () {
-        const { rows, sql, table } = yield* makeTable(placeAt(url()))
+        const { rows, sql, table } = yield* makeTable(locationAt(url()))
         const [fenced, begun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
         const onProgress = ({ phase }: Move.Progress) =>
           phase === "fence" ? Effect.andThen(Deferred.succeed(fenced, undefined), Deferred.await(begun)) : Effect.void
@@ -158,11 +158,11 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       Effect.gen(function* () {
         const { file, from } = yield* setUp
         const to = where === "a file" ? file : `${from}&namespace=next`
-        const places = where === "an unknown place" ? () => Backends.layer("nowhere") : () => Backends.layer(to)
+        const locations = where === "an unknown place" ? () => Backends.layer("nowhere") : () => Backends.layer(to)
         const store = yield* Layer.build(
-          Layer.provide(Store.layer(Backends.layer(from)), Layer.succeed(Move.Locations, places))
+          Layer.provide(Store.layer(Backends.layer(from)), Layer.succeed(Move.Locations, locations))
         )
-        const { rows, write } = yield* makeTable(placeAt(url()))
+        const { rows, write } = yield* makeTable(locationAt(url()))
         yield* Effect.provide(PostgresTx.transact(write("before")), store)
         expect((yield* tryMove(from, to)).errors).toMatch(/SQL.*force/s)
 

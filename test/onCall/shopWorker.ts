@@ -2,7 +2,7 @@
 import { Effect, Layer, Logger } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import { Sessions, Store } from "@weft/domain"
-import { longLease } from "@weft/domain/test/patience"
+import { longLease } from "@weft/domain/test/timeouts"
 import { work } from "./shop.ts"
 
 const [url, name] = process.argv.slice(2)

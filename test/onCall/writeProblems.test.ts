@@ -10,7 +10,7 @@ it("a server shares one probe, notices commits that hang, and sees their end", (
   simulate(
     Effect.gen(function* () {
       const world = new World()
-      const store = world.places["a"]!
+      const store = world.locations["a"]!
       let [commits, hangs] = [0, false]
       const commit: typeof store.commit = (requests) => {
         commits++
@@ -32,6 +32,6 @@ it("a server shares one probe, notices commits that hang, and sees their end", (
   ))
 
 it("a process that may only read finds no problem", async () => {
-  const store = { ...new World().places["a"]!, commit: () => Effect.fail(denied("This role may only read")) }
+  const store = { ...new World().locations["a"]!, commit: () => Effect.fail(denied("This role may only read")) }
   expect(await Effect.runPromise(Effect.flatten(writeProblemsOf(store)))).toEqual([])
 })

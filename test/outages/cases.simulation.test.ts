@@ -24,7 +24,7 @@ const { jobs, queue, space, visits } = shop
 const remote = Collections.remote(shop)
 const notes = DMap.make("notes", { key: Schema.String, value })
 const second = Effect.sleep("1 second")
-const unanswered: Fault = { response: unknown, outcome: away }
+const noResponse: Fault = { response: unknown, outcome: away }
 
 const reasonOf = <A, E extends { readonly reason: unknown }, R>(self: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(self), ({ reason }) => reason)
@@ -111,7 +111,7 @@ it(
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]
     yield* process.run(Effect.all([queue.offerAll([1, 2, 3]), space.out([1])]))
-    for (const fault of [everywhere(away), unanswered]) {
+    for (const fault of [everywhere(away), noResponse]) {
       const start = Effect.replicateEffect(Effect.all([process.fork(queue.take), process.fork(space.take([any]))]), 3)
       // The last ones first, for which another fiber takes.
       const interruptLater = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
@@ -175,7 +175,7 @@ for (const [name, take] of Object.entries<Effect.Effect<unknown, StoreError, Sto
         expect(yield* other.run(pairs.count([any, 2]))).toBe(0)
         return yield* Effect.tap(other.fork(pairs.take([any, 2])), second)
       })
-      const waiter = yield* stage.outage(unanswered, waitByNewIndex)
+      const waiter = yield* stage.outage(noResponse, waitByNewIndex)
       yield* Effect.sleep("10 seconds")
       expect(waiter.pollUnsafe()).toEqual(Exit.succeed([1, 2]))
       expect(yield* other.run(Effect.all([pairs.takeAll([any, any]), queue.values()]))).toEqual([[], [1]])
@@ -193,7 +193,7 @@ for (const isMoved of [false, true])
       yield* process.run(Effect.all([pairs.out([1, 2]), pairs.count([1, any]), queue.offer(1)]))
       const take = Tx.transact(Effect.andThen(takePair, isMoved ? queue.offer(2) : Effect.void))
       const timedOut = Effect.exit(process.run(Effect.timeout(take, 100)))
-      expect(yield* stage.outage(unanswered, Effect.andThen(timedOut, counts))).toEqual([0, 0, 0])
+      expect(yield* stage.outage(noResponse, Effect.andThen(timedOut, counts))).toEqual([0, 0, 0])
       yield* Effect.sleep("10 seconds")
       expect(yield* counts).toEqual(isMoved ? [0, 0, 0] : [1, 1, 1])
     })
@@ -208,7 +208,7 @@ it(
     const finishBoth = Effect.gen(function* () {
       const leases = yield* Effect.all([lease, lease])
       const finish = Effect.forkChild(Effect.all([leases[0].done, reasonOf(leases[1].done)]))
-      const finishing = yield* stage.outage(unanswered, Effect.tap(finish, Effect.sleep(100)))
+      const finishing = yield* stage.outage(noResponse, Effect.tap(finish, Effect.sleep(100)))
       yield* stage.outage({ ...everywhere(away), commit: unknown }, Effect.sleep("45 seconds"))
       return yield* Fiber.join(finishing)
     })
@@ -331,7 +331,7 @@ it(
     const process = yield* stage.local
     yield* process.run(Effect.all([queue.offer(1), visits.increment]))
     const counted = Tx.transactWith(Effect.andThen(queue.take, visits.increment), { timeout: "20 seconds" })
-    expect(yield* stage.outage(unanswered, process.run(Effect.flip(counted)))).toMatchObject({
+    expect(yield* stage.outage(noResponse, process.run(Effect.flip(counted)))).toMatchObject({
       reason: { _tag: "CommitUnknown" }
     })
   })
@@ -366,7 +366,7 @@ it(
 for (const [name, fault] of Object.entries({
   Unavailable: everywhere(away),
   Overloaded: everywhere(busy),
-  CommitUnknown: unanswered
+  CommitUnknown: noResponse
 })) {
   it(
     `migrate and a scan go on where they were, after ${name}`,

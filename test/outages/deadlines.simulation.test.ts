@@ -33,7 +33,7 @@ const shop = {
 }
 const remote = Collections.remote(shop)
 const second = Effect.sleep("1 second")
-const unanswered: Fault = { response: "silence", outcome: "silence" }
+const noResponse: Fault = { response: "silence", outcome: "silence" }
 const test = (title: string, play: (stage: Stage) => Play) => it(title, onStage(play, {}))
 
 describe.each(["locally", "over RPC"])("%s", (way) => {
@@ -64,7 +64,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
     test(`the timeout of a request for ${name} holds on a silent store, and it leaves nothing`, function* (stage) {
       const [process, other] = [yield* openOn(stage), yield* stage.healthy]
       // The first request has no session yet.
-      for (const fault of [silent, silent, unanswered]) {
+      for (const fault of [silent, silent, noResponse]) {
         const fiber = yield* stage.outage(fault, Effect.tap(process.fork(Effect.flip(request)), Effect.sleep(5_500)))
         expect(fiber.pollUnsafe()).toMatchObject({ value: { reason: { _tag: "LockTimeout", wasWaiting: false } } })
         yield* Effect.sleep("4 seconds")
@@ -92,7 +92,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
           if (closes) yield* Effect.forkScoped(process.close)
           yield* Effect.sleep(closes ? "1 second" : "70 seconds")
         })
-        yield* Effect.andThen(stage.outage(unanswered, during), Effect.sleep("5 seconds"))
+        yield* Effect.andThen(stage.outage(noResponse, during), Effect.sleep("5 seconds"))
         expect(yield* other.run(count)).toBe(1)
       })
 })
@@ -117,7 +117,7 @@ test("once the store has answered, an interrupted caller waits for its commit ag
   const process = yield* stage.local
   const visit = process.run(Tx.transactWith(visits.increment, { timeout: 200 }))
   yield* visit
-  expect(yield* stage.outage(unanswered, Effect.flip(visit))).toMatchObject({ reason: { _tag: "CommitUnknown" } })
+  expect(yield* stage.outage(noResponse, Effect.flip(visit))).toMatchObject({ reason: { _tag: "CommitUnknown" } })
   yield* Effect.sleep(100)
   yield* stage.outage({ response: 2_000 }, visit)
 })

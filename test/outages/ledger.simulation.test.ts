@@ -98,7 +98,7 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   /** Consumers that are started anew don't rest. */
   const restRound = prng.below(4)
   // The probes of a server make a long pause costly to simulate.
-  const rests = [prng.between(10_000, 25_000), ...(isRemote && !isFullScale ? [] : [prng.between(60_000, 95_000)])]
+  const idleTimes = [prng.between(10_000, 25_000), ...(isRemote && !isFullScale ? [] : [prng.between(60_000, 95_000)])]
   for (const [name, { handle, isStream, next }] of Object.entries(rows)) {
     const consume = (h: unknown) =>
       Effect.forever(
@@ -129,7 +129,7 @@ function* play(stage: Stage, prng: Prng, isRemote: boolean): Play {
   for (let round = 0; round < 4; round++) {
     interrupts = isRough && round !== restRound
     // Sessions close after 10 to 15 seconds without use, and busy workers rest after 10. The outage may meet either edge.
-    yield* Effect.sleep(round === restRound ? prng.pick(rests) : 3000)
+    yield* Effect.sleep(round === restRound ? prng.pick(idleTimes) : 3000)
     yield* Effect.forkScoped(Effect.replicateEffect(putNext, 12, { concurrency: 6 }))
     yield* Effect.sleep(prng.below(25))
     yield* stage.outage(prng.pick(faults), Effect.sleep(prng.pick([20, 1000, 5500, isRough ? 14_000 : 5500])))

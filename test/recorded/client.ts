@@ -25,13 +25,13 @@ const server = Effect.gen(function* () {
     read
   })
   // A replay is no live client, so the server must not give up on it.
-  const patient = StoreServer.layer({
+  const longTimeouts = StoreServer.layer({
     port: 0,
     failoverTimeout: 120_000,
     handshakeTimeout: 120_000,
     maxQueueTime: 120_000
   })
-  const { address } = Context.get(yield* Layer.build(Layer.provide(patient, backend)), SocketServer)
+  const { address } = Context.get(yield* Layer.build(Layer.provide(longTimeouts, backend)), SocketServer)
   const version = () => Effect.runSync(read({ keys: [], ranges: [] })).version
   return { backend, port: "port" in address ? address.port : 0, version }
 })
@@ -55,15 +55,15 @@ export const replayClient = Effect.fnUntraced(function* (recorded: Buffer) {
   const { backend, port, version } = yield* server
   const socket = net.connect(port, "127.0.0.1").on("error", () => {})
   yield* Effect.addFinalizer(() => Effect.sync(() => socket.destroy()))
-  let answers = ""
-  socket.on("data", (bytes: Buffer) => (answers += bytes.toString("latin1")))
+  let responses = ""
+  socket.on("data", (bytes: Buffer) => (responses += bytes.toString("latin1")))
   const steps: ReadonlyArray<Step> = JSON.parse(recorded.toString())
   for (const [i, [before, hex]] of steps.entries()) {
     // The first two steps are the handshake. The server answers each with a line.
-    const isReady = () => version() >= before && answers.split("\n", 3).length > Math.min(i, 2)
+    const isReady = () => version() >= before && responses.split("\n", 3).length > Math.min(i, 2)
     yield* Effect.sync(isReady).pipe(
       Effect.repeat({ until: (ready) => ready, schedule: Schedule.spaced(1) }),
-      Effect.timeoutOrElse({ duration: "1 minute", orElse: () => Effect.die(`step ${i} is not reached: ${answers}`) })
+      Effect.timeoutOrElse({ duration: "1 minute", orElse: () => Effect.die(`step ${i} is not reached: ${responses}`) })
     )
     socket.write(hex, "hex")
   }

@@ -2,7 +2,7 @@
 import { Array } from "effect"
 import { turnLeaseMillis } from "@weft/domain/core/commits/Turns"
 import { Prng } from "@weft/domain/testing/Prng"
-import { fewLosses } from "../../packages/domain/src/stm/contention/nextMove.ts"
+import { fewConflicts } from "../../packages/domain/src/stm/contention/nextMove.ts"
 import { type Row, table } from "./table.ts"
 
 export const roundTripMillis = 2
@@ -83,7 +83,7 @@ export const timesOf = (plan: Plan) => {
  * processes for a turn.
  */
 export const lostMillisOf = ({ body }: Plan, bodyMillis: number = bodies[body].rare): number =>
-  bodyMillis > bodies[body].usual ? (fewLosses + 2) * bodyMillis : 0
+  bodyMillis > bodies[body].usual ? (fewConflicts + 2) * bodyMillis : 0
 
 /** Requests arrive at random, whether or not the earlier ones have ended. */
 export const arrivalsOf = (plan: Plan, random: Prng) => {

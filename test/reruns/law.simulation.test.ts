@@ -80,9 +80,9 @@ const check = async (race: Race, forms: ReadonlyArray<Form>, seed: number): Prom
 for (const subject of [...collections, ...work]) {
   it(`an operation on ${subject.name} that loses against a rival means the same as one that runs after it`, async () => {
     const random = new Prng(chooseSeed())
-    let losses = 0
+    let conflicts = 0
     // Races without a conflict prove little, so a subject that has had none gets further rounds.
-    for (let round = 0; round < racesPerOperation + (losses === 0 ? maxExtraRounds : 0); round++) {
+    for (let round = 0; round < racesPerOperation + (conflicts === 0 ? maxExtraRounds : 0); round++) {
       for (const row of operationsOf(subject)) {
         const race = drawRace(subject, row, random)
         const inside = random.pick(["in a transaction", "in a transaction", "in a branch"] as const)
@@ -90,11 +90,11 @@ for (const subject of [...collections, ...work]) {
         const alone = row.name.startsWith("BulkActions") ? "in a transaction" : "alone"
         // Concurrent calls retry with values that are in memory, so no fetch comes between their attempts.
         const crowd = { ...race, calls: 3, rival: race.operation, atRead: Infinity }
-        if (await check(race, [alone, inside], random.seed)) losses++
-        if (await check(crowd, [alone], random.seed)) losses++
+        if (await check(race, [alone, inside], random.seed)) conflicts++
+        if (await check(crowd, [alone], random.seed)) conflicts++
       }
     }
-    expect(losses, "races with a conflict").toBeGreaterThan(0)
+    expect(conflicts, "races with a conflict").toBeGreaterThan(0)
   })
 }
 

@@ -111,7 +111,7 @@ const accepted: ReadonlyArray<Example> = [
   ...imports(core, "./Key.ts", "../values/Value.ts", "effect/Option"),
   ...imports("tuplespace/src/core/*.ts", "@weft/domain/core/keys/Key"),
   ...imports("backends/src/*.ts", "@weft/domain/Backend", "node:fs/promises", "./internal/file/FileStore.ts"),
-  ...imports("domain/src/stm/kernel/*.ts", "./Ending.ts", "../../backend/Backend.ts", "../../core/invariant.ts"),
+  ...imports("domain/src/stm/kernel/*.ts", "./AbortReason.ts", "../../backend/Backend.ts", "../../core/invariant.ts"),
   ...imports("domain/src/stm/reads/*.ts", "../commits/GroupCommit.ts"),
   ...imports("domain/src/data/sessions/*.ts", "../collections/queue/QueueCells.ts", "../../stm/Tx.ts"),
   ...imports("domain/testing/*.ts", "@effect/vitest", "../src/Key.ts"),

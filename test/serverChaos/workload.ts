@@ -90,7 +90,7 @@ export interface Application {
  * Retries a call while the server is overloaded, which can happen on a slow machine after a fault. A refused call has
  * changed nothing. The time of the retries counts as part of the stall.
  */
-const patiently = <A, R>(call: Effect.Effect<A, StoreError, R>) =>
+const retrying = <A, R>(call: Effect.Effect<A, StoreError, R>) =>
   Effect.retry(call, { while: ({ reason }) => reason._tag === "Overloaded", schedule: Schedule.spaced(100) })
 
 /** Remote handles have the methods of the local ones, so most of the application is the same. */
@@ -101,8 +101,8 @@ const applicationOn = (
   /** Increments a count by a read and a write in separate transactions, so only the lock prevents a lost update. */
   const countUnderLock = Effect.fnUntraced(
     function* (key: string) {
-      const count = yield* patiently(h.counts.get(key))
-      yield* patiently(h.counts.set(key, Option.getOrElse(count, () => 0) + 1))
+      const count = yield* retrying(h.counts.get(key))
+      yield* retrying(h.counts.set(key, Option.getOrElse(count, () => 0) + 1))
     },
     (counted, key) => h.locks.write(`/shared/${key}`).withLock(counted)
   )
@@ -110,7 +110,7 @@ const applicationOn = (
     const { done, tuple } = yield* h.space.takeLeased([any])
     // The tuple is counted in a commit of its own, before `done`. It would be delivered again only if this process lost
     // its lease, and no fault of a server may cause that.
-    yield* patiently(h.add(once("tuple", tuple[0])))
+    yield* retrying(h.add(once("tuple", tuple[0])))
     // The session may end before a server has confirmed `done`. It is safe to ignore that here: if the tuple is then
     // delivered again, the check at the end of the run finds that it was counted twice.
     yield* Effect.catchIf(
@@ -119,12 +119,12 @@ const applicationOn = (
       () => Effect.void
     )
   })
-  const lead = h.election.lead(() => Effect.andThen(patiently(h.add({ key: "terms", amount: 1 })), Effect.never))
+  const lead = h.election.lead(() => Effect.andThen(retrying(h.add({ key: "terms", amount: 1 })), Effect.never))
   const untilHandled = (id: string) => Stream.runDrain(Stream.takeUntil(h.isHandled.live({ id }), (is) => is))
   return {
     place: (order) =>
       Effect.andThen(
-        patiently(h.transfer(order)),
+        retrying(h.transfer(order)),
         Effect.all([untilHandled(order.id), countUnderLock(lockOf(order))], { concurrency: 2 })
       ),
     work: Effect.all([...workers, Effect.forever(Effect.scoped(handleTuple)), lead], { concurrency: "unbounded" }),
@@ -189,7 +189,7 @@ export const keepJournal = Effect.fnUntraced(function* (name: string, isOver: ()
       yield* Effect.sleep(journalMillis)
     }
     const written = (yield* Fiber.joinAll(calls)).flat()
-    return yield* Effect.as(patiently(remote.journal.publish([name, -1])), written)
+    return yield* Effect.as(retrying(remote.journal.publish([name, -1])), written)
   })
   return yield* Effect.all({ written: write, heard: Stream.runCollect(own) }, { concurrency: 2 })
 })

@@ -24,7 +24,7 @@ import { run, serve } from "../../packages/server/test/support/served.ts"
 type Requests = ReadonlyArray<CommitRequest>
 type Replies = ReturnType<Backend["Service"]["commit"]>
 
-const atOnce = { concurrency: "unbounded" } as const
+const concurrently = { concurrency: "unbounded" } as const
 const lost = Effect.fail(commitUnknown("lost", { client: "another", sequence: 0 }))
 
 const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>) =>
@@ -74,7 +74,7 @@ test("random batches get the replies that the reference store gives to one after
       drawn.commit(batch)
       return batch
     })
-    const replies = yield* Effect.forEach(batches, (batch, i) => Effect.delay(joined.commit(batch), i), atOnce)
+    const replies = yield* Effect.forEach(batches, (batch, i) => Effect.delay(joined.commit(batch), i), concurrently)
     for (const i of new Set(calls.flat().map(({ atMillis }) => atMillis)))
       expect(replies[i]!.map(comparable)).toEqual(reference.commit(batches[i]!).map(comparable))
     saved += batches.length - calls.length
@@ -96,7 +96,7 @@ test("with lost calls and responses, a commit counts once in any company, and a 
     }
     expect(yield* contents(joined, client.name)).toEqual([count])
   })
-  yield* Effect.forEach(clients, work, atOnce)
+  yield* Effect.forEach(clients, work, concurrently)
 })
 
 for (const [durability, perSync] of [
@@ -108,7 +108,7 @@ for (const [durability, perSync] of [
     const { calls, clients } = yield* setUp(undefined, durability)
     const work = (client: Client, i: number) =>
       Effect.replicateEffect(Effect.delay(client.write(add("n", 1)), 1 + i / 10), 40)
-    yield* Effect.forEach(clients, work, atOnce)
+    yield* Effect.forEach(clients, work, concurrently)
     expect((16 * 40) / calls.length).toBeGreaterThanOrEqual(perSync)
   })
 
@@ -143,7 +143,7 @@ test("TooOld after a joined call without a response becomes CommitUnknown, with 
   const errors = yield* Effect.forEach(
     some,
     (client) => Effect.flip(client.commit({ writes: [add("n", 1)], base: 1e6 })),
-    atOnce
+    concurrently
   )
   expect(errors).toMatchObject(some.map(({ name }) => ({ reason: { _tag: "CommitUnknown", client: name } })))
 })
@@ -192,7 +192,11 @@ it("users of a server share calls, and keep their own rights", () =>
       const isMixed = (call: Requests) => writes(call, key) && call.some(({ seal }) => seal)
       let rounds = 0
       for (; rounds < 200 && !calls.some(isMixed); rounds++) {
-        const replies = yield* Effect.forEach(clients, (client) => client.commitOne({ writes: [add(key, 1)] }), atOnce)
+        const replies = yield* Effect.forEach(
+          clients,
+          (client) => client.commitOne({ writes: [add(key, 1)] }),
+          concurrently
+        )
         expect(replies.map(({ _tag }) => _tag)).toEqual(names.map((_, i) => (i % 2 === 0 ? "Committed" : "Refused")))
       }
       expect([calls.some(isMixed), ...(yield* contents(store, key))]).toEqual([true, 4 * rounds])

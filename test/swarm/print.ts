@@ -17,8 +17,8 @@ const stepLines = (step: Step, results: Results): Array<string> => {
   return ["millis" in step ? `${step.is} (${step.millis} ms)` : step.is, ...("steps" in step ? inner(step.steps) : [])]
 }
 
-const observationLines = ({ drops, end, ending, results = {}, start, steps, version, who }: Observation) => [
-  `${start.millis.toFixed(1)} to ${end.millis.toFixed(1)} ms, ${who}: ${ending}${version === undefined ? "" : `, version ${version}`}`,
+const observationLines = ({ drops, end, outcome, results = {}, start, steps, version, who }: Observation) => [
+  `${start.millis.toFixed(1)} to ${end.millis.toFixed(1)} ms, ${who}: ${outcome}${version === undefined ? "" : `, version ${version}`}`,
   ...indent(drops === undefined ? steps.flatMap((step) => stepLines(step, results)) : [`drop ${drops}`])
 ]
 

@@ -6,7 +6,7 @@ import { Effect, Exit, Option, Schema } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Prng } from "@weft/domain/testing/Prng"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 
@@ -48,7 +48,7 @@ const main = (random: Prng, steps: number) =>
 if (process.argv[1] === import.meta.filename) {
   const [, , path, seed, steps] = process.argv as [string, string, string, string, string]
   const counts = await Effect.runPromise(
-    Effect.provide(main(new Prng(Number(seed)), Number(steps)), patientStore(FileBackend.layer({ path })))
+    Effect.provide(main(new Prng(Number(seed)), Number(steps)), longLeaseStore(FileBackend.layer({ path })))
   )
   process.stdout.write(JSON.stringify(counts))
 }

@@ -5,7 +5,7 @@ import { onRaft } from "../../packages/backends/test/services/onRaft.ts"
 import { openRemote } from "../../packages/server/test/support/connection.ts"
 import { suiteOptions } from "./suiteOptions.ts"
 
-onRaft("on Raft", (place) => TupleSpaceSuite.suite("a tuple space", suiteOptions(place)))
+onRaft("on Raft", (location) => TupleSpaceSuite.suite("a tuple space", suiteOptions(location)))
 
 let stores = 0
 if (isFullScale)

@@ -3,7 +3,7 @@ import { Effect, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import type { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/test/provideStore"
 import type * as TupleSpaceSuite from "@weft/tuplespace/test/TupleSpaceSuite"
@@ -12,7 +12,7 @@ import type { OnRaft } from "../../packages/backends/test/services/onRaft.ts"
 
 const worker = new URL("./suiteWorker.ts", import.meta.url)
 
-interface Place {
+interface StoreLocation {
   /** Names an empty store at each call. */
   readonly address: () => string
   readonly open?: OnRaft["open"]
@@ -27,9 +27,9 @@ export const suiteOptions = ({
   address,
   open = Backends.layer,
   steps = 60,
-  storeLayer = patientStore,
+  storeLayer = longLeaseStore,
   workers
-}: Place): TupleSpaceSuite.Options => ({
+}: StoreLocation): TupleSpaceSuite.Options => ({
   backend: () => open(address()),
   seriesLength: 40,
   steps,

@@ -9,7 +9,7 @@ import { History, Serializability } from "@weft/domain/testing"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { until } from "@weft/domain/test/until"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import { networkTo, scoped, serverOf } from "../../packages/backends/test/postgres/operations/support.ts"
 import { ask, follow, serverOf as redisServerOf } from "../../packages/backends/test/redis/support.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
@@ -124,7 +124,7 @@ withRedis("Redis", () => {
 
   it.live(`in a cluster, ${law}`, () =>
     Effect.gen(function* () {
-      const cluster = yield* scoped(() => startCluster(3, 0, { "cluster-node-timeout": patientMillis }))
+      const cluster = yield* scoped(() => startCluster(3, 0, { "cluster-node-timeout": generousMillis }))
       const cut = Effect.forEach(cluster.nodes, (node) => ask(node, "CLIENT", "KILL", "TYPE", "pubsub"))
       yield* play(cluster.url, cut)
     })

@@ -35,10 +35,10 @@ const openProcess = Effect.fnUntraced(function* (layer: Layer.Layer<Backend, unk
   return { backend, counts, stats: Context.get(context, Store).engine.stats, run: Effect.provideContext(context) }
 })
 
-const register = (place: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = true): void => {
+const register = (location: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = true): void => {
   it.live("a writer gets the values that another one changes, and fetches none", () =>
     Effect.gen(function* () {
-      const open = yield* place
+      const open = yield* location
       const [ada, bob] = [yield* openProcess(open()), yield* openProcess(open())]
       yield* ada.run(numbers.setMany([0, 1, 2].map((key) => [key, 0])))
       // The response to each commit of key 2 brings the news of the other two.
@@ -59,7 +59,7 @@ const register = (place: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = t
     `five processes that change one key ${hasTurns ? "take turns" : "take turns by cells"}, and lose no change`,
     () =>
       Effect.gen(function* () {
-        const open = yield* place
+        const open = yield* location
         const all = yield* Effect.forEach(Array.range(1, 5), () => openProcess(open()))
         yield* all[0].run(numbers.set(0, 0))
         yield* Effect.forEach(all, ({ run }) => run(Effect.replicateEffect(increment(0), 60)), { concurrency: 5 })
@@ -70,15 +70,15 @@ const register = (place: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = t
   )
 }
 
-const postgresPlace = ({ fresh }: OnPostgres) =>
+const postgresLocation = ({ fresh }: OnPostgres) =>
   Effect.sync((): Open => {
     const { schema, url } = fresh()
     return () => PostgresBackend.layer(apart(url, { schema }))
   })
 
-onPostgres("PostgreSQL", (on) => register(postgresPlace(on)))
+onPostgres("PostgreSQL", (on) => register(postgresLocation(on)))
 
-onPgBouncer("behind PgBouncer", (on) => register(postgresPlace(on), false))
+onPgBouncer("behind PgBouncer", (on) => register(postgresLocation(on), false))
 
 onRedis("Redis", ({ fresh }) =>
   register(

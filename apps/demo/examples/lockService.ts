@@ -49,7 +49,7 @@ const client = Effect.fn("client")(function* (socket: Socket.Socket, owner: stri
     yield* say(`granted ${lock.token}`)
   })
 
-  const answer = (line: string) => {
+  const respond = (line: string) => {
     const [verb, ...paths] = line.trim().split(/\s+/)
     switch (verb) {
       case "read":
@@ -72,15 +72,15 @@ const client = Effect.fn("client")(function* (socket: Socket.Socket, owner: stri
     Stream.splitLines,
     Stream.runForEach((line) => Queue.offer(lines, line))
   )
-  const answering = Effect.forever(
-    Effect.flatMap(Queue.take(lines), answer).pipe(
+  const responding = Effect.forever(
+    Effect.flatMap(Queue.take(lines), respond).pipe(
       Effect.catchTags({
         LockError: (error) => Effect.andThen(release, say(`error: ${error.message}`)),
         StoreError: (error) => Effect.andThen(release, say(`error: ${error.message}`))
       })
     )
   )
-  yield* Effect.raceFirst(reading, answering)
+  yield* Effect.raceFirst(reading, responding)
 }, Effect.scoped)
 
 const service = (port: number) =>

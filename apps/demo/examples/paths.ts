@@ -66,8 +66,8 @@ const look = Effect.fnUntraced(function* (folder: Path) {
 })
 
 const program = Effect.gen(function* () {
-  const places: ReadonlyArray<Path> = [["left"], ["right", "deep", "er"], ["copies", "of", "it"]]
-  const [left, right, copies] = places as readonly [Path, Path, Path]
+  const paths: ReadonlyArray<Path> = [["left"], ["right", "deep", "er"], ["copies", "of", "it"]]
+  const [left, right, copies] = paths as readonly [Path, Path, Path]
   const all = (content: string) => Object.fromEntries(NAMES.map((name) => [name, content]))
   yield* write(left, all("0"))
   const writer = Effect.forEach(range(ROUNDS), (i) =>
@@ -75,7 +75,7 @@ const program = Effect.gen(function* () {
   )
   const copier = Effect.forEach(range(ROUNDS), () => Effect.andThen(copy(left, copies), remove(copies)))
   const seen: Array<string | undefined> = []
-  const reader = Effect.forEach(places, (place) => Effect.map(look(place), (problem) => seen.push(problem)))
+  const reader = Effect.forEach(paths, (path) => Effect.map(look(path), (problem) => seen.push(problem)))
   const changing = Effect.all([writer, copier], { concurrency: "unbounded" })
   yield* Effect.raceFirst(changing, Effect.forever(reader))
   const torn = seen.filter((problem) => problem !== undefined)

@@ -12,7 +12,7 @@ import * as Terminal from "effect/Terminal"
 import * as Command from "effect/cli/Command"
 import * as Backends from "@weft/backends/Backends"
 import * as Sessions from "@weft/domain/Sessions"
-import { render, type Answer } from "./Answer.ts"
+import { render, type SearchResult } from "./SearchResult.ts"
 import type { Machine } from "./cacheFile.ts"
 import * as Concordance from "./Concordance.ts"
 import { clusterStores } from "./Cluster.ts"
@@ -65,7 +65,7 @@ const find = (input: string, limit: number) => {
 
 const noWord = (input: string) => `"${input}" is not a word: one run of letters, digits and underscores, with a letter`
 
-const toJson = ({ files, lines, places, word }: Answer) => ({ word, files, lines, places })
+const toJson = ({ files, lines, places, word }: SearchResult) => ({ word, files, lines, places })
 
 /** Asks for words until the input ends or the user enters an empty line. */
 const prompt = (limit: number) =>
@@ -75,8 +75,8 @@ const prompt = (limit: number) =>
       yield* terminal.display("search> ")
       const input = yield* terminal.readLine
       if (input.trim() === "") return
-      const answer = yield* find(input, limit)
-      yield* Console.log(answer === undefined ? noWord(input) : render(answer))
+      const result = yield* find(input, limit)
+      yield* Console.log(result === undefined ? noWord(input) : render(result))
     }
   }).pipe(Effect.catchTag("QuitError", () => Effect.void))
 
@@ -120,8 +120,8 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
     seed,
     ...(isTour && { killAt: Tour.KILL_AT, leaseMillis: Tour.LEASE_MILLIS }),
     onWait: (owner) => {
-      const patience = `if it was killed, for at most ${LEASE}`
-      process.stderr.write(`waiting for ${owner}, which is indexing this directory (${patience})\n`)
+      const leaseNote = `if it was killed, for at most ${LEASE}`
+      process.stderr.write(`waiting for ${owner}, which is indexing this directory (${leaseNote})\n`)
     }
   })
   const progress = yield* withProgress(run, environment)
@@ -146,7 +146,7 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   }
   yield* Console.error(describeChanges(run.build.changes))
   yield* nameSkipped(summary.skipped)
-  for (const answer of answers) yield* Console.log(render(answer))
+  for (const result of answers) yield* Console.log(render(result))
   yield* Console.log(
     `${integer(summary.files)} files, ${integer(summary.words)} words, ${integer(summary.postings)} postings; ` +
       `longest: ${summary.longest.path || "none"} (${integer(summary.longest.words)} words)\ndigest ${hash}`
@@ -189,7 +189,7 @@ const inJson = (
     readonly hash: string
     readonly expected: Effect.Success<ReturnType<typeof recount>> | undefined
     readonly summary: Effect.Success<ReturnType<typeof Concordance.summary>>
-    readonly answers: ReadonlyArray<Answer>
+    readonly answers: ReadonlyArray<SearchResult>
   }
 ) => {
   const { commits, conflicts, kills, renames, seconds, takenOver } = progress

@@ -12,7 +12,7 @@ import * as DMap from "@weft/domain/DMap"
 import * as DRef from "@weft/domain/DRef"
 import * as DSet from "@weft/domain/DSet"
 import * as Tx from "@weft/domain/Tx"
-import type { Answer, Place } from "./Answer.ts"
+import type { SearchResult, Place } from "./SearchResult.ts"
 import type { Read, Skipped } from "./Corpus.ts"
 import { linesOf, wordsOf } from "./Words.ts"
 
@@ -133,8 +133,8 @@ export const search = Tx.fn("Concordance.search")(function* (word: string, limit
     places.push(...wanted.map((line) => ({ path, line, text: all[line - 1] ?? "" })))
   }
   const lines = found.reduce((sum, [, list]) => sum + list.length, 0)
-  const answer: Answer = { word, files: found.length, lines, places }
-  return answer
+  const result: SearchResult = { word, files: found.length, lines, places }
+  return result
 })
 
 /** Totals of the index, and the skipped files. Reads one snapshot. */

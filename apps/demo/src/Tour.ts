@@ -1,5 +1,5 @@
 /** What `npm start` does without options: the settings of its three steps, and the text that explains them. Pure. */
-import { type Answer, render } from "./Answer.ts"
+import { type SearchResult, render } from "./SearchResult.ts"
 import { integer, plural, type Progress } from "./Progress.ts"
 
 export const PROCESSES = 3
@@ -45,11 +45,11 @@ export const outcome = (
     ""
   ].join("\n")
 
-export const searchStep = (url: string, answers: ReadonlyArray<Answer>, limit: number): string =>
+export const searchStep = (url: string, results: ReadonlyArray<SearchResult>, limit: number): string =>
   [
     heading("2. A typed client", "searchService.ts"),
     `A server offers the search at ${url}. Its client comes from the Schemas:`,
-    ...answers.map((answer) => `  client.search({ word: "${answer.word}", limit: ${limit} })\n\n${render(answer)}\n`)
+    ...results.map((result) => `  client.search({ word: "${result.word}", limit: ${limit} })\n\n${render(result)}\n`)
   ].join("\n")
 
 const layerOf = (store: string): string => `Layer.provideMerge(Backends.layer(${JSON.stringify(store)}))`

@@ -8,13 +8,13 @@ import * as Client from "@weft/server/Client"
 import * as Collections from "@weft/server/Collections"
 import * as ServerFunction from "@weft/server/ServerFunction"
 import * as StoreServer from "@weft/server/StoreServer"
-import { Answer } from "./Answer.ts"
+import { SearchResult } from "./SearchResult.ts"
 import * as Concordance from "./Concordance.ts"
 
 const api = {
   search: ServerFunction.make("search", {
     payload: { word: Schema.String, limit: Schema.Int },
-    success: Answer,
+    success: SearchResult,
     run: ({ limit, word }) => Concordance.search(word, limit)
   })
 }

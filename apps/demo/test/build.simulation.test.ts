@@ -342,8 +342,8 @@ describe("the concordance", () => {
       Effect.gen(function* () {
         yield* add("b.txt", "nothing\nthe Needle\n")
         yield* add("a.txt", "needle needle\nhay\nneedle")
-        const answer = yield* Concordance.search("needle", 2)
-        assert.deepStrictEqual(answer, {
+        const result = yield* Concordance.search("needle", 2)
+        assert.deepStrictEqual(result, {
           word: "needle",
           files: 2,
           lines: 3,

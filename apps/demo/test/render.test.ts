@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { excerpt, render, MAX_SHOWN_LENGTH } from "../src/Answer.ts"
+import { excerpt, render, MAX_SHOWN_LENGTH } from "../src/SearchResult.ts"
 import { bar, line, view, type Progress } from "../src/Progress.ts"
 import { Lines } from "../src/terminal.ts"
 import { nothingYet } from "../src/Worker.ts"

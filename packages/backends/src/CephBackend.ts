@@ -140,7 +140,7 @@ const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
       await logReader.catchUpSafely()
       await shards.load(request.keys, request.ranges)
       const { loadCount, seq } = localState
-      const reply = localState.answer(request)
+      const reply = localState.tryRead(request)
       if (reply !== undefined && (await logReader.isSafe(seq, loadCount))) return reply
     }
   })

@@ -10,7 +10,7 @@ import { smallLimits, suite } from "@weft/domain/testing/BackendSuite"
 import * as InprocBackend from "../src/InprocBackend.ts"
 
 /** Keeps the data when the Layer is closed, so that it can be opened again in a new epoch. */
-const place = (options: Options) => {
+const makeLocation = (options: Options) => {
   const machine = new Machine(options)
   const layer = Layer.sync(Backend, () => MemoryBackend.of(machine))
   const newEpoch = Layer.sync(Backend, () => {
@@ -22,5 +22,5 @@ const place = (options: Options) => {
 
 suite("inproc", { layer: () => InprocBackend.layer() })
 suite("inproc with small limits, in a later epoch", {
-  layer: () => place({ limits: smallLimits, version: version(2, 0) })
+  layer: () => makeLocation({ limits: smallLimits, version: version(2, 0) })
 })

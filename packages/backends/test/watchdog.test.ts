@@ -17,7 +17,7 @@ it("after a slow response, an equally slow one needs no probe, and a much slower
       if (checks-- === 0) resolve()
       return 0
     }
-    const watch = watchdog.watch({ bytesRead, unansweredBytes: () => 0, drop: () => {} })
+    const watch = watchdog.watch({ bytesRead, pendingBytes: () => 0, drop: () => {} })
     probes = 0
     watch.begin()
     await promise

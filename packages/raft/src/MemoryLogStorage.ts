@@ -22,7 +22,7 @@ interface Job {
   readonly operation: LogStorage.Operation
   readonly bytes: number
   readonly access: (image: Images.Image) => FailureReason | undefined
-  readonly answer: (failure: FailureReason | undefined) => void
+  readonly callback: (failure: FailureReason | undefined) => void
 }
 
 /** The durability, capacity and limits of a simulated disk. */
@@ -190,7 +190,7 @@ export class MemoryDisk {
       failure = job.access(this.currentImage)
       if (failure === undefined) this.bytesUsed += job.bytes
     }
-    job.answer(failure)
+    job.callback(failure)
   }
 }
 
@@ -313,7 +313,7 @@ class Handle implements LogStorage.LogStorage {
       bytes: endedBefore === undefined ? bytes : 0,
       access: (image) =>
         endedBefore ?? (this.ended instanceof LogStorage.Ended ? this.ended : (access(image) ?? undefined)),
-      answer: (reason) => {
+      callback: (reason) => {
         if (reason === undefined) return done(LogStorage.succeeded)
         const error = new LogStorageError({
           storage: this.name,

@@ -48,7 +48,7 @@ import { type LogStorage, LogStorageFactory } from "./LogStorage.ts"
 import { LogStorageError } from "./LogStorageError.ts"
 import type { NearLimit } from "./node/AdminRequest.ts"
 import { type ClockObserver, LeaderClock } from "./node/LeaderClock.ts"
-import { answerRequest, join } from "./node/Membership.ts"
+import { handleRequest, join } from "./node/Membership.ts"
 import { type LimitWatch, nearLimitsOfCluster, watchLimits } from "./node/nearLimits.ts"
 import { type NodeEvent, NodeEvents } from "./node/NodeEvents.ts"
 import { inRealTime, NodeRequests, withoutSession } from "./node/NodeRequests.ts"
@@ -351,7 +351,7 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
       running.driver?.receive(message)
     },
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
-    answer: (request, identity) => answerRequest(running, request, identity)
+    answer: (request, identity) => handleRequest(running, request, identity)
   })
   const limitWatch = yield* watchLimits(id, connections)
   running.limitWatch = limitWatch

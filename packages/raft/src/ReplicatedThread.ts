@@ -108,7 +108,7 @@ class Thread {
     this.worker.on("exit", (code) => {
       if (!this.isStopping) this.failure ??= `it exited with code ${code}. Its module must call ReplicatedThread.serve`
       Deferred.doneUnsafe(this.ended, this.failure === undefined ? Effect.void : Effect.fail(this.stopped("start")))
-      for (const answer of this.open.values()) answer(undefined)
+      for (const resolve of this.open.values()) resolve(undefined)
     })
   }
 
@@ -124,7 +124,7 @@ class Thread {
    */
   ask<R extends Request, A>(request: R, use: (result: Results[R["_tag"]]) => A): Effect.Effect<A, RaftError> {
     const operation = operations[request._tag]
-    const unanswered = () =>
+    const noReply = () =>
       operation === "propose"
         ? new RaftError({ node: this.id, operation, reason: new OutcomeUnknown({}) })
         : this.stopped(operation)
@@ -133,7 +133,7 @@ class Thread {
       const number = ++this.lastNumber
       this.open.set(number, (message) => {
         this.open.delete(number)
-        if (message === undefined || "failure" in message) return resume(Effect.fail(unanswered()))
+        if (message === undefined || "failure" in message) return resume(Effect.fail(noReply()))
         if ("error" in message) return resume(Effect.fail(Schema.decodeSync(RaftError)(message.error)))
         // The cast is right, because `answerOf` returns the result that belongs to the request.
         resume(Effect.runSyncExit(Effect.sync(() => use(message.result as Results[R["_tag"]]))))
@@ -229,7 +229,7 @@ export const layer = <Id, Objects extends Definitions>(
 ): Layer.Layer<Id, RaftError> => Layer.effect(service, make(options))
 
 /** Returns the function by which the thread answers the requests of the program (`replicated/threadMessages.ts`). */
-const answerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
+const handlerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
   const sentStates = new Map<string, unknown>()
   const changedState = (object: string): Results["Read"] => {
     const instance = machine.instances.get(object)!
@@ -291,7 +291,7 @@ export const serve = async <E>(
   const run = Effect.gen(function* () {
     const started = yield* startObjects(Effect.isEffect(options) ? yield* options : options)
     checks = started.machine.checks
-    const answer = answerOf(started)
+    const handle = handlerOf(started)
     const fork = Effect.runForkWith(yield* Effect.context<never>())
     const running = new Map<number, Fiber.Fiber<void>>()
     const untilStop = Effect.callback<void>((resume) => {
@@ -299,12 +299,12 @@ export const serve = async <E>(
         if (message === "stop") return resume(Effect.void)
         if ("interrupt" in message) return running.get(message.interrupt)?.interruptUnsafe()
         const { number, request } = message
-        const answered = Effect.match(answer(request), {
+        const handled = Effect.match(handle(request), {
           onSuccess: (result) => post({ number, result: result() }),
           onFailure: (error) => post({ number, error: Schema.encodeSync(RaftError)(error) })
         })
         // After a defect, the request has no answer, and its caller would wait for ever. So the thread ends.
-        const fiber = fork(Effect.catchDefect(answered, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
+        const fiber = fork(Effect.catchDefect(handled, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
         running.set(number, fiber)
         fiber.addObserver(() => running.delete(number))
       })

@@ -1,5 +1,5 @@
 /** The view "Hot keys" of the dashboard: the keys on which attempts lose, who loses there, and what helps. */
-import type { HotKey } from "../src/protocol/operators/ReportAnswers.ts"
+import type { HotKey } from "../src/protocol/operators/ReportResponses.ts"
 import { usePoll } from "./client.ts"
 import { count } from "./format.ts"
 import { Spans, spanOf } from "./History.tsx"
@@ -83,7 +83,7 @@ export const Conflicts = ({ params }: { readonly params: Params }) => {
       <Heading title="Hot keys" note="in all processes">
         <Spans view="conflicts" params={params} />
       </Heading>
-      <Loaded answer={usePoll(question, (admin) => admin["Admin.hotKeys"](question))}>{views}</Loaded>
+      <Loaded result={usePoll(question, (admin) => admin["Admin.hotKeys"](question))}>{views}</Loaded>
     </>
   )
 }

@@ -1,6 +1,6 @@
 /** The view "Data" of the dashboard. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
-import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, duration } from "./format.ts"
@@ -140,9 +140,9 @@ interface ContentsProps {
 /** The rows of one section of a collection or a tuple space. */
 export const Contents = ({ collection, here, section, view }: ContentsProps) => {
   const { cursor } = here
-  const answer = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
+  const result = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
   return (
-    <Values answer={answer}>
+    <Values result={result}>
       {({ next, rows, warning }) => (
         <>
           <Alert tone="warn">{warning}</Alert>
@@ -161,7 +161,7 @@ export const Contents = ({ collection, here, section, view }: ContentsProps) => 
 
 const Subscriptions = ({ collection }: { readonly collection: string }) => (
   <Card title="Subscribers">
-    <Loaded answer={usePoll(collection, (admin) => admin["Admin.subscriptions"]({ collection }))}>
+    <Loaded result={usePoll(collection, (admin) => admin["Admin.subscriptions"]({ collection }))}>
       {(subscriptions) => (
         <Table
           rows={subscriptions}

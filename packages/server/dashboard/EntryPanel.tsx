@@ -1,7 +1,7 @@
 /** One entry of a map on the dashboard, with a form to edit it. */
 import type * as Schema from "effect/Schema"
 import { useState } from "preact/hooks"
-import type { Entry, Section } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Entry, Section } from "../src/protocol/operators/AdminResponses.ts"
 import { hasMask, isMask } from "@weft/domain/core/values/Secrets"
 import { call } from "./client.ts"
 import { indented, isRecord, isTime, text, time } from "./format.ts"
@@ -102,9 +102,9 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
     if (whole.problem !== undefined) return setProblem(whole.problem)
     const base = whole.value?.version === version ? whole.value : draft.base
     const edit = { ...address, version, value: valueOf({ ...draft, base }) }
-    const answer = await call((admin) => admin["Admin.edit"](edit))
-    setProblem(answer.problem)
-    if (answer.problem !== undefined) return
+    const result = await call((admin) => admin["Admin.edit"](edit))
+    setProblem(result.problem)
+    if (result.problem !== undefined) return
     setDraft(undefined)
     notify({ text: "Saved.", tone: "good" })
   })
@@ -166,10 +166,10 @@ export const EntryPanel = ({
   section,
   ...address
 }: Address & { readonly section: Section; readonly back: string }) => {
-  const answer = useValues(address, (admin, question) => admin["Admin.entry"](question))
+  const result = useValues(address, (admin, question) => admin["Admin.entry"](question))
   return (
     <Panel title={`${address.collection}: ${address.id.replace(/^"(.+)"$/s, "$1")}`} back={back}>
-      <Values answer={answer}>
+      <Values result={result}>
         {(entry) =>
           entry === null ? (
             <Empty>There is no such entry.</Empty>
@@ -180,7 +180,7 @@ export const EntryPanel = ({
           )
         }
       </Values>
-      {section.actions.includes("remove") && answer.value !== null && (
+      {section.actions.includes("remove") && result.value !== null && (
         <p class="buttons last">
           <Action
             class="danger"

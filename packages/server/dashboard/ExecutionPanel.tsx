@@ -5,7 +5,7 @@ import type {
   ExecutionDetail,
   ExecutionEvent,
   Workflow
-} from "../src/protocol/operators/AdminAnswers.ts"
+} from "../src/protocol/operators/AdminResponses.ts"
 import { type Call } from "./client.ts"
 import { count, duration, relative, storeTime, text, time } from "./format.ts"
 import { Failures, Json, moment } from "./JobPanel.tsx"
@@ -227,10 +227,10 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
 }
 
 export const ExecutionPanel = ({ back, id, workflow }: { workflow: Workflow; id: string; back: string }) => {
-  const answer = useValues({ queue: workflow.queue.name, id }, (admin, question) => admin["Admin.execution"](question))
+  const result = useValues({ queue: workflow.queue.name, id }, (admin, question) => admin["Admin.execution"](question))
   return (
     <Panel title={`Execution of ${workflow.name}`} back={back}>
-      <Values answer={answer}>
+      <Values result={result}>
         {(execution) =>
           execution === null ? (
             <Empty>No execution has the id or the idempotency key “{id}”. It may have expired.</Empty>

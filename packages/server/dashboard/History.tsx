@@ -1,5 +1,5 @@
 /** Shows what all processes have reported: plots for up to a week, and the columns of a table with their figures. */
-import { type Stats, type NameStats, Span, type WorkKind } from "../src/protocol/operators/ReportAnswers.ts"
+import { type Stats, type NameStats, Span, type WorkKind } from "../src/protocol/operators/ReportResponses.ts"
 import { usePoll } from "./client.ts"
 import { shortNumber, time } from "./format.ts"
 import { type Column, When } from "./parts.tsx"

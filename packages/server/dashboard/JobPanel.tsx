@@ -1,5 +1,5 @@
 /** One job on the dashboard: its value, its flow, and why each attempt has failed. */
-import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/operators/AdminResponses.ts"
 import { type Call } from "./client.ts"
 import { count, duration, indented, relative, time } from "./format.ts"
 import { Action, Badge, Empty, Facts, Panel, Short, Table, type Tone } from "./parts.tsx"
@@ -157,7 +157,7 @@ export const JobPanel = ({
   readonly back: string
 }) => (
   <Panel title={`${queue.name}: job ${id}`} back={back}>
-    <Values answer={useValues({ queue: queue.name, id }, (admin, question) => admin["Admin.job"](question))}>
+    <Values result={useValues({ queue: queue.name, id }, (admin, question) => admin["Admin.job"](question))}>
       {(job) =>
         job === null ? (
           <Empty>There is no such job. It may have completed or been removed.</Empty>

@@ -1,6 +1,6 @@
 /** The jobs of one list of a queue, the search among them, and the buttons that change all that were found. */
 import { useEffect, useRef } from "preact/hooks"
-import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminResponses.ts"
 import { count, some, summary } from "./format.ts"
 import { labelOf } from "./lists.ts"
 import { Action, Badge, type Column, Id, Pages, Short, Table, When } from "./parts.tsx"
@@ -147,9 +147,9 @@ export const FoundJobs = ({
   const isSearch = Object.keys(search).length > 0
   const page = { queue: queue.name, list, search, cursor: here.cursor }
   // A search may have to read every job of the list.
-  const answer = useValues(page, (admin, asked) => admin["Admin.jobs"](asked), isSearch ? "10 minutes" : undefined)
+  const result = useValues(page, (admin, asked) => admin["Admin.jobs"](asked), isSearch ? "10 minutes" : undefined)
   // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
-  const question = { queue: queue.name, list, search, reveal: answer.isRevealed }
+  const question = { queue: queue.name, list, search, reveal: result.isRevealed }
   const inWords = ({ found }: Jobs): string => {
     if (!isSearch) return some(sizeOf(queue, list), `${labelOf(list)} job`)
     if (found === undefined) return "all matching jobs"
@@ -158,7 +158,7 @@ export const FoundJobs = ({
   return (
     <>
       {(isSearch || sizeOf(queue, list) > 0) && <SearchForm here={here} />}
-      <Values answer={answer}>
+      <Values result={result}>
         {(found) => (
           <>
             {found.jobs.length > 0 && (

@@ -1,8 +1,8 @@
 /** The view "Jobs" of the dashboard: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
-import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminAnswers.ts"
-import type { NameStats, Stats } from "../src/protocol/operators/ReportAnswers.ts"
+import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminResponses.ts"
+import type { NameStats, Stats } from "../src/protocol/operators/ReportResponses.ts"
 import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
@@ -174,9 +174,9 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
 }
 
 const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Params }) => {
-  const answer = useValues({ queue, cursor: here.cursor }, (admin, question) => admin["Admin.schedules"](question))
+  const result = useValues({ queue, cursor: here.cursor }, (admin, question) => admin["Admin.schedules"](question))
   return (
-    <Values answer={answer}>
+    <Values result={result}>
       {({ next, schedules }) => (
         <>
           <Table

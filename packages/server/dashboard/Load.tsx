@@ -15,17 +15,17 @@ const historySeconds = 300
 
 export const Load = () => {
   const known = useRef<History>([])
-  const answer = usePoll("history", (admin) =>
+  const result = usePoll("history", (admin) =>
     Effect.map(admin["Admin.history"]({ afterMillis: known.current.at(-1)?.atMillis ?? 0 }), (newer) => {
       known.current = [...known.current, ...newer].slice(-historySeconds)
       return known.current
     })
   )
-  const store = answer.value?.at(-1)?.store
+  const store = result.value?.at(-1)?.store
   return (
     <>
       <Heading title="Load" note={store && `${store.name}, ${store.durability}`} />
-      <Loaded answer={answer}>
+      <Loaded result={result}>
         {(history) => (history.length < 2 ? <Empty>Measuring…</Empty> : <Stats history={history} />)}
       </Loaded>
     </>

@@ -1,6 +1,6 @@
 /** The entries of a map: in the order of their keys or of an index, or those that a search finds. */
 import { useEffect, useRef, useState } from "preact/hooks"
-import type { By, Rows, Section } from "../src/protocol/operators/AdminAnswers.ts"
+import type { By, Rows, Section } from "../src/protocol/operators/AdminResponses.ts"
 import { MapSearch } from "./MapSearch.tsx"
 import { Alert } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
@@ -109,13 +109,13 @@ const Listed = ({
   const { cursor, search } = here
   const by = byOf(search === undefined ? here.order : here.by)
   const question = { collection, section: section.name, cursor, search, by, reverse: here.reverse !== undefined }
-  const answer = useValues(question, (admin, asked) => admin["Admin.rows"](asked))
-  const names = answer.value?.indexes
+  const result = useValues(question, (admin, asked) => admin["Admin.rows"](asked))
+  const names = result.value?.indexes
   useEffect(() => void (names && onIndexes(names)), [JSON.stringify(names)])
   return (
     <>
       <OrderChoice here={here} indexes={indexes} />
-      <Values answer={answer} needsSecrets={answer.value?.needsSecrets}>
+      <Values result={result} needsSecrets={result.value?.needsSecrets}>
         {(page) => (
           <>
             <Alert tone="warn">{page.warning}</Alert>

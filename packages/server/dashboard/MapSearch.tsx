@@ -3,7 +3,7 @@
  * continue.
  */
 import { useEffect, useState } from "preact/hooks"
-import { pageRows, type Row, type SearchStep } from "../src/protocol/operators/AdminAnswers.ts"
+import { pageRows, type Row, type SearchStep } from "../src/protocol/operators/AdminResponses.ts"
 import { askOnce, useChanges } from "./client.ts"
 import { count } from "./format.ts"
 import { Alert } from "./parts.tsx"

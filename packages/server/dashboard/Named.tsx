@@ -1,6 +1,6 @@
 /** Narrows a long list of queues or collections by their names, and shows it in pages. */
 import type { ComponentChildren } from "preact"
-import { pageRows } from "../src/protocol/operators/AdminAnswers.ts"
+import { pageRows } from "../src/protocol/operators/AdminResponses.ts"
 import { count } from "./format.ts"
 import { Empty, Pages } from "./parts.tsx"
 import { link, type Params, type View } from "./route.ts"

@@ -1,5 +1,5 @@
 /** The first screen of the dashboard: is anything wrong? */
-import type { ExecutionState, Problem, Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { ExecutionState, Problem, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { headline } from "../src/protocol/operators/problemLine.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"

@@ -1,5 +1,5 @@
 /** The views "Locks", "Clients" and "Tuples" of the dashboard. They show who holds what, and who waits. */
-import type { Client, LockRequest, Section, Space, Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Client, LockRequest, Section, Space, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { Contents } from "./Data.tsx"
 import { count, duration } from "./format.ts"
@@ -41,7 +41,7 @@ export const Locks = ({ status }: { readonly status: Status }) => (
   <>
     <Heading title="Locks" note="and semaphores, mutexes and elections" />
     <Card>
-      <Loaded answer={usePoll("locks", (admin) => admin["Admin.locks"]())}>
+      <Loaded result={usePoll("locks", (admin) => admin["Admin.locks"]())}>
         {({ requests, total }) => (
           <>
             <CutOffNotice shown={requests.length} total={total} />
@@ -101,7 +101,7 @@ export const Clients = ({ status }: { readonly status: Status }) => (
   <>
     <Heading title="Clients" note="that run jobs, take items or hold locks" />
     <Card>
-      <Loaded answer={usePoll("clients", (admin) => admin["Admin.clients"]())}>
+      <Loaded result={usePoll("clients", (admin) => admin["Admin.clients"]())}>
         {({ clients, total }) => (
           <>
             <CutOffNotice shown={clients.length} total={total} />
@@ -177,7 +177,7 @@ const SpaceCard = ({ params, space }: { readonly space: Space; readonly params: 
 export const Spaces = ({ params }: { readonly params: Params }) => (
   <>
     <Heading title="Tuples" />
-    <Loaded answer={usePoll("spaces", (admin) => admin["Admin.spaces"]())}>
+    <Loaded result={usePoll("spaces", (admin) => admin["Admin.spaces"]())}>
       {(spaces) =>
         spaces.length === 0 ? (
           <Empty>There is no tuple space that you can read.</Empty>

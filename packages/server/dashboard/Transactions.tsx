@@ -2,7 +2,7 @@
  * The view "Transactions" of the dashboard: the figures of each named transaction, function and query, in all
  * processes.
  */
-import type { NameStats } from "../src/protocol/operators/ReportAnswers.ts"
+import type { NameStats } from "../src/protocol/operators/ReportResponses.ts"
 import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"
 import { Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"

@@ -1,6 +1,6 @@
 /** The view "Workflows" of the dashboard: all workflows, and the executions of one. */
 import { useState } from "preact/hooks"
-import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/operators/AdminAnswers.ts"
+import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/operators/AdminResponses.ts"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
 import { count, some, summary } from "./format.ts"
 import { Controls } from "./Jobs.tsx"
@@ -118,12 +118,12 @@ const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
 }
 
 const Executions = ({ here, queue, state }: { queue: string; state: ExecutionState; here: Params }) => {
-  const answer = useValues({ queue, state, cursor: here.cursor }, (admin, question) =>
+  const result = useValues({ queue, state, cursor: here.cursor }, (admin, question) =>
     admin["Admin.executions"](question)
   )
   const at = (params: Params) => link("workflows", { ...here, ...params })
   return (
-    <Values answer={answer}>
+    <Values result={result}>
       {({ next, rows }) => (
         <>
           <Table

@@ -37,7 +37,7 @@ const runtime = ManagedRuntime.make(
 )
 
 /** A response, or why there is none. A failure keeps the last response. */
-export interface Answer<A> {
+export interface CallResult<A> {
   readonly value?: A | undefined
   readonly problem?: string | undefined
 }
@@ -49,7 +49,7 @@ const problemOf = (cause: Cause.Cause<unknown>): string => {
   return isLost ? "The server is not responding" : error instanceof Error ? error.message : String(error)
 }
 
-const answerOf = <A>(exit: Exit.Exit<A, unknown>): Answer<A> =>
+const resultOf = <A>(exit: Exit.Exit<A, unknown>): CallResult<A> =>
   Exit.isSuccess(exit) ? { value: exit.value } : { problem: problemOf(exit.cause) }
 
 /** After a response, the dashboard waits at least so many times as long as it took. */
@@ -67,16 +67,16 @@ export const usePoll = <A>(
   ask: Call<A>,
   timeout: Duration.Input = "20 seconds",
   variant?: unknown
-): Answer<A> => {
+): CallResult<A> => {
   const question = JSON.stringify(key)
-  const [answer, setAnswer] = useState<Answer<A> & { readonly question: string }>({ question })
+  const [result, setResult] = useState<CallResult<A> & { readonly question: string }>({ question })
   useEffect(() => {
     const show = Effect.flatMap(Admin, ask).pipe(
       // Otherwise a server that hangs would look healthy.
       Effect.timeout(timeout),
       Effect.exit,
       Effect.map((exit) =>
-        setAnswer((last) =>
+        setResult((last) =>
           Exit.isSuccess(exit)
             ? { question, value: exit.value }
             : { question, value: last.question === question ? last.value : undefined, problem: problemOf(exit.cause) }
@@ -100,12 +100,12 @@ export const usePoll = <A>(
       stop()
     }
   }, [question, variant])
-  return answer.question === question ? answer : {}
+  return result.question === question ? result : {}
 }
 
 /** Asks once, without a time limit. `signal` interrupts the call, and the caller must then ignore the answer. */
-export const askOnce = async <A>(ask: Call<A>, signal: AbortSignal): Promise<Answer<A>> =>
-  answerOf(await runtime.runPromiseExit(Effect.flatMap(Admin, ask), { signal }))
+export const askOnce = async <A>(ask: Call<A>, signal: AbortSignal): Promise<CallResult<A>> =>
+  resultOf(await runtime.runPromiseExit(Effect.flatMap(Admin, ask), { signal }))
 
 /** Returns a number that grows with each change that is made here. */
 export const useChanges = (): number => {
@@ -119,8 +119,8 @@ export const useChanges = (): number => {
 }
 
 /** Runs a call once, for a button. Then all views ask again. */
-export const call = async <A>(ask: Call<A>): Promise<Answer<A>> => {
+export const call = async <A>(ask: Call<A>): Promise<CallResult<A>> => {
   const exit = await runtime.runPromiseExit(Effect.flatMap(Admin, ask))
   changed.dispatchEvent(new Event("change"))
-  return answerOf(exit)
+  return resultOf(exit)
 }

@@ -1,5 +1,5 @@
 /** Chooses the columns of a table of values. The store has their fields by name, which puts `body` before `title`. */
-import type { Row } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Row } from "../src/protocol/operators/AdminResponses.ts"
 import { shortIds, text } from "./format.ts"
 
 /** A field with a value of more characters is prose, of which a table shows only the beginning. */

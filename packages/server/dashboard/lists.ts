@@ -1,5 +1,5 @@
 /** Names the dashboard's lists of jobs, and tells Weft's own collections from the application's. */
-import type { JobList } from "../src/protocol/operators/AdminAnswers.ts"
+import type { JobList } from "../src/protocol/operators/AdminResponses.ts"
 
 /** A list is named after the state of its jobs, as in the API. Delayed jobs have two lists. */
 export const labelOf = (list: JobList): string =>

@@ -1,7 +1,7 @@
 /** The dashboard of a Weft store. Has the navigation, and chooses the view by the URL. */
 import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
-import type { Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { Conflicts } from "./Conflicts.tsx"
 import { Data } from "./Data.tsx"

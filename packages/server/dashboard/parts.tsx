@@ -1,7 +1,7 @@
 /** The pieces that all views of the dashboard use. Stored values only ever become text, never markup. */
 import type { ComponentChildren } from "preact"
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks"
-import { type Answer, type Call, call } from "./client.ts"
+import { type CallResult, type Call, call } from "./client.ts"
 import { relative, shortIds, time } from "./format.ts"
 import { go } from "./route.ts"
 
@@ -23,10 +23,16 @@ export const Alert = ({ children, tone = "bad" }: Children & { readonly tone?: T
   )
 
 /** Shows a response, and why it may be outdated. */
-export const Loaded = <A,>({ answer, children }: { answer: Answer<A>; children: (value: A) => ComponentChildren }) => (
+export const Loaded = <A,>({
+  result,
+  children
+}: {
+  result: CallResult<A>
+  children: (value: A) => ComponentChildren
+}) => (
   <>
-    <Alert>{answer.problem}</Alert>
-    {answer.value !== undefined ? children(answer.value) : answer.problem === undefined && <Empty>Loading…</Empty>}
+    <Alert>{result.problem}</Alert>
+    {result.value !== undefined ? children(result.value) : result.problem === undefined && <Empty>Loading…</Empty>}
   </>
 )
 

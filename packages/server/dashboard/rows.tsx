@@ -1,5 +1,5 @@
 /** Shows the rows of a collection: their columns, and the links to their pages. */
-import type { Row } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Row } from "../src/protocol/operators/AdminResponses.ts"
 import { fieldOrder } from "./fieldOrder.ts"
 import { inList, isTime, text } from "./format.ts"
 import { type Column, Pages, Short, Table } from "./parts.tsx"

@@ -4,10 +4,10 @@ import * as Effect from "effect/Effect"
 import type { ComponentChildren } from "preact"
 import { useEffect, useState } from "preact/hooks"
 import { hasMask } from "@weft/domain/core/values/Secrets"
-import { type Answer, type Call, usePoll } from "./client.ts"
+import { type CallResult, type Call, usePoll } from "./client.ts"
 import { Loaded } from "./parts.tsx"
 
-interface WithSecrets<A> extends Answer<A> {
+interface WithSecrets<A> extends CallResult<A> {
   /** Whether `value` has its secrets. */
   readonly isRevealed: boolean
   readonly toggle: () => void
@@ -49,20 +49,20 @@ export const SecretsButton = ({
 
 /** Like `Loaded`, with a button if the response has secrets, or `needsSecrets`. */
 export const Values = <A,>({
-  answer,
+  result,
   children,
   needsSecrets = false
 }: {
-  answer: WithSecrets<A>
+  result: WithSecrets<A>
   children: (value: A) => ComponentChildren
   needsSecrets?: boolean | undefined
 }) => (
   <>
-    {(answer.isRevealed || needsSecrets || hasMask(answer.value)) && (
-      <SecretsButton isRevealed={answer.isRevealed} toggle={answer.toggle}>
-        Redacted fields are {answer.isRevealed ? "shown" : "hidden"}.
+    {(result.isRevealed || needsSecrets || hasMask(result.value)) && (
+      <SecretsButton isRevealed={result.isRevealed} toggle={result.toggle}>
+        Redacted fields are {result.isRevealed ? "shown" : "hidden"}.
       </SecretsButton>
     )}
-    <Loaded answer={answer}>{children}</Loaded>
+    <Loaded result={result}>{children}</Loaded>
   </>
 )

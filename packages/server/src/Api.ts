@@ -31,7 +31,7 @@ import {
   type IndexOf,
   jobsOptionNames,
   listOptionNames,
-  placeOptionNames,
+  locationOptionNames,
   priorityQueueOptionNames,
   queueOptionNames,
   refOptionNames,
@@ -247,7 +247,7 @@ export const doc = <const O extends OfValues>(name: string, options: O): Declara
 
 /** Declares a `DCounter`. */
 export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> => {
-  check("counter", options, placeOptionNames)
+  check("counter", options, locationOptionNames)
   return collection(counterKind, name, options, {})
 }
 
@@ -262,7 +262,7 @@ export const countersByKey = <const O extends InStore & { readonly key: Schema.C
 
 /** Declares a `DBytes`. */
 export const bytes = (name: string, options: InStore = {}): Declaration<DBytes<any>, InStore> => {
-  check("bytes", options, placeOptionNames)
+  check("bytes", options, locationOptionNames)
   return collection(bytesKind, name, options, {})
 }
 

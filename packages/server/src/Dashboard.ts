@@ -163,9 +163,9 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
       yield* here.add("GET", "/rpc", call("socket"))
       for (const { contentType, path, text } of yield* dashboardFiles) {
         const file = HttpServerResponse.text(text, { contentType, headers })
-        const answer = guard(path === "/" ? 200 : 401, () => Effect.succeed(file))
+        const respond = guard(path === "/" ? 200 : 401, () => Effect.succeed(file))
         yield* here.add("GET", path, (request) =>
-          path === "/" && lacksSlash(request) ? Effect.succeed(toFolder(folder)) : answer(request)
+          path === "/" && lacksSlash(request) ? Effect.succeed(toFolder(folder)) : respond(request)
         )
       }
     })

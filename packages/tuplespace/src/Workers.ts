@@ -12,7 +12,7 @@ import { wholeOption } from "@weft/domain/unstable"
 import { encodeInput, type Ending, failureOf, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
 import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
-import { asPatient, checkOptions, OutageLog, Outages } from "@weft/domain/internal/client"
+import { withOutageRetries, checkOptions, OutageLog, Outages } from "@weft/domain/internal/client"
 import { closedError } from "@weft/domain/internal/errors"
 import { onlyOutside } from "@weft/domain/internal"
 
@@ -101,7 +101,7 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
     })
     const report = (failure: Worker.Failure<any>): Effect.Effect<void, never, R> =>
       outages
-        .retry(asPatient(space.out(options.failed(failure))))
+        .retry(withOutageRetries(space.out(options.failed(failure))))
         .pipe(
           Effect.catch((error) =>
             Effect.logError("The failure of a worker could not be added to the tuple space", error, failure)

@@ -4,7 +4,7 @@ import { Effect, Fiber, Layer, Schedule, Schema, SchemaGetter } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Store } from "@weft/domain/Store"
-import { withShortAnswers } from "@weft/domain/test/internal/ShortAnswers"
+import { withShortResponses } from "@weft/domain/test/internal/ShortResponses"
 import { until } from "@weft/domain/test/until"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
@@ -54,7 +54,7 @@ it.live("a take can wait for a value that JSON can't represent", () =>
 
 /** Stores 20 of the `large` texts in a commit, and returns 40 in a response. */
 const smallStore = () =>
-  Store.layer(Layer.sync(Backend, () => withShortAnswers(MemoryBackend.make({ limits: { requestBytes: 20_000 } }))))
+  Store.layer(Layer.sync(Backend, () => withShortResponses(MemoryBackend.make({ limits: { requestBytes: 20_000 } }))))
 const large = "x".repeat(900)
 const tuple = Schema.Tuple([Schema.Int, Schema.String])
 

@@ -26,7 +26,7 @@ const addsTicket = ({ writes }: CommitRequest): boolean =>
   writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("shown"))
 
 /** A take that waits reads its session. */
-const isAllotment = (request: CommitRequest): boolean =>
+const isReservation = (request: CommitRequest): boolean =>
   addsTicket(request) && !request.reads.some(({ key }) => key.startsWith(prefixes.exists))
 
 type Step = Effect.Effect<unknown, StoreError, Store>
@@ -50,7 +50,7 @@ const addMany = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency
 
 /** Each process calls `consume` until all tasks have arrived. Checks that each arrives once, and that none is left. */
 const drain = async (processes: number, consume: Consume, options: Options = {}) => {
-  const { counts, open } = FarStore.make(options.rival === undefined ? isAllotment : addsTicket, options.loseEvery)
+  const { counts, open } = FarStore.make(options.rival === undefined ? isReservation : addsTicket, options.loseEvery)
   const got = Array.from({ length: processes }, (): Array<number> => [])
   const sim = Sim.make({ seed: 1 })
   const program = Effect.gen(function* () {
@@ -83,7 +83,7 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     return cost
   })
   const cost = await sim.run(Effect.scoped(program))
-  return { ...cost, allotments: counts.allotments, priorities: counts.priorities, got }
+  return { ...cost, twoPhaseTakes: counts.twoPhaseTakes, priorities: counts.priorities, got }
 }
 
 const take: Consume = (got) => Effect.map(bag.take(task), ([, n]) => got.push(n))
@@ -102,7 +102,7 @@ it.each([
   ["takeIfPresent", poll]
 ])("%s: one process needs no allotment, and more processes do more, in order", async (_, consume) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-  expect(one.allotments).toBe(0)
+  expect(one.twoPhaseTakes).toBe(0)
   expect(four.millis).toBeLessThan(one.millis / 2)
   expect(many.millis).toBeLessThan(four.millis / 2)
   expect(many.conflicts).toBeLessThan(tasks.length / 4)
@@ -148,8 +148,8 @@ it("allotments leave the tuples that only share an index entry with their templa
   const add = (i: number) =>
     Effect.andThen(i === 150 ? notes.out([{ text: "" }, -1]) : Effect.void, notes.out([undefined, i]))
   const consume: Consume = (got) => Effect.map(notes.take(plain), ([, n]) => got.push(n))
-  const { allotments } = await drain(4, consume, { fill: Effect.forEach(tasks, add, { concurrency: "unbounded" }) })
-  expect(allotments).toBeGreaterThan(20)
+  const { twoPhaseTakes } = await drain(4, consume, { fill: Effect.forEach(tasks, add, { concurrency: "unbounded" }) })
+  expect(twoPhaseTakes).toBeGreaterThan(20)
 })
 
 it("takers that have waited go on with allotments, and don't hold up the producer", async () => {
@@ -170,9 +170,9 @@ it("takeIfPresent and takeAll find the tasks behind those that are allotted", as
 
 it("takes lose no task if they are interrupted and replies are lost", async () => {
   let takes = 0
-  const impatient: Consume = (got) =>
+  const withTimeout: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(20)
+  expect((await drain(4, withTimeout, { loseEvery: 11 })).twoPhaseTakes).toBeGreaterThan(20)
 })
 
 it("a taker whose session ends between its ticket and its take gets no task under that session", async () => {
@@ -201,7 +201,7 @@ it("a taker whose session ends between its ticket and its take gets no task unde
     const commit: typeof backend.commit = Effect.fnUntraced(function* (requests) {
       yield* endIf("before the commit of the take")
       const replies = yield* backend.commit(requests)
-      if (requests.some(isAllotment) && prng.chance(0.2)) next = prng.pick(moments)
+      if (requests.some(isReservation) && prng.chance(0.2)) next = prng.pick(moments)
       yield* endIf("after the ticket")
       return replies
     })
@@ -223,12 +223,12 @@ it("an allotment leaves no ticket behind if the store refuses to read its positi
   const tooLarge = makeError(new LimitExceeded({ message: "Too large", limit: "answerBytes", max: 0, actual: 1 }))
   let refusals = 0
   const wrap: Options["wrap"] = (backend) => {
-    let allotments = 0
+    let twoPhaseTakes = 0
     let isRefusing = false
     return {
       ...backend,
       commit: (requests) => {
-        isRefusing = requests.some(isAllotment) && ++allotments % 8 === 3
+        isRefusing = requests.some(isReservation) && ++twoPhaseTakes % 8 === 3
         return backend.commit(requests)
       },
       read: (request) => {

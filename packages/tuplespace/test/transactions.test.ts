@@ -172,8 +172,8 @@ for (const [name, backend] of [
       Effect.scoped(
         Effect.gen(function* () {
           const small = MemoryBackend.make({ limits: { requestWrites: 64 } })
-          const { sync: _, ...answersLater } = small
-          const layer = Store.layer(Layer.sync(Backend, () => Backend.of(name === "in memory" ? small : answersLater)))
+          const { sync: _, ...asyncStore } = small
+          const layer = Store.layer(Layer.sync(Backend, () => Backend.of(name === "in memory" ? small : asyncStore)))
           const context = yield* Layer.build(layer)
           const body = Effect.gen(function* () {
             const other = StoreTupleSpace.make("other", { tuple: Schema.Tuple([Schema.Literal("job"), Schema.Int]) })

@@ -124,7 +124,7 @@ class Process {
     const { tickets, tuples } = this.store[version]!
     const pairs = plan<FoundTicket, Found<Tuple>>(
       {
-        fits: ({ template }) => tuples.filter(({ tuple }) => doesMatch(template, tuple)),
+        matches: ({ template }) => tuples.filter(({ tuple }) => doesMatch(template, tuple)),
         first: ({ tuple }, except) => tickets.find((each) => !except.has(each.stamp) && doesMatch(each.template, tuple))
       },
       tickets.filter(({ key }) => look.has(key))

@@ -12,7 +12,7 @@ export interface Instant {
 /** The JSON of each operation's result, by its id. */
 export type Results = Record<number, string>
 
-export type Ending = "done" | "failed" | "waits"
+export type Outcome = "done" | "failed" | "waits"
 
 /** Steps that must have run atomically, at some point between `start` and `end`. */
 export interface Observation {
@@ -25,7 +25,7 @@ export interface Observation {
    * - `refused`: it must not take effect.
    * - `discarded`: its results count, but not its writes.
    */
-  readonly ending: Ending | "unknown" | "refused" | "discarded"
+  readonly outcome: Outcome | "unknown" | "refused" | "discarded"
   /** Set if it has sent no write, whatever its steps. */
   readonly isReader?: boolean
   /** Absent if they are unknown. */
@@ -46,7 +46,7 @@ export interface Observation {
   readonly drops?: KindName
 }
 
-export const mayTakeEffect = ({ ending }: Observation): boolean => !["failed", "waits", "discarded"].includes(ending)
+export const mayTakeEffect = ({ outcome }: Observation): boolean => !["failed", "waits", "discarded"].includes(outcome)
 
 export interface Failure {
   /** A smaller plan shows the same fault only if it fails with the same kind. */

@@ -5,7 +5,7 @@ import { type Circumstances, type Expiry, isFailure, type Model, waits } from ".
 import { type KindName, kinds } from "../kinds/kinds.ts"
 import { kindsIn, mayWrite, type Operation, rowOf, type Step, type Steps } from "../plan/Plan.ts"
 import { Choices } from "./Choices.ts"
-import { type Ending, mayTakeEffect, type Observation } from "./History.ts"
+import { type Outcome, mayTakeEffect, type Observation } from "./History.ts"
 import { isTake, requeue, type Taken, takenBetween } from "./requeue.ts"
 
 export interface Contents {
@@ -83,13 +83,13 @@ class Replay {
 
   run(): State | Difference {
     const before = this.state
-    const { drops, ending: observed, steps } = this.observation
+    const { drops, outcome: observed, steps } = this.observation
     if (drops !== undefined) return { ...before, [drops]: emptyContents(drops) }
     if (this.observation.isRequeue === true) return this.requeue()
     if (kindsIn(steps).some((on) => this.isRequeueOverdue(on)))
       return { difference: "an interrupted take before it has not requeued its items" }
-    let ending: Ending = "done"
-    for (let i = 0; i < steps.length && ending === "done" && this.difference === undefined; i++) {
+    let outcome: Outcome = "done"
+    for (let i = 0; i < steps.length && outcome === "done" && this.difference === undefined; i++) {
       const progress = () =>
         JSON.stringify([
           i,
@@ -100,12 +100,12 @@ class Replay {
           this.foundExpired
         ])
       if (this.choices.isDuplicate(progress)) return duplicate
-      ending = this.step(steps[i]!)
+      outcome = this.step(steps[i]!)
     }
     if (this.difference !== undefined) return { difference: this.difference }
-    if (ending !== (observed === "unknown" || observed === "discarded" ? "done" : observed))
-      return { difference: `its ending is "${observed}", but in the model "${ending}"` }
-    const hooks = String(ending === "done" ? this.hooks.toSorted() : [])
+    if (outcome !== (observed === "unknown" || observed === "discarded" ? "done" : observed))
+      return { difference: `its ending is "${observed}", but in the model "${outcome}"` }
+    const hooks = String(outcome === "done" ? this.hooks.toSorted() : [])
     if (this.observation.hooks !== undefined && String(this.observation.hooks.toSorted()) !== hooks)
       return { difference: `it has run the hooks [${this.observation.hooks}], but the model [${hooks}]` }
     if (!mayTakeEffect(this.observation)) return before
@@ -157,20 +157,20 @@ class Replay {
     this.state = { ...this.state, [on]: { ...this.state[on], ...change } }
   }
 
-  private atomically(steps: Steps): Ending {
+  private atomically(steps: Steps): Outcome {
     const { hasOtherWrites, hooks, state: before } = this
     for (const step of steps) {
-      const ending = this.difference === undefined ? this.step(step) : "failed"
-      if (ending === "done") continue
+      const outcome = this.difference === undefined ? this.step(step) : "failed"
+      if (outcome === "done") continue
       this.state = before
       this.hasOtherWrites = hasOtherWrites
       this.hooks = hooks
-      return ending
+      return outcome
     }
     return "done"
   }
 
-  private step(step: Step): Ending {
+  private step(step: Step): Outcome {
     switch (step.is) {
       case "operation":
         return this.operation(step)
@@ -198,7 +198,7 @@ class Replay {
     }
   }
 
-  private operation(operation: Operation): Ending {
+  private operation(operation: Operation): Outcome {
     const { results } = this.observation
     const row = rowOf(operation)
     const model = this.modelFor(operation)

@@ -38,15 +38,15 @@ interface Node {
 }
 
 const nodeOf = (observation: Candidate, index: number): Node => {
-  const { drops, ending, results = {}, steps } = observation
+  const { drops, outcome, results = {}, steps } = observation
   const calls = operationsOf(steps).map(({ args, id, on, row }) => [on, row, args, results[id]])
   return {
     observation,
     code: String.fromCharCode(index),
-    signature: JSON.stringify([ending, calls]),
+    signature: JSON.stringify([outcome, calls]),
     kinds: drops === undefined ? kindsIn(steps) : [drops],
     isReader: drops === undefined && (observation.isReader === true || !mayTakeEffect(observation) || !mayWrite(steps)),
-    isOptional: ending === "unknown" && observation.end.tick === never,
+    isOptional: outcome === "unknown" && observation.end.tick === never,
     outcomes: new Map()
   }
 }
@@ -136,7 +136,7 @@ export class Search {
       else if (!isOptional || after !== before) found.states.push(after)
       if (this.steps++ > maxSearchSteps || (isReader && found.states.length > 0)) break
     }
-    if (observation.ending === "unknown" && !isOptional) found.states.push(before)
+    if (observation.outcome === "unknown" && !isOptional) found.states.push(before)
     outcomes.set(key, found)
     return found
   }

@@ -12,13 +12,13 @@ const onRef = (start: number, end: number, row: string, args: Array<unknown>, re
   steps: [{ is: "operation", id: 0, on: "ref", row, args }],
   start: at(start),
   end: at(end),
-  ending: "done",
+  outcome: "done",
   results: { 0: JSON.stringify(result) }
 })
 
 const update = (start: number, end: number, suffix: string) => onRef(start, end, "DRef.update", [suffix])
 const get = (start: number, end: number, value: string) => onRef(start, end, "DRef.get", [], `initial${value}`)
-const unknown: Observation = { ...update(1, 2, "a"), ending: "unknown", results: undefined }
+const unknown: Observation = { ...update(1, 2, "a"), outcome: "unknown", results: undefined }
 const expiring = onRef(1, 2, "DRef.set", ["initiala", { timeToLive: 10 }])
 const newer = get(0, 3, "a")
 
@@ -32,7 +32,7 @@ const transaction = (start: number, calls: Array<Call>, result: unknown = null):
 /** An entry is missing after some interrupted calls, and then it is back. */
 const returningAfter = (...calls: Array<Call>): Array<Observation> => [
   transaction(1, [["map", "DMap.set", 1, "a", {}]]),
-  { ...transaction(3, calls), ending: "unknown", results: undefined, isInterrupted: true },
+  { ...transaction(3, calls), outcome: "unknown", results: undefined, isInterrupted: true },
   transaction(5, [["map", "DMap.has", 1]], false),
   transaction(7, [["map", "DMap.has", 1]], true)
 ]
@@ -65,8 +65,8 @@ it.each(
       get(5, 6, "ba")
     ],
     "an unknown outcome that takes effect twice": [unknown, get(3, 4, "aa")],
-    "a refused call that takes effect": [{ ...unknown, ending: "refused" }, get(3, 4, "a")],
-    "a call that waits for nothing": [{ ...unknown, ending: "waits" }],
+    "a refused call that takes effect": [{ ...unknown, outcome: "refused" }, get(3, 4, "a")],
+    "a call that waits for nothing": [{ ...unknown, outcome: "waits" }],
     "a watcher that goes back": [update(1, 2, "a"), newer, { ...get(0, 4, ""), follows: newer }],
     "a removal that is reversed": returningAfter(["map", "DMap.remove", 1]),
     "the requeue of a take beside an addition": returningAfter(takeFirst, ["counter", "DCounter.add", 1]),
@@ -90,7 +90,7 @@ it.each([
 ])("the verdict is $verdict if only the log shows that an entry has returned $when", ({ times, verdict }) => {
   const observations: Array<Observation> = [
     transaction(0, [["map", "DMap.set", 1, "<100>", {}]]),
-    { ...transaction(3, [takeFirst]), ending: "unknown", results: undefined, isInterrupted: true }
+    { ...transaction(3, [takeFirst]), outcome: "unknown", results: undefined, isInterrupted: true }
   ]
   expect(verdictOf(observations, logAt(...times))).toBe(verdict)
 })

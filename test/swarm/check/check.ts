@@ -34,28 +34,28 @@ const firstCommits = ({ commits }: History): ReadonlyMap<string, Commit> => {
 const withLog = (history: History, arePrompt = false): Array<Candidate> => {
   const first = firstCommits(history)
   return history.observations.flatMap((observation: Observation): Array<Candidate> => {
-    const { end, ending, steps, who } = observation
+    const { end, outcome, steps, who } = observation
     if (!mayTakeEffect(observation)) return [observation]
-    if (!mayWrite(steps)) return ending === "done" ? [observation] : []
+    if (!mayWrite(steps)) return outcome === "done" ? [observation] : []
     const values = valuesIn(JSON.stringify(steps))
     const [commit] = values.flatMap((value) => first.get(value) ?? [])
     // A value that expires at once may be evicted before its commit, but the model keeps it.
     const mustBeLogged = history.hasAllCommits && !JSON.stringify(steps).includes('"timeToLive":0')
     const unwritten = mustBeLogged ? values.filter((value) => !first.has(value)) : []
-    const latest = ending === "unknown" && !arePrompt ? { tick: never, millis: end.millis + maxLateMillis } : end
-    if (commit === undefined) return ending === "refused" ? [] : [{ ...observation, end: latest, unwritten }]
+    const latest = outcome === "unknown" && !arePrompt ? { tick: never, millis: end.millis + maxLateMillis } : end
+    if (commit === undefined) return outcome === "refused" ? [] : [{ ...observation, end: latest, unwritten }]
 
     const { version } = commit.record
-    if (ending === "refused" || version !== (observation.version ?? version))
+    if (outcome === "refused" || version !== (observation.version ?? version))
       history.fail(
         "wrong commit",
-        `${who} has ended as "${ending}" with version ${observation.version}, but commit ${version} has its values`
+        `${who} has ended as "${outcome}" with version ${observation.version}, but commit ${version} has its values`
       )
-    if (ending === "unknown") history.situations.add("an unknown outcome was a commit")
+    if (outcome === "unknown") history.situations.add("an unknown outcome was a commit")
     return [
       {
         ...observation,
-        ending: "done",
+        outcome: "done",
         end: { ...latest, millis: Math.min(latest.millis, commit.millis) },
         // A commit comes before the readers of its version.
         version: version - 0.5,
@@ -75,7 +75,7 @@ const checkReturns = (history: History): void => {
     .filter(({ on }) => "DMap.takeFirst" in kinds[on].rows)
   const maps = new Map(ofMaps.flatMap(({ args, on }) => valuesIn(JSON.stringify(args)).map((value) => [value, on])))
   const takes = history.observations
-    .filter(({ ending }) => ending === "unknown" || ending === "refused")
+    .filter(({ outcome }) => outcome === "unknown" || outcome === "refused")
     .flatMap(({ start, steps }) =>
       operationsOf(steps)
         .filter(isTake)
@@ -108,7 +108,7 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
   checkReturns(history)
   const requeues = calls
     .filter(
-      ({ ending, isInterrupted, steps }) => ending === "unknown" && isInterrupted && operationsOf(steps).some(isTake)
+      ({ outcome, isInterrupted, steps }) => outcome === "unknown" && isInterrupted && operationsOf(steps).some(isTake)
     )
     .map((call) => ({ ...call, follows: call, isRequeue: true }))
   const candidates = [...calls, ...requeues]

@@ -67,7 +67,7 @@ export const isFailure = (result: unknown): boolean => typeof result === "string
 export interface Traits {
   readonly mayWait?: boolean
   /** It retries after each error of the store, and so may take as long as the faults last. */
-  readonly isPatient?: boolean
+  readonly retriesInOutages?: boolean
   /** It hides an item for a while, so that later ones may be taken first. */
   readonly requeues?: boolean
   /** Where the operation can run. The setup comes before the processes start, and the audit at the end. */

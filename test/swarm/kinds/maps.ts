@@ -81,7 +81,7 @@ export const rangeRows = <Handle, I>(
       [range],
       (h, range) => Stream.runCollect(readsOf(h).stream(range)),
       (m, range) => Table.entries(m, range, index),
-      { ...traits, isPatient: true }
+      { ...traits, retriesInOutages: true }
     ),
     [`RangeReads.page${variant}`]: read(
       [between(1, 3), oneOf(false, true)],

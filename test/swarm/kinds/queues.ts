@@ -218,32 +218,32 @@ const maxDeliveries = 3
 /** A priority queue also backs off, because there an item that is due has its old position. */
 const withBackoff = { maxDeliveries, redeliverAfter: (deliveries: number) => (deliveries === 1 ? 0 : 5) }
 
-type Ending = "fails" | "isInterrupted" | "succeeds"
+type Outcome = "fails" | "isInterrupted" | "succeeds"
 
 /** A fourth interruption would delay its item. */
-const endings: Array<Ending> = ["fails", "fails", "fails", "fails", "isInterrupted", "isInterrupted", "succeeds"]
+const outcomes: Array<Outcome> = ["fails", "fails", "fails", "fails", "isInterrupted", "isInterrupted", "succeeds"]
 
 const leases = plain((dice) =>
   dice
-    .shuffle(endings)
+    .shuffle(outcomes)
     .slice(dice.below(4))
-    .map((ending) => [ending, dice.pick(["process", "takeLeased"] as const)] as const)
+    .map((outcome) => [outcome, dice.pick(["process", "takeLeased"] as const)] as const)
 )
 
 /** Leases the next item. Returns its value and the number of its delivery. */
-const deliver = Effect.fnUntraced(function* (h: Queue, ending: Ending, how: "process" | "takeLeased") {
+const deliver = Effect.fnUntraced(function* (h: Queue, outcome: Outcome, how: "process" | "takeLeased") {
   const seen = yield* Deferred.make<readonly [Value, number]>()
   const handle = ({ deliveries, value }: DQueue.Delivery<Value>) =>
     Effect.andThen(
       Deferred.succeed(seen, [value, deliveries]),
-      { fails: Effect.fail(ending), isInterrupted: Effect.never, succeeds: Effect.void }[ending]
+      { fails: Effect.fail(outcome), isInterrupted: Effect.never, succeeds: Effect.void }[outcome]
     )
   const lease: Work =
     how === "process"
       ? h.process((_, delivery) => handle(delivery))
       : Effect.scoped(Effect.flatMap(h.takeLeased, handle))
-  if (ending === "isInterrupted") yield* Effect.raceFirst(lease, Effect.delay(Deferred.await(seen), 1))
-  else yield* ending === "fails" ? Effect.flip(lease) : lease
+  if (outcome === "isInterrupted") yield* Effect.raceFirst(lease, Effect.delay(Deferred.await(seen), 1))
+  else yield* outcome === "fails" ? Effect.flip(lease) : lease
   return yield* Effect.delay(Deferred.await(seen), 50)
 })
 
@@ -260,16 +260,16 @@ const leaseRow = (options: Argument<Offer>) => {
       (h, items, leases) =>
         Effect.andThen(
           Effect.forEach(items, (item) => h.offer(...item)),
-          Effect.forEach(leases, ([ending, how]) => deliver(h, ending, how))
+          Effect.forEach(leases, ([outcome, how]) => deliver(h, outcome, how))
         ),
       (m, items, leases) => {
         m.data = items.map(([value, { priority = 0 }]) => ({ value, priority, state: "available" }))
         const failures = new Map<Item, number>()
-        return leases.map(([ending]) => {
+        return leases.map(([outcome]) => {
           const item = find(m, "available", 1)[0]!
           const deliveries = (failures.get(item) ?? 0) + 1
-          if (ending === "succeeds") remove(m, [item])
-          if (ending === "fails") failures.set(item, deliveries)
+          if (outcome === "succeeds") remove(m, [item])
+          if (outcome === "fails") failures.set(item, deliveries)
           if (failures.get(item) === maxDeliveries) item.state = "dead"
           return [item.value, deliveries]
         })

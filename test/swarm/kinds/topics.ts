@@ -223,7 +223,7 @@ export const streamedTopic = kind<Topic, Array<string>>({
       [plain(value.draw), oneOf(...Record.keys(handlers))],
       processAlone,
       () => undefined,
-      { runsOnly: "alone", isPatient: true }
+      { runsOnly: "alone", retriesInOutages: true }
     ),
     "DTopic.publishAll": ofStream.write(
       [several(value, 2)],

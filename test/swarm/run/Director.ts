@@ -92,7 +92,7 @@ export class Director {
     const make = Effect.fnUntraced(function* (steps: Steps) {
       const call = new RunningCall(actor, { form, modifiers: [], limitMillis: 0, steps })
       yield* call.run()
-      if (call.observation?.ending !== "done") actor.history.fail("error", `${call.who} has failed`)
+      if (call.observation?.outcome !== "done") actor.history.fail("error", `${call.who} has failed`)
     })
     return calls.length === 0 ? Effect.void : Effect.provide(Effect.forEach(calls, make), this.stage.store())
   }
@@ -162,7 +162,7 @@ export class Director {
       if (kinds[event.on].isPermanent === true) return
       const start = this.history.now()
       yield* this.operate([event.on], Migrations.drop)
-      this.history.observe({ who: "operator", steps: [], drops: event.on, start, ending: "done" })
+      this.history.observe({ who: "operator", steps: [], drops: event.on, start, outcome: "done" })
       yield* this.stage.events.killServer?.({ ...event, forMillis: 0 }) ?? Effect.void
       for (const { name } of this.plan.processes) yield* this.restart(name, "deploy")
     })

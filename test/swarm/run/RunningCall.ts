@@ -2,7 +2,7 @@
 import { Cause, Effect, Exit, Schedule } from "effect"
 import { Store, StoreError, Tx } from "@weft/domain"
 import { attemptOf } from "../../../packages/domain/src/stm/context/currentAttempt.ts"
-import { type Ending, type History, type Instant, type Observation, type Results } from "../check/History.ts"
+import { type Outcome, type History, type Instant, type Observation, type Results } from "../check/History.ts"
 import { isTake } from "../check/requeue.ts"
 import type { Work } from "../kinds/Kind.ts"
 import { type Call, hasEvent, hasOutages, mayWait, mayWrite, operationsOf, rowOf, type Steps } from "../plan/Plan.ts"
@@ -97,7 +97,7 @@ export class RunningCall {
     const takes = first && rowOf(first).takes
     if (first && takes) unknownTakes.set(first.on, (unknownTakes.get(first.on) ?? 0) + takes.max)
     this.record({
-      ending: this.mayHaveCommitted && takes === undefined ? "unknown" : "refused",
+      outcome: this.mayHaveCommitted && takes === undefined ? "unknown" : "refused",
       isInterrupted,
       requeuesByMillis: this.mustRequeue() ? this.actor.history.millis() + maxRequeueMillis : undefined
     })
@@ -128,10 +128,10 @@ export class RunningCall {
     if (!mayWait(this.call.steps))
       history.fail("stall", `${this.who} at ${this.start.millis.toFixed(1)} ms has not ended`)
     history.situations.add("a call still waits at the end")
-    this.record({ ending: "waits", start: history.now() })
+    this.record({ outcome: "waits", start: history.now() })
   }
 
-  private inForm(): Work<Ending> {
+  private inForm(): Work<Outcome> {
     const { application, remote } = this.actor
     const { form, steps } = this.call
     this.mayHaveCommitted = form === "alone" || remote !== undefined
@@ -141,8 +141,8 @@ export class RunningCall {
         return ending
       })
     const work = form === "alone" ? application.perform(steps, this.attempt.results) : this.transaction()
-    const ending = catchPlanned(Effect.as(work, "done" as const), Effect.succeed("failed" as const))
-    return Effect.provideService(ending, OnHook, (id) => void this.hooks.push(id))
+    const outcome = catchPlanned(Effect.as(work, "done" as const), Effect.succeed("failed" as const))
+    return Effect.provideService(outcome, OnHook, (id) => void this.hooks.push(id))
   }
 
   private transaction(): Work {
@@ -196,7 +196,7 @@ export class RunningCall {
     const { finished, start } = this.attempt
     const wasWriting = ({ mayHaveCommitted, observation }: RunningCall) =>
       mayHaveCommitted &&
-      (observation === undefined || observation.ending === "unknown" || observation.end.tick > start.tick)
+      (observation === undefined || observation.outcome === "unknown" || observation.end.tick > start.tick)
     if (
       finished === 0 ||
       this.checkedAttempts === maxCheckedAttempts ||
@@ -216,13 +216,13 @@ export class RunningCall {
       who,
       steps,
       start: { ...start, tick: 0 },
-      ending: "discarded",
+      outcome: "discarded",
       results,
       version
     })
   }
 
-  private end(exit: Exit.Exit<Ending, unknown>): void {
+  private end(exit: Exit.Exit<Outcome, unknown>): void {
     if (this.observation !== undefined) return
     const { commitHooks, version } = this
     const { finished, hasWrites, results, start } = this.attempt
@@ -234,7 +234,7 @@ export class RunningCall {
     else if (this.call.form === "explain" && this.actor.remote === undefined) this.recordRefusal()
     else
       this.record({
-        ending: exit.value,
+        outcome: exit.value,
         results,
         hooks: this.actor.remote === undefined ? this.hooks : undefined,
         version,
@@ -261,18 +261,18 @@ export class RunningCall {
     // The release of a lock comes after a take has returned its items. An interruption then requeues nothing.
     const hasReturned =
       isRequeued && this.call.modifiers.includes("underLock") && this.attempt.results[first.id]?.startsWith("[")
-    if (hasReturned) this.record({ ending: "done", results: this.attempt.results })
+    if (hasReturned) this.record({ outcome: "done", results: this.attempt.results })
     else if (isRefused || isRequeued) this.recordRefusal()
-    else if (this.commitHooks > 0) this.record({ ending: "done", results: this.attempt.results })
+    else if (this.commitHooks > 0) this.record({ outcome: "done", results: this.attempt.results })
     else this.abandon(isInterrupted || tagOf(error) === "LockLost")
   }
 
   private recordRefusal(): void {
     if (this.hooks.length > 0) this.actor.history.fail("wrong commit", `${this.who} has run a hook without a commit`)
-    this.record({ ending: "refused" })
+    this.record({ outcome: "refused" })
   }
 
-  private record(outcome: Pick<Observation, "ending"> & Partial<Observation>): void {
+  private record(outcome: Pick<Observation, "outcome"> & Partial<Observation>): void {
     this.observation = this.actor.history.observe({
       who: this.who,
       steps: this.call.steps,

@@ -72,7 +72,7 @@ export class Watchers {
   audit(): void {
     const { history } = this.actor
     for (const { latest, steps, who } of this.running)
-      history.observe({ who: `${who}, at the end`, steps, start: history.now(), ending: "done", results: latest() })
+      history.observe({ who: `${who}, at the end`, steps, start: history.now(), outcome: "done", results: latest() })
   }
 
   private supervise(name: string, steps: Steps, run: (watched: Watched) => Work): Work {
@@ -96,7 +96,7 @@ export class Watchers {
     const start = history.now()
     let follows: Observation | undefined
     return (results: Results, version?: number) => {
-      follows = history.observe({ who, steps, start, ending: "done", results, follows, version })
+      follows = history.observe({ who, steps, start, outcome: "done", results, follows, version })
     }
   }
 

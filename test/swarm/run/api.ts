@@ -3,13 +3,13 @@ import { Effect, Predicate, Schema, type Stream } from "effect"
 import { type Store, Tx } from "@weft/domain"
 import * as ServerFunction from "../../../packages/server/src/ServerFunction.ts"
 import * as ServerQuery from "../../../packages/server/src/ServerQuery.ts"
-import type { Ending, Results } from "../check/History.ts"
+import type { Outcome, Results } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
 import type { Steps } from "../plan/Plan.ts"
 import { type Application, catchPlanned } from "./Application.ts"
 
 export interface Reply {
-  readonly ending: Ending
+  readonly ending: Outcome
   readonly results: Results
 }
 

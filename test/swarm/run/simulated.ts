@@ -53,7 +53,7 @@ const isDisturbed = (plan: Plan) => hasOutages(plan) || hasEvent(plan, "drop")
 
 /** How long a call may take if it has nothing to wait for. */
 const allowedMillis = (plan: Plan, { call, start }: RunningCall, all: ReadonlyArray<RunningCall>): number => {
-  if (plan.faults.length > 0 && operationsOf(call.steps).some((each) => rowOf(each).isPatient)) return Infinity
+  if (plan.faults.length > 0 && operationsOf(call.steps).some((each) => rowOf(each).retriesInOutages)) return Infinity
   const outages = plan.events.filter(({ is }) => ["pause", "kill", "killServer", "move", "drop"].includes(is))
   const outageMillis = outages.reduce(
     (sum, { forMillis, is }) => sum + 1_500 + (is === "pause" || is === "killServer" ? forMillis : 0),

@@ -96,7 +96,7 @@ export class Audit {
     given.push(...due.filter((stamp) => !put.includes(stamp)))
     const isServed = given.length > 0 && left.length > 0
     if (isServed) this.serve(version, left, given)
-    else if (given.length > 0) this.takeAtOnce(version, given)
+    else if (given.length > 0) this.takeImmediately(version, given)
     this.move(put, given, asked, left, isServed ? 1 : 0)
     for (const stamp of due) this.delayed.remove(stamp)
     for (const stamp of delayed) this.delayed.add(stamp)
@@ -131,7 +131,7 @@ export class Audit {
     if (passed > 0) this.freed++
   }
 
-  private takeAtOnce(version: number, given: ReadonlyArray<Key>): void {
+  private takeImmediately(version: number, given: ReadonlyArray<Key>): void {
     this.counts.takenAtOnce += given.length
     given.toSorted().forEach((tuple, i) => {
       const missing = this.tickets.stamps.length + i - this.tuples.countOlder(tuple)

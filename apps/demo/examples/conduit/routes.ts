@@ -13,14 +13,14 @@ import { feed, listArticles, popularTags } from "./lists.ts"
 import { getProfile, register, setFollowing, updateUser, userById, type Viewer } from "./users.ts"
 
 /** An error of the store becomes a 503 if a retry may help, and else a 500. */
-const answer = <A, E, R>(work: Effect.Effect<A, E | StoreError, R>) =>
+const respond = <A, E, R>(work: Effect.Effect<A, E | StoreError, R>) =>
   Effect.catchIf(work, StoreError.is, (error) =>
     error.isRetryable ? Effect.fail(new Unavailable(about("store", "is unavailable"))) : Effect.die(error)
   )
 
-const asUser = <A, E, R>(work: (id: UserId) => Effect.Effect<A, E, R>) => answer(Effect.flatMap(Auth.loggedIn, work))
+const asUser = <A, E, R>(work: (id: UserId) => Effect.Effect<A, E, R>) => respond(Effect.flatMap(Auth.loggedIn, work))
 
-const asAnyone = <A, E, R>(work: (id: Viewer) => Effect.Effect<A, E, R>) => answer(Effect.flatMap(Auth.viewer, work))
+const asAnyone = <A, E, R>(work: (id: Viewer) => Effect.Effect<A, E, R>) => respond(Effect.flatMap(Auth.viewer, work))
 
 const withNewToken = (user: User) => Effect.map(Auth.newToken(user.id), (token) => ({ user: { ...user, token } }))
 
@@ -35,10 +35,10 @@ const users = HttpApiBuilder.group(Api, "users", (group) =>
         const { password, ...names } = payload.user
         return yield* withNewToken(yield* register({ ...names, passwordHash: yield* Auth.hash(password) }))
       },
-      (work) => answer(work)
+      (work) => respond(work)
     ),
     logIn: ({ payload: { user } }) =>
-      answer(Effect.flatMap(Auth.authenticate(user.email, user.password), withNewToken)),
+      respond(Effect.flatMap(Auth.authenticate(user.email, user.password), withNewToken)),
     get: () => asUser((id) => Effect.flatMap(userById(id), withToken)),
     update: ({ payload }) =>
       asUser(
@@ -70,7 +70,7 @@ const articles = HttpApiBuilder.group(Api, "articles", (group) =>
     delete: ({ params }) => asUser((id) => deleteArticle(id, params.slug)),
     favorite: ({ params }) => asUser((id) => setFavorite(id, params.slug, true)),
     unfavorite: ({ params }) => asUser((id) => setFavorite(id, params.slug, false)),
-    tags: () => answer(popularTags)
+    tags: () => respond(popularTags)
   })
 )
 

@@ -86,12 +86,12 @@ onCeph("the client of a process", ({ cluster, fresh }) => {
     Effect.gen(function* () {
       const [first, second] = yield* Effect.all([open(fresh()), open(fresh())], { concurrency: 2 })
       yield* untilConnections(1)
-      const patient = yield* open({ ...fresh(), responseTimeout: "1 minute" })
+      const longTimeout = yield* open({ ...fresh(), responseTimeout: "1 minute" })
       yield* untilConnections(2)
       const { key } = fresh()
       const wrong = [{ client: "nobody" }, { key: `${key.slice(0, 20)}AAAA${key.slice(24)}` }]
       yield* Effect.forEach(wrong, (login) => Effect.flip(open({ ...fresh(), ...login })), { concurrency: 2 })
-      yield* Effect.all([patient.close, first.close])
+      yield* Effect.all([longTimeout.close, first.close])
       yield* second.run(visits.add(1))
       yield* untilConnections(1)
       yield* second.close

@@ -31,7 +31,7 @@ const seed = chooseSeed()
 const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 3))
 
 /** The first question for the names in an object gets no response, so a split or a drop must ask again. */
-const leaveFirstUnanswered = (cluster: Cluster): void => {
+const dropFirstResponse = (cluster: Cluster): void => {
   const asked = new Set<string>()
   const read = cluster.read.bind(cluster)
   cluster.read = (object, queries, lock) => {
@@ -50,7 +50,7 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const [first] = head.shards
   const leftBehind = [cellName(keyAt(count - 1)), encodeCell({ version: 1, value: value("old") })] as const
   yield* Effect.promise(() => store.cluster.write(first!.object, { expect: [], put: [leftBehind] }))
-  leaveFirstUnanswered(store.cluster)
+  dropFirstResponse(store.cluster)
   for (let from = 0; from < count; from += perCommit)
     assert.strictEqual(
       (yield* commit([{ _tag: "DeleteRange", start: keyAt(from), end: keyAt(from + perCommit) }]))._tag,
@@ -188,7 +188,7 @@ onCeph("cells in several objects", ({ fresh }) => {
       const { commit, hasShards, store } = yield* smallShards(fresh())
       yield* commit(sets(0, 12))
       yield* idle(store)
-      leaveFirstUnanswered(store.cluster)
+      dropFirstResponse(store.cluster)
       yield* commit(sets(12, 18))
       yield* idle(store)
       assert.lengthOf(store.localState.head.shards, 2)

@@ -19,7 +19,7 @@ describeUnless(without, "on Ceph", () => {
   beforeAll(async () => void (cluster = await startCeph(suiteCluster)))
   afterAll(() => cluster?.remove())
 
-  const place = (limits?: CephBackend.Options["limits"]) => {
+  const makeLocation = (limits?: CephBackend.Options["limits"]) => {
     const options = { ...cluster.options(`suite ${++names}`), limits, flushRows: 5, shardCells: 8 }
     const layer = () => Layer.fresh(CephBackend.layer(options))
     return {
@@ -29,10 +29,10 @@ describeUnless(without, "on Ceph", () => {
     }
   }
 
-  BackendSuite.suite("ceph, small limits", { methods: ["effect"], layer: () => place(BackendSuite.smallLimits) })
+  BackendSuite.suite("ceph, small limits", { methods: ["effect"], layer: () => makeLocation(BackendSuite.smallLimits) })
   BackendSuite.suite("ceph", {
     methods: ["effect"],
     themes: isFullScale ? undefined : ["old commits"],
-    layer: () => place()
+    layer: () => makeLocation()
   })
 })

@@ -36,7 +36,7 @@ export const readOf = ({ localState, logReader, shards }: CephStore, request: Re
     for (;;) {
       await logReader.catchUpSafely()
       await shards.load(request.keys, request.ranges)
-      const reply = localState.answer(request)
+      const reply = localState.tryRead(request)
       if (reply !== undefined) return reply
     }
   })

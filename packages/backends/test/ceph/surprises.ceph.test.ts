@@ -227,14 +227,14 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         const before = localState.version
         const writes = [{ _tag: "Set" as const, key: "a", value: value(`${sequence}`) }]
         const id = { client: "one", sequence }
-        let isAnswered = false
+        let hasResponded = false
         committer.submit(
           [{ id, resolvedBelow: sequence, base: before, atMillis: 0, reads: [], ranges: [], writes }],
-          () => (isAnswered = true)
+          () => (hasResponded = true)
         )
-        while (!isAnswered) {
+        while (!hasResponded) {
           await logReader.catchUp()
-          assert.ok(isAnswered || localState.version === before, "a read has shown a commit that was not answered")
+          assert.ok(hasResponded || localState.version === before, "a read has shown a commit that was not answered")
         }
       }
       await store.close()

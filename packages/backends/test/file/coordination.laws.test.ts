@@ -9,7 +9,7 @@ import * as CoordinationSuite from "@weft/domain/test/CoordinationSuite"
 import { provideCoordinationStore } from "@weft/domain/test/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-coordination-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
@@ -21,7 +21,7 @@ CoordinationSuite.suite("coordination in a file", {
   coordination: () =>
     provideCoordinationStore(
       Coordination.make(),
-      patientStore(calls.counted(FileBackend.layer({ path: path.join(directory, `${++stores}.weft`) })))
+      longLeaseStore(calls.counted(FileBackend.layer({ path: path.join(directory, `${++stores}.weft`) })))
     )
 })
 
@@ -29,7 +29,7 @@ CoordinationSuite.deadSessionSuite("coordination on a file", {
   processes: Effect.suspend(() => {
     const file = path.join(directory, `${++stores}.weft`)
     // Two layers are two stores on the one file, as of two processes.
-    const layer = () => Layer.build(patientStore(FileBackend.layer({ path: file })))
+    const layer = () => Layer.build(longLeaseStore(FileBackend.layer({ path: file })))
     return Effect.all([layer(), layer()])
   })
 })

@@ -9,14 +9,14 @@ import * as LockSuite from "@weft/domain/test/LockSuite"
 import { provideStore } from "@weft/domain/test/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
 const calls = new StoreCalls()
 let files = 0
-const layer = () => patientStore(calls.counted(FileBackend.layer({ path: path.join(directory, `${files}.weft`) })))
+const layer = () => longLeaseStore(calls.counted(FileBackend.layer({ path: path.join(directory, `${files}.weft`) })))
 
 LockSuite.suite("locks in a file", {
   settle: calls.settle,

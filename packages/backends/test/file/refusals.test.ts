@@ -140,9 +140,9 @@ it.live("a commit waits if this process has lost the race for the file's locks, 
     })
     const writer = new Writer(new FileStore(database, options), 250, () => {})
     const begin = database.beginImmediate.bind(database)
-    let losses = 3
+    let failures = 3
     database.beginImmediate = (isUnsynced) => {
-      if (losses-- > 0) throw Object.assign(new Error("locking protocol"), { errcode: 15 })
+      if (failures-- > 0) throw Object.assign(new Error("locking protocol"), { errcode: 15 })
       begin(isUnsynced)
     }
     assert.strictEqual((yield* client(writer).set("a", "1"))._tag, "Committed")

@@ -5,7 +5,7 @@ import { type Context, Effect, Layer, Schema, Stream } from "effect"
 import { DJobs, type Store } from "@weft/domain"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { until } from "@weft/domain/test/until"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { CircuitBreaker, MakeCircuitBreaker } from "../../src/internal/postgres/fastPath/CircuitBreaker.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { textOf, value } from "../file/support.ts"
@@ -62,7 +62,7 @@ withPostgres("what PostgreSQL does for Weft", () => {
       ] as const) {
         const stores = yield* Effect.forEach([1, 2], () =>
           Layer.build(
-            patientStore(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })), { reportInterval: 0 })
+            longLeaseStore(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })), { reportInterval: 0 })
           )
         )
         // A job with a given id has a further cell.

@@ -22,7 +22,7 @@ import type { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { ask, networkTo, open, scoped, serverOf } from "./operations/support.ts"
 import { Wiretap } from "./wiretap.ts"
-import { bothLayers, clientLayer, placeAt } from "./withSql/support.ts"
+import { bothLayers, clientLayer, locationAt } from "./withSql/support.ts"
 
 const steps = isFullScale ? 50_000 : 3000
 
@@ -518,7 +518,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       )
       assert.deepStrictEqual(probe.tries(), { succeeded: 100, failed: 0 })
       assert.strictEqual((yield* jobs.counts).waiting, 103)
-    }).pipe(Effect.provide(bothLayers(placeAt(url()))), probe.watch)
+    }).pipe(Effect.provide(bothLayers(locationAt(url()))), probe.watch)
   })
 
   it.live("costs few further calls if it fails each time", () =>

@@ -29,7 +29,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   })
 
   test("an idle worker is woken, also for a row that commits after a later one", function* (t) {
-    const slow = yield* session(t.place.url)
+    const slow = yield* session(t.location.url)
     const program = Effect.gen(function* () {
       // No relay sleeps yet, so this transaction won't notify. Its savepoint takes the first locks with it.
       yield* Effect.all([slow("begin; savepoint s"), t.add("mails", '"undone"', "{}", slow), slow("rollback to s")])
@@ -42,14 +42,14 @@ const basics = (test: ReturnType<typeof testOn>): void => {
       // These move the front of the inbox as far as it may go.
       for (const _ of [1, 2]) {
         yield* t.sql(`select weft.add_job('mails', '"many"', '{}', $1) from generate_series(1, 70)`, [
-          t.place.namespace
+          t.location.namespace
         ])
         yield* Effect.andThen(worker.take(70), mails.counts)
       }
       yield* slow("commit")
       assert.deepStrictEqual(yield* worker.take(1), ["slow"])
     })
-    yield* program.pipe(Effect.scoped, withoutTimers(t.place))
+    yield* program.pipe(Effect.scoped, withoutTimers(t.location))
   })
 }
 
@@ -57,17 +57,17 @@ onPgBouncer("the inbox behind PgBouncer", (on) => {
   basics(testOn(on))
 
   testOn(on)("a resting worker finds a row although its `listenUrl` drops notifications", function* (t) {
-    const place = { ...t.place, listenUrl: t.place.url }
+    const location = { ...t.location, listenUrl: t.location.url }
     const relay = observeRelay("mails")
     const program = Effect.gen(function* () {
       // A read of the worker or of its relay would find the row without the poll, so both must wait first.
-      const rests = Latch.makeUnsafe()
-      const worker = yield* Effect.provideService(workerOf(mails), OnWait, () => void rests.openUnsafe())
-      yield* Effect.andThen(rests.await, relay.untilAsleep)
+      const isIdle = Latch.makeUnsafe()
+      const worker = yield* Effect.provideService(workerOf(mails), OnWait, () => void isIdle.openUnsafe())
+      yield* Effect.andThen(isIdle.await, relay.untilAsleep)
       yield* t.add("mails", '"a"')
       assert.deepStrictEqual(yield* worker.take(1), ["a"])
     })
-    yield* program.pipe(Effect.scoped, withoutTimers(place, relay.wrap))
+    yield* program.pipe(Effect.scoped, withoutTimers(location, relay.wrap))
   })
 })
 
@@ -82,13 +82,13 @@ onPostgres("the inbox", (on) => {
       set search_path = public;
       create table users (id int primary key, at timestamptz default '2030-01-02 03:04:05+01');
       create function welcome() returns trigger language plpgsql as $$ begin
-        perform weft.add_job('users', to_jsonb(new), jsonb_build_object('id', new.id, 'group', null), '${t.place.namespace}');
+        perform weft.add_job('users', to_jsonb(new), jsonb_build_object('id', new.id, 'group', null), '${t.location.namespace}');
         return null;
       end $$;
       create trigger welcome after insert on users for each row execute function welcome();
       grant insert on users to clerk;
       grant usage on schema weft to clerk`)
-    const url = t.place.url.replace("weft@", "clerk@")
+    const url = t.location.url.replace("weft@", "clerk@")
     const psql = (script: string) => runProgram("psql", ["-X", "-v", "ON_ERROR_STOP=1", url], script)
     const refusal = (script: string) => Effect.promise(() => psql(script).then(() => "", String))
     assert.include(yield* refusal("insert into users values (1)"), "permission denied for function add_job")
@@ -108,7 +108,7 @@ onPostgres("the inbox", (on) => {
 
   test("a call that can never become a job fails", function* (t) {
     const refusal = (args: string) => Effect.map(Effect.flip(t.sql(`select weft.add_job(${args})`)), String)
-    const own = `'${t.place.namespace}'`
+    const own = `'${t.location.namespace}'`
     assert.include(yield* refusal("'mails', '1', namespace => 'typo'"), 'no store with the namespace "typo"')
     assert.include(yield* refusal(`null, '1', '{}', ${own}`), "needs the name of a queue")
     assert.include(yield* refusal(`'mails', '1', '[]', ${own}`), "an object as options")
@@ -126,7 +126,7 @@ onPostgres("the inbox", (on) => {
   })
 
   test("serializable transactions that add to one queue don't conflict", function* (t) {
-    const sessions = [t.sql, yield* session(t.place.url)]
+    const sessions = [t.sql, yield* session(t.location.url)]
     for (const sql of sessions) yield* sql("begin isolation level serializable")
     for (const sql of [...sessions, ...sessions]) yield* t.add("mails", '"a"', "{}", sql)
     for (const sql of sessions) yield* sql("commit")
@@ -212,11 +212,11 @@ onPostgres("the inbox", (on) => {
           150
         )
       ),
-      Layer.fresh(storeLayer(t.place))
+      Layer.fresh(storeLayer(t.location))
     )
     const relays = yield* Effect.forEach([1, 2, 3], () => Effect.forkScoped(relay))
     const write = Effect.fnUntraced(function* (group: number) {
-      const sql = yield* session(t.place.url)
+      const sql = yield* session(t.location.url)
       for (let n = 0; n < length; n++) {
         const { text, values } = yield* steps.toSql([group, n], { group: `g${group}` })
         // A job that was added directly is committed, too.
@@ -255,7 +255,7 @@ onPostgres("the inbox", (on) => {
     yield* Backup.restore(backup, { replace: true })
     assert.lengthOf(yield* t.inbox, 2)
     // As after logical replication. The new epoch keeps the order.
-    yield* Effect.promise(() => query(t.place.url, "alter sequence weft.inbox_order restart"))
+    yield* Effect.promise(() => query(t.location.url, "alter sequence weft.inbox_order restart"))
     yield* t.add("mails", '"after the restore"')
     assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(4), [...expected, "after the restore"])
   })
@@ -358,7 +358,7 @@ onPostgres("the inbox", (on) => {
         const tick = Effect.andThen(TestClock.adjust(10), TestClock.withLive(Effect.sleep(10)))
         return yield* Effect.raceFirst(Fiber.join(taken), Effect.forever(tick))
       })
-      const taken = yield* Effect.forkChild(withoutTimers(t.place, relay.wrap)(waiting))
+      const taken = yield* Effect.forkChild(withoutTimers(t.location, relay.wrap)(waiting))
       yield* Effect.provide(relay.untilAsleep, TestClock.layer())
       if (how === "import") yield* Stream.runDrain(Archive.import([mails], lines))
       else yield* Backup.restore(chunks, { replace: true })
@@ -411,10 +411,10 @@ onPostgres("the inbox", (on) => {
   for (const how of ["commits", "outlasts it"])
     test(`a restore waits for an open transaction, and changes nothing if that ${how}`, function* (t) {
       const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
-      const slow = yield* session(t.place.url)
+      const slow = yield* session(t.location.url)
       yield* Effect.andThen(slow("begin"), t.add("mails", '"slow"', "{}", slow))
       const restore = yield* Effect.forkChild(Effect.flip(Backup.restore(backup)))
-      const isFenced = t.sql("select from weft.stores where name = $1 and has_fence", [t.place.namespace])
+      const isFenced = t.sql("select from weft.stores where name = $1 and has_fence", [t.location.namespace])
       yield* until(isFenced, ({ length }) => length > 0)
       if (how === "outlasts it") yield* Fiber.interrupt(restore)
       yield* slow("commit")

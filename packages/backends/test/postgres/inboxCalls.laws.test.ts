@@ -92,11 +92,13 @@ const races = (test: Test): void => {
   test("a transaction that sees a later commit also sees the jobs that SQL had added by then", function* (t) {
     for (const i of [0, 1]) {
       const flag = `flag ${i}`
-      const writes = [Effect.andThen(t.add("numbers", "1"), elsewhere(t.place, names.set(flag, 1)))]
+      const writes = [Effect.andThen(t.add("numbers", "1"), elsewhere(t.location, names.set(flag, 1)))]
       const body = Effect.all([numbers.counts, Effect.suspend(() => writes.pop() ?? Effect.void), names.has(flag)])
       yield* names.set("opened", 1)
       const [{ waiting }, , hasFlag] =
-        i === 0 ? yield* Tx.transact(body) : yield* Effect.provide(PostgresTx.transact(body), clientLayer(t.place.url))
+        i === 0
+          ? yield* Tx.transact(body)
+          : yield* Effect.provide(PostgresTx.transact(body), clientLayer(t.location.url))
       assert.deepStrictEqual([waiting, hasFlag], [i + 1, true])
     }
   })
@@ -110,7 +112,7 @@ const races = (test: Test): void => {
   })
 
   test("a transaction finds a job that another process relays after its first read", function* (t) {
-    const backend = yield* PostgresBackend.make(t.place)
+    const backend = yield* PostgresBackend.make(t.location)
     const hasRead = Latch.makeUnsafe()
     const relay = Effect.provideContext(hasRead.whenOpen(numbers.counts), yield* Effect.context<Store>())
     const read: typeof backend.read = (request) =>
@@ -123,7 +125,7 @@ const races = (test: Test): void => {
   })
 
   test("a row that commits late is found, however many were relayed since its call", function* (t) {
-    const slow = yield* session(t.place.url)
+    const slow = yield* session(t.location.url)
     yield* Effect.andThen(slow("begin"), t.add("numbers", "0", "{}", slow))
     yield* Effect.all([t.addMany("numbers", 70), Effect.replicateEffect(numbers.counts, 3), slow("commit")])
     assert.include(yield* numbers.counts, { waiting: 2, blocked: 69 })

@@ -16,7 +16,7 @@ import { storeLayer } from "./withSql/support.ts"
 
 const sleepers = `from pg_locks where locktype = 'advisory' and mode = 'ShareLock' and classid = ${locks.sleepers}`
 
-const setUp = Effect.fnUntraced(function* ({ add, place: { namespace, url }, sql }: Tools) {
+const setUp = Effect.fnUntraced(function* ({ add, location: { namespace, url }, sql }: Tools) {
   const client = yield* Effect.acquireRelease(
     Effect.promise(() => connect(url)),
     (opened) => Effect.promise(() => opened.end())
@@ -64,7 +64,7 @@ onPostgres("add_job", (on) => {
   })
 
   test("may stay silent in a long transaction, for whose end a new relay polls", function* (t) {
-    const slow = yield* session(t.place.url)
+    const slow = yield* session(t.location.url)
     yield* Effect.andThen(slow("begin"), t.add("mails", "1", "{}", slow))
     const relay = yield* (yield* setUp(t)).watch
     yield* until(() => relay.wakes > 5)
@@ -80,7 +80,7 @@ onPostgres("add_job", (on) => {
     const relays = [yield* watch, yield* watch]
     yield* untilAsleep(2)
     for (const relay of relays) relay.isBusy = true
-    const other = yield* session(t.place.url)
+    const other = yield* session(t.location.url)
     yield* Effect.andThen(other("begin"), t.add("mails", "1", "{}", other))
     yield* until(notifies, (hasNotified) => !hasNotified)
     for (const relay of relays) relay.isBusy = false

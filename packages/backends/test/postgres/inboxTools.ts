@@ -5,12 +5,12 @@ import { TestClock } from "effect/testing"
 import { type DJobs, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import type { OnPostgres } from "../services/onPostgres.ts"
 import { connect } from "../services/postgres.ts"
-import { type Place, placeAt, storeLayer } from "./withSql/support.ts"
+import { type StoreLocation, locationAt, storeLayer } from "./withSql/support.ts"
 
 export const session = (url: string) =>
   Effect.map(
@@ -22,11 +22,11 @@ export const session = (url: string) =>
       Effect.map(Effect.tryPromise({ try: () => client.query(text, values), catch: String }), ({ rows }) => rows)
   )
 
-const toolsAt = Effect.fnUntraced(function* (place: Place) {
-  const sql = yield* session(place.url)
-  const { namespace } = place
+const toolsAt = Effect.fnUntraced(function* (location: StoreLocation) {
+  const sql = yield* session(location.url)
+  const { namespace } = location
   return {
-    place,
+    location,
     sql,
     run: ({ text, values }: DJobs.SqlCall) => Effect.map(sql(text, values), ([row]): string => row.id),
     /** Calls the function as a trigger would, with JSON as text. */
@@ -56,10 +56,10 @@ export const testOn =
   ({ url }: OnPostgres) =>
   (name: string, body: (t: Tools) => Generator<Effect.Effect<unknown, unknown, Store | Scope.Scope>, void, never>) =>
     it.live(name, () => {
-      const place = placeAt(url())
-      return Effect.flatMap(toolsAt(place), (tools) => Effect.gen(() => body(tools))).pipe(
+      const location = locationAt(url())
+      return Effect.flatMap(toolsAt(location), (tools) => Effect.gen(() => body(tools))).pipe(
         Effect.scoped,
-        Effect.provide(storeLayer({ ...place, pollInterval: 10 }))
+        Effect.provide(storeLayer({ ...location, pollInterval: 10 }))
       )
     })
 
@@ -72,9 +72,9 @@ export const workerOf = Effect.fnUntraced(function* <A>(jobs: DJobs.DJobs<A, unk
 })
 
 /** No timer of this store ever fires, so only a notification or the poll of the connection can wake its relay. */
-export const withoutTimers = (place: Place, wrap = (same: Backend["Service"]) => same) => {
-  const backend = Layer.provide(Layer.effect(Backend, Effect.map(Backend, wrap)), PostgresBackend.layer(place))
-  return Effect.provide(Layer.fresh(patientStore(backend)).pipe(Layer.provideMerge(TestClock.layer())))
+export const withoutTimers = (location: StoreLocation, wrap = (same: Backend["Service"]) => same) => {
+  const backend = Layer.provide(Layer.effect(Backend, Effect.map(Backend, wrap)), PostgresBackend.layer(location))
+  return Effect.provide(Layer.fresh(longLeaseStore(backend)).pipe(Layer.provideMerge(TestClock.layer())))
 }
 
 /**
@@ -83,7 +83,7 @@ export const withoutTimers = (place: Place, wrap = (same: Backend["Service"]) =>
  */
 export const observeRelay = (queue: string) => {
   const { start } = InboxCells.rangeOf(queue, "waiting")
-  let [wakes, answered] = [0, 0]
+  let [wakes, wakesHandled] = [0, 0]
   const wrap = (backend: Backend["Service"]): Backend["Service"] => ({
     ...backend,
     inbox: {
@@ -99,8 +99,8 @@ export const observeRelay = (queue: string) => {
     read: (request) => {
       if (request.ranges[0]?.start !== start) return backend.read(request)
       const before = wakes
-      return Effect.tap(backend.read(request), () => Effect.sync(() => (answered = before)))
+      return Effect.tap(backend.read(request), () => Effect.sync(() => (wakesHandled = before)))
     }
   })
-  return { wrap, untilAsleep: TestClock.withLive(until(() => answered >= 2)) }
+  return { wrap, untilAsleep: TestClock.withLive(until(() => wakesHandled >= 2)) }
 }

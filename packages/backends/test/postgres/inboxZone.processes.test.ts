@@ -19,8 +19,8 @@ onPostgres("a timestamp in a job from SQL", (on) =>
   testOn(on)("is in UTC, wherever the worker runs", function* (t) {
     const text = "2030-01-02T03:04:05.678"
     const row = "select a, array[a] as b, a as text from cast($1 as timestamp) a"
-    yield* t.sql(`select weft.add_job('times', to_jsonb(r), '{}', $2) from (${row}) r`, [text, t.place.namespace])
-    const args = ["--input-type=module", "--eval", worker, JSON.stringify(t.place)]
+    yield* t.sql(`select weft.add_job('times', to_jsonb(r), '{}', $2) from (${row}) r`, [text, t.location.namespace])
+    const args = ["--input-type=module", "--eval", worker, JSON.stringify(t.location)]
     const { stdout } = yield* Effect.promise((signal) =>
       promisify(execFile)(process.execPath, args, {
         signal,

@@ -1,7 +1,7 @@
 /** An interrupted call leaves nothing on its connection that the next call would get, or wait for. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Redacted } from "effect"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import * as Endpoint from "../../src/internal/postgres/connections/Endpoint.ts"
 import * as Server from "../../src/internal/postgres/connections/Server.ts"
 import { type OnPostgres, onPgBouncer, onPostgres } from "../services/onPostgres.ts"
@@ -17,8 +17,8 @@ const register =
         const setDefault = `alter role weft set default_transaction_isolation = '${isolation}'`
         yield* Effect.promise(() => query(postgres().url, setDefault))
         const config = { url: Redacted.make(url()), host: "127.0.0.1", port: Number(new URL(url()).port) }
-        const endpoint = yield* Endpoint.make([config], "the server", patientMillis)
-        const server = yield* Server.make({ endpoint, maxConnections: 1, outageTimeoutMillis: patientMillis })
+        const endpoint = yield* Endpoint.make([config], "the server", generousMillis)
+        const server = yield* Server.make({ endpoint, maxConnections: 1, outageTimeoutMillis: generousMillis })
         for (let n = 0; n < 4; n++) {
           for (const [name, sql] of Object.entries(statements)) {
             yield* server.query("select")

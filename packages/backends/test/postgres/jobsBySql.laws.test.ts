@@ -9,7 +9,7 @@ import { Store } from "@weft/domain/Store"
 import { allJobLaws } from "@weft/domain/test/jobs/allJobLaws"
 import { onPostgres } from "../services/onPostgres.ts"
 import { connect } from "../services/postgres.ts"
-import { placeAt, storeLayer } from "./withSql/support.ts"
+import { locationAt, storeLayer } from "./withSql/support.ts"
 
 let client: Client
 let count = 0
@@ -61,7 +61,7 @@ const replaceAdd = () => {
 
 onPostgres("jobs that SQL adds", ({ url }) => {
   beforeAll(async () => {
-    await Effect.runPromise(Effect.provide(Effect.void, storeLayer(placeAt(url()))))
+    await Effect.runPromise(Effect.provide(Effect.void, storeLayer(locationAt(url()))))
     client = await connect(url())
     await client.query(useTestClock)
   })
@@ -72,7 +72,7 @@ onPostgres("jobs that SQL adds", ({ url }) => {
     it(name, () => {
       count = 0
       return Effect.runPromise(
-        Effect.scoped(Effect.provide(run, Layer.merge(storeLayer(placeAt(url())), TestClock.layer())))
+        Effect.scoped(Effect.provide(run, Layer.merge(storeLayer(locationAt(url())), TestClock.layer())))
       )
     })
 })

@@ -8,7 +8,7 @@ import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { query } from "../services/postgres.ts"
 import { numbers, type Plan } from "./killedRelay.ts"
-import { placeAt, untilAllEnded } from "./withSql/support.ts"
+import { locationAt, untilAllEnded } from "./withSql/support.ts"
 
 /** The longest one lets the commit take effect, and the relay dies at its reply. */
 const delaysMillis = isFullScale ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000]
@@ -27,7 +27,7 @@ const runUntilKilled = (plan: Plan) =>
 
 onPostgres("a relay that is killed", (on) => {
   it.live("leaves each row either in the inbox or as a job, and the next one keeps their order", () => {
-    const place = placeAt(on.url())
+    const place = locationAt(on.url())
     const ask = (sql: string) => Effect.promise(() => query<{ value: number }>(place.url, sql, [place.namespace]))
     const all = Array.from({ length: count }, (_, i) => i + 1)
     return Effect.gen(function* () {

@@ -21,7 +21,7 @@ const usedBytes = (): number => {
   return heapUsed + arrayBuffers
 }
 
-const atOnce = { concurrency: 50 }
+const concurrently = { concurrency: 50 }
 
 /** Opens tenants as one process would. Each sets its plan to its number. */
 const openTenants = (tap: Wiretap, schema: string, length: number) =>
@@ -31,7 +31,7 @@ const openTenants = (tap: Wiretap, schema: string, length: number) =>
       Effect.tap(Layer.build(Store.layer(PostgresBackend.layer(options))), (tenant) =>
         Effect.provide(plan.set(i), tenant)
       ),
-    atOnce
+    concurrently
   )
 
 onPostgres("tenants on PostgreSQL", ({ fresh, url }) => {
@@ -44,7 +44,7 @@ onPostgres("tenants on PostgreSQL", ({ fresh, url }) => {
       yield* Effect.scoped(
         Effect.gen(function* () {
           const tenants = yield* openTenants(tap, fresh().schema, count)
-          const plans = yield* Effect.forEach(tenants, (tenant) => Effect.provide(plan.get, tenant), atOnce)
+          const plans = yield* Effect.forEach(tenants, (tenant) => Effect.provide(plan.get, tenant), concurrently)
           assert.deepStrictEqual(plans, [...tenants.keys()])
           const bytesEach = Math.round((usedBytes() - before) / count)
           yield* Effect.log(`${count} tenants: ${bytesEach} bytes each, ${tap.maxConnections} connections`)

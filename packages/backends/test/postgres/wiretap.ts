@@ -1,7 +1,7 @@
 /** Settings of a client that count its connections, and record which functions it calls. */
 import * as net from "node:net"
 import { Redacted } from "effect"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 
 export class Wiretap {
   openConnections = 0
@@ -16,7 +16,7 @@ export class Wiretap {
 
   constructor(url: string) {
     const config = { url: Redacted.make(url), prepare: false, stream: () => this.connect(new URL(url)) }
-    this.options = { client: { config }, responseTimeout: patientMillis }
+    this.options = { client: { config }, responseTimeout: generousMillis }
   }
 
   /** The open connections read nothing until `releaseResponses`. */

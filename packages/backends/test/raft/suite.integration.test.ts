@@ -32,8 +32,8 @@ for (const nodes of [1, 3] as const) {
     methods: ["effect"],
     themes: isFullScale ? undefined : ["epochs", "durability"],
     layer: () => {
-      const place = { nodes, limits, directory: fs.mkdtempSync(path.join(directory, "log-")) }
-      return { layer: raft.layer(place), reopen: raft.layer(place), newEpoch: raft.newEpoch(place) }
+      const location = { nodes, limits, directory: fs.mkdtempSync(path.join(directory, "log-")) }
+      return { layer: raft.layer(location), reopen: raft.layer(location), newEpoch: raft.newEpoch(location) }
     }
   })
 }

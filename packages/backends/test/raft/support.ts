@@ -11,7 +11,7 @@ import { makeCluster } from "../support/raftCluster.ts"
 /** Short ticks, so that a leader is elected soon. */
 export const quick = { tickInterval: 10 }
 
-export interface Place {
+export interface StoreLocation {
   readonly nodes: 1 | 3
   /** Where the logs are. In memory if left out. */
   readonly directory?: string | undefined
@@ -19,7 +19,7 @@ export interface Place {
   readonly consistency?: RaftBackend.Consistency
 }
 
-const start = ({ consistency, directory, limits, nodes }: Place, options: Partial<RaftBackend.Options> = {}) =>
+const start = ({ consistency, directory, limits, nodes }: StoreLocation, options: Partial<RaftBackend.Options> = {}) =>
   makeCluster(nodes === 1 ? ["a"] : ["a", "b", "c"], (id) => ({
     ...quick,
     ...options,
@@ -29,18 +29,18 @@ const start = ({ consistency, directory, limits, nodes }: Place, options: Partia
   }))
 
 /** A store whose calls go to all nodes, round-robin. The laws of a store hold across nodes, too. */
-export const layer = (place: Place) =>
+export const layer = (location: StoreLocation) =>
   Layer.effect(
     Backend,
-    Effect.map(start(place), (nodes) => spread(nodes.map((node) => Context.get(node, Backend))))
+    Effect.map(start(location), (nodes) => spread(nodes.map((node) => Context.get(node, Backend))))
   )
 
 /** The same in a new epoch. */
-export const newEpoch = (place: Place) =>
+export const newEpoch = (location: StoreLocation) =>
   Layer.effect(
     Backend,
     Effect.gen(function* () {
-      const nodes = yield* start(place)
+      const nodes = yield* start(location)
       yield* raiseEpoch(Context.get(nodes[0]!, Backend))
       return spread(nodes.map((node) => Context.get(node, Backend)))
     })
@@ -84,7 +84,7 @@ export class PromptNetwork extends LocalNetwork {
  * A cluster whose leader does not change. A busy machine may stop for a second, so its nodes wait much longer for each
  * other, and for their disks.
  */
-export const steady = ({ nodes, ...place }: Place, limits: RaftBackend.Options["raftLimits"] = {}) => {
+export const steady = ({ nodes, ...location }: StoreLocation, limits: RaftBackend.Options["raftLimits"] = {}) => {
   const raftLimits = { electionTicks: 500, diskHangTicks: 5000, requestTicks: 5000, ...limits }
-  return start({ ...place, nodes }, { raftLimits, ...(nodes > 1 && { transport: new PromptNetwork(nodes) }) })
+  return start({ ...location, nodes }, { raftLimits, ...(nodes > 1 && { transport: new PromptNetwork(nodes) }) })
 }

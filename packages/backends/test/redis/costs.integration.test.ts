@@ -7,7 +7,7 @@ import { type CacheRequest, ReadCache, StoreClock } from "@weft/domain/unstable"
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { defaults } from "@weft/domain/core/commits/Limits"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { scriptOf } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { writeBatch } from "../../src/internal/redis/lua/commitCodec.ts"
@@ -96,7 +96,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         Effect.provide(
           RateLimiter.layer.pipe(
             Layer.provide(WeftRateLimiter.layerStore()),
-            Layer.provideMerge(patientStore(RedisBackend.layer({ url: server.url })))
+            Layer.provideMerge(longLeaseStore(RedisBackend.layer({ url: server.url })))
           )
         )
       )

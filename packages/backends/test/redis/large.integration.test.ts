@@ -5,7 +5,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { defaults } from "@weft/domain/core/commits/Limits"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import { connect, scriptOf } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { writeBatch } from "../../src/internal/redis/lua/commitCodec.ts"
@@ -49,7 +49,12 @@ onRedis("large calls", ({ fresh }) => {
         const version = yield* client.version
         const topology = yield* Effect.acquireRelease(
           Effect.promise(() =>
-            discover({ urls: [options.url], responseTimeoutMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })
+            discover({
+              urls: [options.url],
+              responseTimeoutMillis: generousMillis,
+              leaseMillis: 10_000,
+              warn: () => {}
+            })
           ),
           ({ close }) => Effect.sync(close)
         )

@@ -1,7 +1,7 @@
 /** Pushes are in order only within one connection. A follower with channels on two would skip commits without a sign. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import { headOf } from "../../src/internal/redis/connections/clientInternals.ts"
 import { nodeClient } from "../../src/internal/redis/connections/clients.ts"
 import { Endpoint, type NodeClient } from "../../src/internal/redis/connections/Endpoint.ts"
@@ -12,14 +12,14 @@ import { withRedis } from "../services/onRedis.ts"
 import { ask, serverOf } from "./support.ts"
 
 withRedis("the subscriptions of a link", () => {
-  for (const ending of ["drop", "reconnect"] as const)
-    it.live(`end at once by ${ending}, and those that follow share one connection`, () =>
+  for (const disconnect of ["drop", "reconnect"] as const)
+    it.live(`end at once by ${disconnect}, and those that follow share one connection`, () =>
       Effect.gen(function* () {
         const [server, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
         const create = () => nodeClient(redis, server.url, {})
         const options = {
-          responseTimeoutMillis: patientMillis,
-          leaseMillis: patientMillis,
+          responseTimeoutMillis: generousMillis,
+          leaseMillis: generousMillis,
           warn: ignore,
           logs: new Set<never>()
         }
@@ -30,7 +30,7 @@ withRedis("the subscriptions of a link", () => {
         // A stream subscribes again while it is told of its loss.
         const again: Array<Promise<unknown>> = []
         yield* Effect.promise(() => link.subscribe("a", ignore, () => again.push(link.subscribe("a", ignore, ignore))))
-        link[ending]()
+        link[disconnect]()
         assert.lengthOf(again, 1)
         yield* Effect.promise(() => Promise.all([...again, link.subscribe("b", ignore, ignore)]))
         assert.include(yield* ask(server, "CLIENT", "LIST"), " sub=2 ")
@@ -46,8 +46,8 @@ withRedis("a client whose queue has a limit", () => {
       // The cast drops the type arguments of the client, which a store does not use.
       const create = () => redis.createClient(settings).on("error", ignore) as unknown as NodeClient
       const options = {
-        responseTimeoutMillis: patientMillis,
-        leaseMillis: patientMillis,
+        responseTimeoutMillis: generousMillis,
+        leaseMillis: generousMillis,
         warn: ignore,
         logs: new Set<never>()
       }

@@ -7,7 +7,7 @@ import { DCounter, DJobs, DMap, Lock, type Store } from "@weft/domain"
 import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { scriptOf } from "../../src/internal/redis/connections/Connection.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { value } from "../file/support.ts"
@@ -52,7 +52,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
       Effect.gen(function* () {
         const options = fresh()
         const other = yield* open(options)
-        const store = patientStore(RedisBackend.layer(options))
+        const store = longLeaseStore(RedisBackend.layer(options))
         const services = yield* Layer.build(
           RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()), Layer.provideMerge(store))
         )

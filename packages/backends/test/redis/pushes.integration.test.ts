@@ -5,7 +5,7 @@ import { createClient } from "redis"
 import { DJobs } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { nameOf } from "../../src/internal/redis/Pushes.ts"
@@ -22,7 +22,7 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
   // With settings of its own, each store has connections of its own, like a process.
   let responseTimeout = 3000
   const open = Effect.suspend(() =>
-    Layer.build(patientStore(RedisBackend.layer({ url, responseTimeout: responseTimeout++ })))
+    Layer.build(longLeaseStore(RedisBackend.layer({ url, responseTimeout: responseTimeout++ })))
   )
   const done = yield* Queue.unbounded<number>()
   const untilCancelled = (n: number) =>

@@ -1,7 +1,7 @@
 /** What a copy of a server has, what its acknowledgements are worth, and what the store says of it. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import { discover } from "../../src/internal/redis/topology/topology.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
@@ -37,10 +37,10 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
         yield* restart(hasty)
         assert.strictEqual(yield* ask(hasty, "DBSIZE"), "0", "it synced each reply, and came up empty")
 
-        const patient = yield* copyWith({})
-        yield* untilOnDisk(yield* open({ url: patient.url }))
-        yield* restart(patient)
-        assert.strictEqual(yield* (yield* open({ url: patient.url })).get("a"), "1")
+        const synced = yield* copyWith({})
+        yield* untilOnDisk(yield* open({ url: synced.url }))
+        yield* restart(synced)
+        assert.strictEqual(yield* (yield* open({ url: synced.url })).get("a"), "1")
       })
     )
   )
@@ -121,7 +121,7 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
           Effect.promise(async () => {
             const topology = await discover({
               urls: [url],
-              responseTimeoutMillis: patientMillis,
+              responseTimeoutMillis: generousMillis,
               leaseMillis: 10_000,
               warn: () => {}
             })

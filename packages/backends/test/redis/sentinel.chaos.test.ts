@@ -166,13 +166,13 @@ withRedis("Sentinel failovers", () => {
     Effect.gen(function* () {
       const group = yield* groupOf(1, 60_000)
       const [primary, replica] = group.servers
-      const patiently = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 10 })
-      const client = yield* patiently(open({ url: group.url, outageTimeout: 5000 }))
+      const retrying = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 10 })
+      const client = yield* retrying(open({ url: group.url, outageTimeout: 5000 }))
       // Longer than any evidence counts.
       const untilStale = Effect.sleep(3100)
       yield* Effect.promise(() => group.sentinels[0]!.stop())
       yield* untilStale
-      yield* patiently(client.set("a", "1"))
+      yield* retrying(client.set("a", "1"))
       yield* ask(replica!, "REPLICAOF", "NO", "ONE")
       const isAlone = async () => (await primary!.ask("INFO", "replication")).includes("connected_slaves:0")
       yield* Effect.promise(() => until("a primary alone", async () => (await isAlone()) || undefined))
@@ -182,7 +182,7 @@ withRedis("Sentinel failovers", () => {
       assert.match(message, /^Unavailable: .*1 of the Sentinels must confirm the primary "main".*ECONNREFUSED/)
       assert.strictEqual(yield* scriptCalls(primary!), calls)
       yield* Effect.promise(() => group.sentinels[0]!.start())
-      assert.strictEqual(yield* patiently(client.get("a")), "1")
+      assert.strictEqual(yield* retrying(client.get("a")), "1")
     })
   )
 

@@ -14,7 +14,7 @@ const without = withoutRedis()
 
 let namespaces = 0
 
-const place = (url: string, changeHistory: () => Promise<unknown>, limits?: RedisBackend.Options["limits"]) => {
+const makeLocation = (url: string, changeHistory: () => Promise<unknown>, limits?: RedisBackend.Options["limits"]) => {
   const options = { url, namespace: `suite ${++namespaces}`, limits }
   const layer = () => Layer.fresh(RedisBackend.layer(options))
   return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(Effect.promise(changeHistory), layer())) }
@@ -28,7 +28,7 @@ describeUnless(without, "on one server", () => {
     server?.remove()
   })
   const changeHistory = () => server.ask("DEBUG", "CHANGE-REPL-ID")
-  BackendSuite.suite("redis", { methods: ["effect"], layer: () => place(server.url, changeHistory) })
+  BackendSuite.suite("redis", { methods: ["effect"], layer: () => makeLocation(server.url, changeHistory) })
 })
 
 describeUnless(without, "the contract on a Redis Cluster", () => {
@@ -38,8 +38,8 @@ describeUnless(without, "the contract on a Redis Cluster", () => {
   const changeHistory = () => Promise.all(cluster.nodes.map((node) => node.ask("DEBUG", "CHANGE-REPL-ID")))
   BackendSuite.suite("redis cluster, small limits", {
     methods: ["effect"],
-    layer: () => place(cluster.url, changeHistory, BackendSuite.smallLimits)
+    layer: () => makeLocation(cluster.url, changeHistory, BackendSuite.smallLimits)
   })
   if (isFullScale)
-    BackendSuite.suite("redis cluster", { methods: ["effect"], layer: () => place(cluster.url, changeHistory) })
+    BackendSuite.suite("redis cluster", { methods: ["effect"], layer: () => makeLocation(cluster.url, changeHistory) })
 })

@@ -6,7 +6,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import { connect } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { discover } from "../../src/internal/redis/topology/topology.ts"
@@ -62,7 +62,7 @@ export const open = (options: RedisBackend.Options): Effect.Effect<Client, Store
 export const connectionTo = Effect.fnUntraced(function* (url: string, namespace: string, keyPrefix = "") {
   const topology = yield* Effect.acquireRelease(
     Effect.promise(() =>
-      discover({ urls: [url], responseTimeoutMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })
+      discover({ urls: [url], responseTimeoutMillis: generousMillis, leaseMillis: 10_000, warn: () => {} })
     ),
     ({ close }) => Effect.sync(close)
   )
@@ -128,14 +128,14 @@ export const sentinelOf = (primary: Pick<RedisServer, "port">, lines: ReadonlyAr
 /** The address of a proxy that leads each new connection to the present target, and can change its responses. */
 export const addressOf = (
   target: () => RedisServer,
-  change = (answer: Buffer): Buffer => answer
+  change = (reply: Buffer): Buffer => reply
 ): Effect.Effect<string, never, Scope.Scope> =>
   Effect.acquireRelease(
     Effect.callback<net.Server>((resume) => {
       const proxy = net.createServer((socket) => {
         const server = net.connect(target().port, "127.0.0.1")
         socket.on("error", () => server.destroy()).pipe(server)
-        server.on("data", (answer) => void socket.write(change(answer)))
+        server.on("data", (reply) => void socket.write(change(reply)))
         server.on("error", () => socket.destroy()).on("end", () => socket.end())
       })
       proxy.listen(0, "127.0.0.1", () => resume(Effect.succeed(proxy)))
@@ -148,7 +148,7 @@ export const ask = (server: RedisServer, ...command: ReadonlyArray<string | numb
 
 /** What a server says when it refuses a command. */
 export const refusal = (server: RedisServer, ...command: ReadonlyArray<string | number>) =>
-  Effect.promise(() => server.ask(...command).then((answer) => `no refusal but ${answer}`, String))
+  Effect.promise(() => server.ask(...command).then((reply) => `no refusal but ${reply}`, String))
 
 /** Makes a server follow another one, and waits until it has all that this one has. */
 export const follow = (replica: RedisServer, primary: RedisServer) =>

@@ -5,7 +5,7 @@ import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
 import { DJobs, DMap, Partitions, Store, Tenants, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { pollMillis } from "../../src/internal/redis/Poll.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -57,7 +57,7 @@ const following = Effect.fnUntraced(function* (client: Client) {
 const sharePoll = Effect.fnUntraced(function* (url: string, nodes: ReadonlyArray<RedisServer>) {
   const total = (name: string) => Effect.promise(() => Promise.all(nodes.map((node) => statOf(node, name))).then(sum))
   const clients = yield* Effect.forEach(numbers(12), (n) =>
-    open({ url, namespace: `polled ${n}`, responseTimeout: patientMillis })
+    open({ url, namespace: `polled ${n}`, responseTimeout: generousMillis })
   )
   const changes = yield* Effect.forEach(clients, following)
   /** Counts the calls of single stores, until each node has had two more polls. */
@@ -75,7 +75,7 @@ const sharePoll = Effect.fnUntraced(function* (url: string, nodes: ReadonlyArray
   const writer = yield* open({
     url: url.replace("//", "//mute:secret@"),
     namespace: "polled 7",
-    responseTimeout: patientMillis
+    responseTimeout: generousMillis
   })
   yield* writer.set("a", "1")
   assert.strictEqual((yield* Queue.take(changes[7]!))._tag, "Commit")
@@ -100,7 +100,7 @@ withRedis("a Redis Cluster of three", () => {
     () => {
       class Orgs extends Tenants.Service<Orgs>()("Tenants", {
         backend: (n: number) =>
-          RedisBackend.layer({ url: cluster.url, namespace: `tenant ${n}`, responseTimeout: patientMillis }),
+          RedisBackend.layer({ url: cluster.url, namespace: `tenant ${n}`, responseTimeout: generousMillis }),
         idleTimeToLive: "1 hour"
       }) {}
       const inEach = <E, R>(self: (n: number) => Effect.Effect<unknown, E, R>) =>
@@ -143,7 +143,7 @@ withRedis("a Redis Cluster of three", () => {
     class Shards extends Partitions.Service<Shards>()("Shards", {
       count: 16,
       backend: (index) =>
-        RedisBackend.layer({ url: cluster.url, namespace: `shop-${index}`, responseTimeout: patientMillis })
+        RedisBackend.layer({ url: cluster.url, namespace: `shop-${index}`, responseTimeout: generousMillis })
     }) {}
     const count = 300
     return Effect.gen(function* () {
@@ -180,7 +180,7 @@ withRedis("a Redis Cluster of three", () => {
   it.live("a store is copied into 8 partitions, and these into 16", () =>
     Effect.gen(function* () {
       const backendOf = (namespace: string) =>
-        RedisBackend.layer({ url: cluster.url, namespace, responseTimeout: patientMillis })
+        RedisBackend.layer({ url: cluster.url, namespace, responseTimeout: generousMillis })
       const partitions = (count: number) =>
         Partitions.Service<{ count: number }>()("Shards", {
           count,
@@ -200,7 +200,7 @@ withRedis("a Redis Cluster of three", () => {
 
   it.live("pushes follow a store whose slot has moved", () =>
     Effect.gen(function* () {
-      const client = yield* open({ url: cluster.url, namespace: "moving", responseTimeout: patientMillis })
+      const client = yield* open({ url: cluster.url, namespace: "moving", responseTimeout: generousMillis })
       const keys = keysOf("moving")
       const changes = yield* following(client)
       const { node: from, slot } = yield* Effect.promise(() => cluster.ownerOf(keys[0]!))
@@ -231,7 +231,7 @@ withRedis("stores that share a server", () => {
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* ask(server, "ACL", "SETUSER", "default", "resetkeys", "~{weft:t*")
-      const tenant = (namespace: string) => open({ url: server.url, namespace, responseTimeout: patientMillis })
+      const tenant = (namespace: string) => open({ url: server.url, namespace, responseTimeout: generousMillis })
       const scope = yield* Scope.fork(yield* Effect.scope)
       // The first one opens the connections, and follows the same store as another.
       const closed = yield* Scope.provide(Effect.tap(tenant("t1"), following), scope)
@@ -259,7 +259,7 @@ withRedis("stores that share a server", () => {
       const server = yield* serverOf()
       yield* ask(server, "ACL", "SETUSER", "default", "resetchannels")
       const clients = yield* Effect.forEach(numbers(12), (n) =>
-        open({ url: server.url, namespace: `t${n}`, responseTimeout: patientMillis })
+        open({ url: server.url, namespace: `t${n}`, responseTimeout: generousMillis })
       )
       const changes = yield* Effect.forEach(clients, following)
       yield* Effect.promise(() =>

@@ -11,13 +11,13 @@ import * as CephBackend from "../../src/CephBackend.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 
 /** Where the store of a test is. */
-export type Place = { readonly redis: RedisBackend.Options } | { readonly ceph: CephBackend.Options }
+export type StoreLocation = { readonly redis: RedisBackend.Options } | { readonly ceph: CephBackend.Options }
 
-export const layerOf = (place: Place) =>
-  "redis" in place ? RedisBackend.layer(place.redis) : CephBackend.layer(place.ceph)
+export const layerOf = (location: StoreLocation) =>
+  "redis" in location ? RedisBackend.layer(location.redis) : CephBackend.layer(location.ceph)
 
 export interface Load {
-  readonly place: Place
+  readonly place: StoreLocation
   readonly store: StoreOptions
   /** Each worker has a store of its own. */
   readonly workers: number

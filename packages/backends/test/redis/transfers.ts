@@ -14,7 +14,7 @@ import {
   layerOf,
   type Load,
   of,
-  type Place,
+  type StoreLocation,
   type Report
 } from "./transferWorker.ts"
 
@@ -58,7 +58,7 @@ const start = (load: Load, reports: Array<Report>) => {
   }
 }
 
-export type Options = Place & {
+export type Options = StoreLocation & {
   readonly store?: StoreOptions
   readonly workerCount?: number
   /** Acknowledged transfers that may be lost. 0. */
@@ -66,9 +66,9 @@ export type Options = Place & {
 }
 
 /** The same place with the usual limits, whatever those of the workers are. */
-const patient = (place: Place): Place => {
-  if ("redis" in place) return { redis: { url: place.redis.url, namespace: place.redis.namespace } }
-  return { ceph: { ...place.ceph, responseTimeout: undefined, retries: undefined } }
+const withDefaultLimits = (location: StoreLocation): StoreLocation => {
+  if ("redis" in location) return { redis: { url: location.redis.url, namespace: location.redis.namespace } }
+  return { ceph: { ...location.ceph, responseTimeout: undefined, retries: undefined } }
 }
 
 /** What a test can do with the workers while they run. */
@@ -105,7 +105,7 @@ export const underTrouble = <E>(
   trouble: (workers: Workers) => Effect.Effect<void, E>
 ) =>
   Effect.gen(function* () {
-    const layer = () => Layer.fresh(Store.layer(layerOf(patient(place))))
+    const layer = () => Layer.fresh(Store.layer(layerOf(withDefaultLimits(place))))
     yield* Effect.provide(
       Effect.forEach(Array.from({ length: accountsCount }), (_, i) => accounts.set(i, opening)),
       layer()

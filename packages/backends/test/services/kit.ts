@@ -55,7 +55,7 @@ export const temporaryDirectory = (name: string, inMemory = true): string =>
 export class Running {
   readonly log: string
   /** How the program has ended, or `undefined` while it runs. */
-  ending: string | undefined
+  exitStatus: string | undefined
   private readonly child: ChildProcess
   private readonly ended: Promise<void>
 
@@ -67,8 +67,8 @@ export class Running {
     fs.closeSync(out)
     all.add(this)
     this.ended = new Promise((resolve) => {
-      const done = (ending: string): void => {
-        this.ending = ending
+      const done = (exitStatus: string): void => {
+        this.exitStatus = exitStatus
         all.delete(this)
         resolve()
       }
@@ -135,7 +135,7 @@ export const until = async <A>(
     }
     await sleep(20)
   }
-  const reason = endedServer()?.ending ?? `not within ${seconds} s`
+  const reason = endedServer()?.exitStatus ?? `not within ${seconds} s`
   throw new Error([`${what}: ${reason}`, ...servers.flatMap(lastLinesOf)].join("\n"), { cause: last })
 }
 

@@ -10,10 +10,10 @@ import { Context, Effect, Layer, RcMap, Scope } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { type Place, steady } from "../raft/support.ts"
+import { type StoreLocation, steady } from "../raft/support.ts"
 import { temporaryDirectory } from "./kit.ts"
 
-const setting = (nodes: Place["nodes"], isOnDisk: boolean) => {
+const setting = (nodes: StoreLocation["nodes"], isOnDisk: boolean) => {
   const name = `${nodes === 1 ? "one node" : "three nodes"} ${isOnDisk ? "on disk" : "in memory"}`
   return { name, nodes, isOnDisk }
 }

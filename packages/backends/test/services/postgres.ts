@@ -175,12 +175,16 @@ export class PostgresServer {
 
   /** Returns when the server admits clients. */
   async start(more: Settings = {}): Promise<void> {
-    const place = { port: this.port, listen_addresses: "127.0.0.1" }
+    const listening = { port: this.port, listen_addresses: "127.0.0.1" }
     const onDisk = this.disk && { fsync: "on", wal_sync_method: "fdatasync" }
     const preload = this.disk === undefined ? [] : [`LD_PRELOAD=${this.disk.library}`]
-    const args = Object.entries({ unix_socket_directories: "", ...this.settings, ...more, ...onDisk, ...place }).map(
-      ([name, value]) => `--${name}=${value}`
-    )
+    const args = Object.entries({
+      unix_socket_directories: "",
+      ...this.settings,
+      ...more,
+      ...onDisk,
+      ...listening
+    }).map(([name, value]) => `--${name}=${value}`)
     this.running = runServer("env", [...preload, postgres.program, "-D", this.data, ...args], this.directory)
     await this.admits()
   }

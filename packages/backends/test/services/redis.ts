@@ -34,8 +34,8 @@ export class RedisServer {
     const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, ...String(value).split(" ")])
     const running = new Running("redis-server", [...this.firstArguments, ...args], this.directory)
     this.running = running
-    const answer = async () => (await this.ask("PING")) === "PONG" || undefined
-    await until(`redis-server on port ${this.port}`, answer, 60, running)
+    const responds = async () => (await this.ask("PING")) === "PONG" || undefined
+    await until(`redis-server on port ${this.port}`, responds, 60, running)
   }
 
   /** Ends it: as by `kill -9` unless another signal is given. */
@@ -77,11 +77,11 @@ const ask = (port: number, command: ReadonlyArray<string | number>): Promise<str
     socket.once("error", reject)
     socket.on("data", (data) => {
       text += data.toString("latin1")
-      const answer = whole(text)
-      if (answer === undefined) return
+      const reply = whole(text)
+      if (reply === undefined) return
       socket.destroy()
-      if (answer instanceof Error) reject(answer)
-      else resolve(answer)
+      if (reply instanceof Error) reject(reply)
+      else resolve(reply)
     })
     const parts = command.map((part) => `$${Buffer.byteLength(String(part))}\r\n${part}\r\n`)
     socket.write(`*${command.length}\r\n${parts.join("")}`)

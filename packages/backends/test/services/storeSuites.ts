@@ -15,7 +15,7 @@ import * as HistorySuite from "@weft/domain/test/HistorySuite"
 import * as LockSuite from "@weft/domain/test/LockSuite"
 import * as SessionSuite from "@weft/domain/test/SessionSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/test/internal/provideStore"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as Backends from "../../src/Backends.ts"
 import { StoreCalls } from "@weft/domain/test/internal/StoreCalls"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -29,7 +29,7 @@ export const storeSuites = (
 ): void => {
   const calls = new StoreCalls()
   const momentStep = isFullScale ? 1 : 8
-  const open = (store: string) => Layer.fresh(patientStore(calls.counted(layerOf(store))))
+  const open = (store: string) => Layer.fresh(longLeaseStore(calls.counted(layerOf(store))))
   const layer = () => open(address())
   /** Two layers are two stores on the one name, as of two processes. */
   const processes = Effect.suspend(() => {

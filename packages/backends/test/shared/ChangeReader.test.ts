@@ -32,23 +32,23 @@ it.effect("a new stream misses no commit that an earlier, slow read of the log p
         }),
       isTransient: () => false
     })
-    const answerNext = Effect.map(Queue.take(calls), (answer) => answer())
+    const respondToNext = Effect.map(Queue.take(calls), (respond) => respond())
     const follow = (start: string) =>
       changes({ from: 0, ranges: [{ start, end: prefixEnd(start) }], values: false }).pipe(
         Stream.filter((change) => change._tag !== "Progress"),
         Stream.toQueue({ capacity: "unbounded" }),
-        Effect.tap(answerNext)
+        Effect.tap(respondToNext)
       )
 
     yield* follow(mails)
     wake()
-    const answerSlowRead = yield* Queue.take(calls)
+    const respondToSlowRead = yield* Queue.take(calls)
     const ofUsers = yield* follow(users)
     commit(users)
-    answerSlowRead()
+    respondToSlowRead()
     commit(users)
     wake()
-    yield* Effect.forkScoped(Effect.forever(answerNext))
+    yield* Effect.forkScoped(Effect.forever(respondToNext))
     assert.include(yield* Queue.take(ofUsers), { version: 1 })
     assert.include(yield* Queue.take(ofUsers), { version: 2 })
   })

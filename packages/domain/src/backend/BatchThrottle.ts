@@ -41,7 +41,7 @@ export class BatchThrottle {
    * Records the response to a batch of `length` requests. `oldestSince` is the arrival time of the oldest request that
    * still waits. `load` also counts the requests that were in flight before the batch, because it has waited for them.
    */
-  answered(length: number, sentMillis: number, oldestSince: number | undefined, load = length): void {
+  recordResponse(length: number, sentMillis: number, oldestSince: number | undefined, load = length): void {
     const now = this.now()
     const millis = Math.max(now - sentMillis, 0.001)
     if (load <= spareRequests) this.backlog.took(millis)

@@ -53,7 +53,7 @@ const maxChannelBytes = 256
  * An unused channel is forgotten after so many calls. Calls also stop listing channels if the list has not paid off for
  * so many calls (`filtersUntil`).
  */
-const patienceCalls = 1024
+const maxIdleCalls = 1024
 
 /** After a process has asked for a turn, so many calls ask for the values of all heard channels. */
 const turnCalls = 32
@@ -105,13 +105,13 @@ export class CacheInterest {
    * gains nothing if this process is the only writer. So this number moves on only while the list saves more bytes in
    * the responses than it costs, or while some channel is not heard.
    */
-  private filtersUntil = patienceCalls
+  private filtersUntil = maxIdleCalls
   /** The calls before this number ask for values without credit. */
   private turnsUntil = 0
 
   /** Returns the channels for the next call. */
   ask(): ReadonlyArray<Channel> {
-    if (++this.calls % patienceCalls === 0) this.forgetUnused()
+    if (++this.calls % maxIdleCalls === 0) this.forgetUnused()
     return this.calls > this.filtersUntil ? allKeys : (this.selection ??= this.select()).named
   }
 
@@ -128,7 +128,7 @@ export class CacheInterest {
   }
 
   private forgetUnused(): void {
-    for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - patienceCalls) this.used.delete(channel)
+    for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - maxIdleCalls) this.used.delete(channel)
     this.selection = undefined
   }
 
@@ -246,7 +246,7 @@ export class CacheInterest {
    * Notes the response to a call that has asked for the channels `asked`. The response covers the versions after
    * `from`, up to `to`, and `commits` has their keys on these channels.
    */
-  answered(asked: ReadonlyArray<Channel>, from: Version, to: Version, commits: ReadonlyArray<CommitKeys>): void {
+  recordResponse(asked: ReadonlyArray<Channel>, from: Version, to: Version, commits: ReadonlyArray<CommitKeys>): void {
     const { heard, named, unheard } = (this.selection ??= this.select())
     this.missedVersion = to
     if (!asked.includes(everything)) {
@@ -262,7 +262,7 @@ export class CacheInterest {
       spared -= used.channel.length
       this.addCredit(used, -searchCost / heard.length)
     }
-    if (spared > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + patienceCalls
+    if (spared > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + maxIdleCalls
   }
 
   /** Charges each key to the heard channels that have it. Returns the bytes of the keys that none has. */

@@ -40,10 +40,10 @@ export class Calls {
     const fiber = this.fork(call)
     const { fibers } = this
     const free = fibers.indexOf(undefined)
-    const place = free < 0 ? fibers.length : free
-    fibers[place] = fiber
+    const slot = free < 0 ? fibers.length : free
+    fibers[slot] = fiber
     // A fiber that has ended still has its response, which may be large.
-    fiber.addObserver(() => (fibers[place] = undefined))
+    fiber.addObserver(() => (fibers[slot] = undefined))
     return fiber
   }
 

@@ -63,7 +63,7 @@ export class OutageLog {
   private state: State = "calm"
   private hasFailedSinceProbe = false
   /** Probes in a row that were answered in time. */
-  private answered = 0
+  private timelyProbes = 0
   /** The message of the last failure. */
   private why = ""
 
@@ -78,7 +78,7 @@ export class OutageLog {
     if (this.state !== "calm" && this.state !== "unwritten") return
     this.state = this.state === "calm" ? "suspect" : "failing"
     this.why = why
-    this.answered = 0
+    this.timelyProbes = 0
     this.fork(this.watch())
   }
 
@@ -130,7 +130,7 @@ export class OutageLog {
         const lacksWrite = this.state !== "suspect" && (this.isWriting || this.hasWriteFailed)
         if (isOutage(error)) yield* this.moveTo("down")
         else if (!this.hasFailedSinceProbe) return yield* this.moveTo(lacksWrite ? "unwritten" : "calm")
-        else if (++this.answered >= steadyProbes && !lacksWrite) yield* this.moveTo("partial")
+        else if (++this.timelyProbes >= steadyProbes && !lacksWrite) yield* this.moveTo("partial")
         this.hasFailedSinceProbe = false
       }
     })
@@ -160,7 +160,7 @@ export class OutageLog {
         return Effect.void
       case "down":
         this.isDown = true
-        this.answered = 0
+        this.timelyProbes = 0
         return last === "suspect" || last === "partial" ? this.warning() : Effect.void
       case "partial":
         if (last === "down") return Effect.logInfo(`${recovery} Only some still fail. ${this.why}`)

@@ -26,16 +26,20 @@ const maxBackoffMillis = 1_000
  * Whether a caller is *patient*: it would rather wait for an outage to end than fail. After `CommitUnknown`, its calls
  * then ask the store for their outcome.
  */
-export const IsPatient = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", { defaultValue: () => false })
+export const RetriesInOutages = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", {
+  defaultValue: () => false
+})
 
 /**
  * Adds `IsPatient` to a context. Whenever a fiber gets a new context, it looks up all its settings again. So the result
  * is memoized, and a loop such as a queue's consumer gets the same context each time.
  */
-const patientContext = /* @__PURE__ */ memoize((context: Context.Context<any>) => Context.add(context, IsPatient, true))
+const retryingContext = /* @__PURE__ */ memoize((context: Context.Context<any>) =>
+  Context.add(context, RetriesInOutages, true)
+)
 
-export const asPatient = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.updateContext<A, E, R, any>(self, patientContext)
+export const withOutageRetries = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.updateContext<A, E, R, any>(self, retryingContext)
 
 /** Says whether to retry after an error. `isFirst`: nothing has failed before it. */
 export type Retries<E> = (error: E, isFirst: boolean) => boolean

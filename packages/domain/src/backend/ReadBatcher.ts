@@ -15,7 +15,7 @@ import type { Range, ReadReply, ReadRequest } from "../core/commits/Commit.ts"
 import { rangeName } from "../core/commits/Reads.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
-import { isUpkeepRead } from "../core/sessions/upkeep.ts"
+import { isKeepAliveRead } from "../core/sessions/keepAliveCalls.ts"
 import { BatchThrottle } from "./BatchThrottle.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
 import { Calls } from "./Calls.ts"
@@ -177,7 +177,7 @@ class Batcher {
       this.readsInFlight -= reads.length
       if (Exit.isFailure(exit)) this.fail(reads, exit.cause, sentMillis)
       else {
-        this.throttle?.answered(reads.length, sentMillis, this.oldestSince)
+        this.throttle?.recordResponse(reads.length, sentMillis, this.oldestSince)
         exit.value.forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
       }
       this.schedule()
@@ -194,7 +194,7 @@ class Batcher {
       return
     }
     if (isUnavailable) this.throttle?.refused(this.oldestSince)
-    else this.throttle?.answered(reads.length, sentMillis, this.oldestSince)
+    else this.throttle?.recordResponse(reads.length, sentMillis, this.oldestSince)
     for (const read of reads) finish(read, this.isClosed ? Exit.fail(closedError()) : Exit.failCause(cause))
   }
 
@@ -230,14 +230,14 @@ const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): voi
 
 /**
  * Fails the reads that have waited too long for a call. Reads that keep a session or release a lock are never refused
- * (`core/sessions/upkeep.ts`).
+ * (`core/sessions/keepAliveCalls.ts`).
  */
 const refuseLate = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: number): void => {
   const latest = now - backlog.maxWaitMillis
   const late: Array<QueuedRead> = []
   for (const read of queue) {
     if (read.sinceMillis >= latest) break
-    if (!isUpkeepRead(read.request) && queue.delete(read)) late.push(read)
+    if (!isKeepAliveRead(read.request) && queue.delete(read)) late.push(read)
   }
   if (late.length === 0) return
   const refusal = Exit.fail(backlog.tooLate("The read"))

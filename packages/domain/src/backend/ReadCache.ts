@@ -293,7 +293,7 @@ export class ReadCache implements Backend.ReadCache {
     if (missedUpTo > before) {
       const missed = commits.filter((commit) => log.version < commit.version && commit.version <= missedUpTo)
       // A cache without a version has missed nothing.
-      this.interest.answered(asked.channels, before < 0 ? from : before, missedUpTo, missed)
+      this.interest.recordResponse(asked.channels, before < 0 ? from : before, missedUpTo, missed)
     }
     if (values !== undefined) this.interest.chargeValues(values)
     const cells = values && new Map(values.map(({ cell, key }) => [key, cell]))

@@ -25,7 +25,7 @@ interface Waiter {
   readonly turnNumber: number | undefined
   readonly user: string | undefined
   /** Completes with `true` when the turn begins, or with `false` if the wait ends without a turn. */
-  readonly answer: Deferred.Deferred<boolean>
+  readonly granted: Deferred.Deferred<boolean>
   /** Ends the wait, or later the turn. */
   timer: Fiber.Fiber<void> | undefined
 }
@@ -65,13 +65,13 @@ class TurnGranter {
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
       // The turns that end with this batch. They end after the store has replied, whatever the reply is.
-      const ending = use.endedTurns.flatMap((turnNumber) => this.queue.waiterOf(use.client, turnNumber) ?? [])
+      const endedWaiters = use.endedTurns.flatMap((turnNumber) => this.queue.waiterOf(use.client, turnNumber) ?? [])
       const replies = Effect.map(this.store.commit(sent), (all) =>
         all.map((reply, i) =>
           taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
         )
       )
-      return ending.reduce((rest, waiter) => Effect.ensuring(rest, this.ending(waiter)), replies)
+      return endedWaiters.reduce((rest, waiter) => Effect.ensuring(rest, this.endLater(waiter)), replies)
     })
   }
 
@@ -83,11 +83,11 @@ class TurnGranter {
       const earlier = this.queue.waiterOf(client, turnNumber)
       if (earlier !== undefined) this.end(earlier)
       if (keys.length === 0 || this.counts.get(user) === maxUserTurns) return Effect.succeed(false)
-      const waiter: Waiter = { client, turnNumber, user, answer: Deferred.makeUnsafe(), timer: undefined }
+      const waiter: Waiter = { client, turnNumber, user, granted: Deferred.makeUnsafe(), timer: undefined }
       this.count(waiter, 1)
       if (this.queue.join(client, keys, waiter, turnNumber)) this.begin([waiter])
       else this.endAfter(waiter, maxTurnWaitMillis)
-      return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.ending(waiter))
+      return Effect.onInterrupt(Deferred.await(waiter.granted), () => this.endLater(waiter))
     })
   }
 
@@ -99,15 +99,15 @@ class TurnGranter {
 
   private begin(begun: ReadonlyArray<Waiter>): void {
     for (const waiter of begun) this.endAfter(waiter, turnLeaseMillis)
-    for (const { answer } of begun) Deferred.doneUnsafe(answer, Effect.succeed(true))
+    for (const { granted } of begun) Deferred.doneUnsafe(granted, Effect.succeed(true))
   }
 
   private endAfter(waiter: Waiter, millis: number): void {
     waiter.timer?.interruptUnsafe()
-    waiter.timer = this.fork(Effect.delay(this.ending(waiter), millis))
+    waiter.timer = this.fork(Effect.delay(this.endLater(waiter), millis))
   }
 
-  private ending(waiter: Waiter): Effect.Effect<void> {
+  private endLater(waiter: Waiter): Effect.Effect<void> {
     return Effect.sync(() => this.end(waiter))
   }
 
@@ -118,7 +118,7 @@ class TurnGranter {
     this.count(waiter, -1)
     waiter.timer?.interruptUnsafe()
     this.begin(begun)
-    Deferred.doneUnsafe(waiter.answer, Effect.succeed(false))
+    Deferred.doneUnsafe(waiter.granted, Effect.succeed(false))
   }
 }
 

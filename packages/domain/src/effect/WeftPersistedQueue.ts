@@ -35,7 +35,7 @@ import { independently } from "../stm/interop/strayWrites.ts"
 import type * as DJobs from "../work/jobs/DJobs.ts"
 import { Store } from "../stm/store/Store.ts"
 import * as Operation from "../stm/operations/Operation.ts"
-import { patiently } from "../stm/context/patiently.ts"
+import { retryingInOutages } from "../stm/context/retryingInOutages.ts"
 import * as Tx from "../stm/Tx.ts"
 import { prefixes } from "../work/workflows/stored/entries.ts"
 import { type ItemQueue, itemQueue, maxItemQueues, takenItems, TakeOverItem } from "../work/workflows/stored/items.ts"
@@ -169,7 +169,7 @@ const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
  * has not begun, and remove it.
  */
 const noteBegun = ({ saveCheckpoint }: ItemRun) =>
-  Effect.ignore(patiently(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
+  Effect.ignore(retryingInOutages(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
 
 /** Describes an attempt that has failed, with its backoff. */
 const failedBy = Effect.fnUntraced(function* (
@@ -225,7 +225,9 @@ const take = (
         if (isItem) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         const commit = (how: "done" | "cutOff") =>
-          how === "done" ? patiently(Store, Tx.transact(completeAndNote)) : Effect.andThen(noteBegun(run), requeue)
+          how === "done"
+            ? retryingInOutages(Store, Tx.transact(completeAndNote))
+            : Effect.andThen(noteBegun(run), requeue)
         // The element may have been removed meanwhile, or have gone to another process. If the handler just returned,
         // `process` would then wait for the next element, and the caller with it. So the handler completes the job
         // itself, which fails with `LeaseLost` in that case. And if the end of the session interrupts the handler, it

@@ -80,7 +80,7 @@ export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStore
   yield* Effect.forEach(
     stores.outages,
     (_, index): Effect.Effect<unknown, E | StoreError> =>
-      stores.hasAnswered(index) ? servicesAt(index) : Effect.forkIn(inBackground(buildLater(index)), background),
+      stores.hasResponded(index) ? servicesAt(index) : Effect.forkIn(inBackground(buildLater(index)), background),
     { concurrency: "unbounded", discard: true }
   )
   return servicesAt

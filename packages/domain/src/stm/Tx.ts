@@ -37,7 +37,7 @@ import type { StoreKey } from "./engine/StoreKey.ts"
 import type { Attempt } from "./kernel/Attempt.ts"
 import { branch } from "./kernel/branch.ts"
 import { TransactionEnded } from "./kernel/defects.ts"
-import type { Ending } from "./kernel/Ending.ts"
+import type { AbortReason } from "./kernel/AbortReason.ts"
 import type { Transaction } from "./kernel/Transaction.ts"
 import type { Needs } from "./kernel/Needs.ts"
 import type { Policy } from "./RetryPolicy.ts"
@@ -659,11 +659,11 @@ export const attempt: Effect.Effect<
   never,
   Transaction
 > = Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
-  const { lastEnding, number } = current(fiber).transaction
-  return Effect.succeed({ number, reason: lastEnding && reasonOf(lastEnding) })
+  const { lastAbortReason, number } = current(fiber).transaction
+  return Effect.succeed({ number, reason: lastAbortReason && reasonOf(lastAbortReason) })
 })
 
-const reasonOf = ({ _tag }: Ending) => (_tag === "Conflict" ? "conflict" : _tag === "Wait" ? "retry" : "restart")
+const reasonOf = ({ _tag }: AbortReason) => (_tag === "Conflict" ? "conflict" : _tag === "Wait" ? "retry" : "restart")
 
 /** The attempt that a fiber belongs to. Dies with `TransactionEnded` if it is over. */
 const current = (fiber: Fiber.Fiber<any, any>): Attempt => {

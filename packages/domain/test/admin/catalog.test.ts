@@ -30,18 +30,18 @@ import {
   Store
 } from "../../src/index.ts"
 
-const Place = Schema.Struct({ city: Schema.String, floor: Schema.optionalKey(Schema.Int) })
+const Address = Schema.Struct({ city: Schema.String, floor: Schema.optionalKey(Schema.Int) })
 
 const cellar = {
-  people: DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Place }),
+  people: DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Address }),
   tags: DSet.make("tags", { value: Schema.String }),
   visits: DCounter.make("visits"),
   title: DRef.make("title", { value: Schema.String, initial: "none" }),
-  inbox: DQueue.make("inbox", { value: Place }),
+  inbox: DQueue.make("inbox", { value: Address }),
   urgent: DPriorityQueue.make("urgent", { value: Schema.String }),
   log: DList.make("log", { value: Schema.Boolean }),
   news: DTopic.make("news", { value: Schema.String }),
-  settings: DDoc.make("settings", { value: Schema.Struct({ mail: Place }), initial: { mail: { city: "Ulm" } } }),
+  settings: DDoc.make("settings", { value: Schema.Struct({ mail: Address }), initial: { mail: { city: "Ulm" } } }),
   photo: DBytes.make("photo"),
   mails: DJobs.make("mails", { value: Schema.String })
 }
@@ -103,7 +103,7 @@ describe("Catalog", () => {
       assert.strictEqual(failure?.reason._tag, "InvalidInput")
       // Another schema would have got a number of its own.
       assert.strictEqual((yield* Catalog.list).length, Object.keys(cellar).length)
-      const again = DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Place })
+      const again = DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Address })
       assert.strictEqual((yield* again.keys()).length, 2)
     }).pipe(run)
   )

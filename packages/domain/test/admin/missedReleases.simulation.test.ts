@@ -43,7 +43,7 @@ const schemaOf = ({ fields, storedVersion }: Version): Schema.Codec<any, any> =>
   })
 
 /** Drops the fields that a version lacks, and gives 0 to those that it needs. Each migration does that. */
-const fitted = (row: Row, { fields }: Version): Row =>
+const conformed = (row: Row, { fields }: Version): Row =>
   Object.fromEntries(
     Object.entries(fields).flatMap(([name, kind]) =>
       name in row || kind !== "optional" ? [[name, row[name] ?? 0]] : []
@@ -54,7 +54,7 @@ const mapOf = (release: Release) =>
   DMap.make("rows", {
     key: Schema.Int,
     value: schemaOf(release),
-    migrations: release.migrations.map((from) => Migrations.migration(schemaOf(from), (row) => fitted(row, release)))
+    migrations: release.migrations.map((from) => Migrations.migration(schemaOf(from), (row) => conformed(row, release)))
   })
 
 const asNewProcess = ({ backend }: Pick<Tenant, "backend">) =>
@@ -113,7 +113,7 @@ class History {
   private use(release: Release, tenant: Tenant) {
     return Effect.gen({ self: this }, function* () {
       const map = mapOf(release)
-      const rows = tenant.rows.map((row) => fitted(row, release))
+      const rows = tenant.rows.map((row) => conformed(row, release))
       assert.deepEqual(yield* map.values(), rows)
       if (release.migrations.length > 0 && textOf({ ...tenant.last, storedVersion: 2 }) === textOf(release))
         this.outcomes.add("missed a reversal")

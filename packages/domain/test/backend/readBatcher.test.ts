@@ -7,7 +7,7 @@ import type { ReadRequest } from "../../src/core/commits/Commit.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-const atOnce = { concurrency: "unbounded" } as const
+const concurrently = { concurrency: "unbounded" } as const
 
 /** Reads each group of keys at once, each key by itself, the groups 2 ms apart. Returns the time and the keys of each call. */
 const callsIfFirstTakes = async (firstMillis: number, ...groups: Array<string>): Promise<ReadonlyArray<string>> => {
@@ -23,8 +23,8 @@ const callsIfFirstTakes = async (firstMillis: number, ...groups: Array<string>):
         return Effect.delay(Effect.succeed(reply), keys.includes("a") ? firstMillis : 20)
       }
     })
-    const readAll = (keys: string) => Effect.forEach(keys, (key) => read({ keys: [key], ranges: [] }), atOnce)
-    yield* Effect.forEach(groups, (keys, i) => Effect.delay(readAll(keys), 2 * i), atOnce)
+    const readAll = (keys: string) => Effect.forEach(keys, (key) => read({ keys: [key], ranges: [] }), concurrently)
+    yield* Effect.forEach(groups, (keys, i) => Effect.delay(readAll(keys), 2 * i), concurrently)
   })
   await sim.run(Effect.scoped(program))
   return calls
@@ -68,7 +68,7 @@ it("a call has equal keys and ranges once, and each read gets its own", async ()
   const program = Effect.gen(function* () {
     const send = (request: ReadRequest) => Effect.succeed(replyTo(calls[calls.push(request) - 1]!))
     const read = yield* ReadBatcher.make({ cache: new ReadCache(), maxCalls: 1, send })
-    return yield* Effect.forEach(requests, read, atOnce)
+    return yield* Effect.forEach(requests, read, concurrently)
   })
   expect(await Effect.runPromise(Effect.scoped(program))).toEqual(requests.map(replyTo))
   expect(calls).toEqual([{ keys: ["a", "b", "c"], ranges: [all, ...others] }])

@@ -33,7 +33,7 @@ const decimals = [0.1, -12.5, 1e-8, 219_902_325_555.1]
 const floats = [1e-9, 219_902_325_555.3, 2 ** 53, 1e300, 5e-324, NaN, -Infinity]
 const bigints = [0n, -1n, 63n, 64n, -(10n ** 30n)]
 const millis = [0, -1, 1.7e12, 2 ** 31, -(2 ** 32), -8.64e15, 8.64e15]
-const misfits = [
+const mismatches = [
   null,
   undefined,
   "1",
@@ -109,7 +109,7 @@ export class SchemaDrawer {
       [Schema.NumberFromString, integers],
       [Schema.BigInt, bigints]
     ])
-    return { schema, value: () => random.pick(this.isFault() ? misfits : values) }
+    return { schema, value: () => random.pick(this.isFault() ? mismatches : values) }
   }
 
   private any(depth: number): Drawn {
@@ -126,7 +126,7 @@ export class SchemaDrawer {
     ]
     const usual = depth > 0 && random.chance(0.4) ? random.pick(composites).call(this, depth - 1) : this.leaf()
     const { schema, value } = this.isUnusual() ? this.unusual(usual) : usual
-    return { schema, value: () => (this.isFault() ? random.pick(misfits) : value()) }
+    return { schema, value: () => (this.isFault() ? random.pick(mismatches) : value()) }
   }
 
   private isUnusual(): boolean {
@@ -196,7 +196,7 @@ export class SchemaDrawer {
       if (this.isUnusual()) {
         const [field, samples] = random.pick(presenceFields)
         schemas[name] = field
-        values[name] = () => random.pick(this.isFault() ? [...misfits, absent] : samples)
+        values[name] = () => random.pick(this.isFault() ? [...mismatches, absent] : samples)
         continue
       }
       const { schema, value } = this.any(isWide ? 0 : depth)

@@ -15,7 +15,7 @@ import { restoreSchema } from "../../src/data/schema/restoreSchema.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import * as Shape from "../../src/core/values/Shape.ts"
 import { differences } from "../../src/core/values/ShapeDifference.ts"
-import { hashOf, mayFit } from "../../src/core/values/ShapeOutline.ts"
+import { hashOf, mayBeCompatible } from "../../src/core/values/ShapeOutline.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { drawAllowedChange, drawOtherChange } from "../support/schemas/changes.ts"
@@ -88,8 +88,8 @@ describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
         const label = () => `${JSON.stringify(old)}\n${JSON.stringify(next)}\n${replay}`
         if (differences(old, next).length > 0) {
           counts.refused++
-          if (!mayFit(old, next)) counts.ruledOut++
-        } else if (!mayFit(old, next) || (differences(next, old).length === 0 && hashOf(old) !== hashOf(next)))
+          if (!mayBeCompatible(old, next)) counts.ruledOut++
+        } else if (!mayBeCompatible(old, next) || (differences(next, old).length === 0 && hashOf(old) !== hashOf(next)))
           expect.fail(label())
       }
     }

@@ -92,11 +92,11 @@ simulate(`random histories deliver what Effect's storage in memory delivers (WEF
     requests.push(...batch)
     yield* compare(sender, (storage) => saveAll(storage, batch))
 
-    const answered = random.pick(requests)
-    const exit = Make.exit(answered, 0)
+    const request = random.pick(requests)
+    const exit = Make.exit(request, 0)
     yield* compare(owner, (storage) => storage.saveReply(exit))
-    if (random.chance(0.5)) yield* compare(sender, (storage) => storage.clearReplies(answered.envelope.requestId))
-    else requests.splice(requests.indexOf(answered), 1)
+    if (random.chance(0.5)) yield* compare(sender, (storage) => storage.clearReplies(request.envelope.requestId))
+    else requests.splice(requests.indexOf(request), 1)
 
     const some = random.shuffle(shards.slice(0, 3)).slice(random.below(3))
     const options = { limit: random.pick([1, 10, 150]), addresses: random.chance(0.2) ? [addressIn(1)] : undefined }

@@ -73,7 +73,7 @@ it.each([
   ["process", process, 8]
 ])("%s: one consumer needs no allotment, and 16 hardly conflict and take in order", async (_, consume, maxCalls) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-  expect(one.allotments).toBe(0)
+  expect(one.twoPhaseTakes).toBe(0)
   expect(many.conflicts).toBeLessThan(items.length / 10)
   expect(many.callsPerItem).toBeLessThan(maxCalls)
   expect(four.millis).toBeLessThan(one.millis / 1.5)
@@ -88,8 +88,8 @@ it("allotments take by priority, and equal priorities in the order of their offe
     index % 2 === 0
       ? Effect.map(ranked.take, (item) => got.push(item))
       : ranked.process((item) => Effect.sync(() => got.push(item)))
-  const { allotments, got } = await drain(4, consume, { fill })
-  expect(allotments).toBeGreaterThan(100)
+  const { twoPhaseTakes, got } = await drain(4, consume, { fill })
+  expect(twoPhaseTakes).toBeGreaterThan(100)
   expectAscending(got)
 })
 
@@ -111,7 +111,7 @@ it.each([
       takes.push({ item, began, ended })
       got.push(item)
     })
-  expect((await drain(4, consume, { fill })).allotments).toBeGreaterThan(100)
+  expect((await drain(4, consume, { fill })).twoPhaseTakes).toBeGreaterThan(100)
   const ends = takes.filter(({ item }) => delayed.includes(item)).map(({ ended }) => ended)
   expect(Math.min(...ends)).toBeGreaterThanOrEqual(dueMillis)
   // A take that began after they were due got another item only when all of them were gone.
@@ -151,21 +151,21 @@ it("polls lose no item if replies are lost", async () => {
     Effect.flatMap(process % 2 === 0 ? Effect.map(queue.poll, Option.toArray) : queue.pollUpTo(3), (taken) =>
       got.push(...taken) > 0 && taken.length > 0 ? Effect.void : Effect.sleep(10)
     )
-  expect((await drain(4, poll, { loseEvery: 5 })).allotments).toBeGreaterThan(100)
+  expect((await drain(4, poll, { loseEvery: 5 })).twoPhaseTakes).toBeGreaterThan(100)
 })
 
 it("takes lose no item if they are interrupted", async () => {
   let takes = 0
-  const impatient: Consume = (got) =>
+  const withTimeout: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(50)
+  expect((await drain(4, withTimeout, { loseEvery: 11 })).twoPhaseTakes).toBeGreaterThan(50)
 })
 
 it("process loses no item and repeats none if it is interrupted before its handler", async () => {
   let takes = 0
-  const impatient: Consume = (got) =>
+  const withTimeout: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(process(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(50)
+  expect((await drain(4, withTimeout, { loseEvery: 11 })).twoPhaseTakes).toBeGreaterThan(50)
 })
 
 it.each([

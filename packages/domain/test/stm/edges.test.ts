@@ -24,14 +24,14 @@ describe("an outage in which a process uses more ids than the store remembers", 
   const setUp = Effect.gen(function* () {
     const server = MemoryBackend.make()
     const far = remote(server)
-    const link: { state: "up" | "breaks" | "down"; answer?: Outcome } = { state: "up" }
+    const link: { state: "up" | "breaks" | "down"; outcome?: Outcome } = { state: "up" }
     const lost = commitUnknown("The reply was lost.", { client: "", sequence: 0 })
     const ifUp = <A>(call: () => Effect.Effect<A, StoreError>, error = unavailable("The store is down.")) =>
       Effect.suspend(() => (link.state === "down" ? Effect.delay(Effect.fail(error), 1) : call()))
     const process = yield* openProcess({
       ...far,
       read: (request) => ifUp(() => far.read(request)),
-      outcome: (id) => ifUp(() => link.answer ?? far.outcome(id)),
+      outcome: (id) => ifUp(() => link.outcome ?? far.outcome(id)),
       commit: (requests) =>
         ifUp(() => {
           if (link.state === "up") return far.commit(requests)
@@ -72,14 +72,14 @@ describe("an outage in which a process uses more ids than the store remembers", 
   test("stops no commit if the store refuses to tell outcomes", function* () {
     const { link, outage, run } = yield* setUp
     yield* outage
-    link.answer = Effect.fail(denied("No right."))
+    link.outcome = Effect.fail(denied("No right."))
     yield* run(visits.add(1))
   })
 
   test("stops commits only once if the store has moved, and its old place is gone", function* () {
     const { link, outage, run, server } = yield* setUp
     yield* outage
-    link.answer = Effect.fail(unavailable("The old place is gone."))
+    link.outcome = Effect.fail(unavailable("The old place is gone."))
     yield* server.raiseEpoch!(server.sync!.version)
     expect((yield* Effect.flip(run(visits.add(1)))).message).toContain("The commit was not sent")
     yield* run(visits.add(1))
@@ -89,7 +89,7 @@ describe("an outage in which a process uses more ids than the store remembers", 
     const logs: Array<string> = []
     const logged = Effect.provide(Logger.layer([Logger.make(({ message }) => logs.push(String(message)))]))
     const { link, run } = yield* logged(setUp)
-    link.answer = Effect.succeed({ _tag: "Forgotten" })
+    link.outcome = Effect.succeed({ _tag: "Forgotten" })
     yield* logged(run(Effect.timeoutOption(items.take, "1 second")))
     link.state = "up"
     yield* Effect.sleep("10 seconds")

@@ -47,7 +47,7 @@ it("a transaction that got no reply to its request for priority has written noth
   ))
 
 /** A store that answers no commit before `answer`. `sent` is done when it has made the first one. */
-const answeringLate = Effect.gen(function* () {
+const respondingLate = Effect.gen(function* () {
   const inner = later(MemoryBackend.make())
   const answer = yield* Deferred.make<void>()
   const sent = yield* Deferred.make<void>()
@@ -62,7 +62,7 @@ const answeringLate = Effect.gen(function* () {
 it("the outcome of a commit that was answered too late is known as long as its caller may ask", () =>
   new Sim().run(
     Effect.gen(function* () {
-      const { answer, sent, slow } = yield* answeringLate
+      const { answer, sent, slow } = yield* respondingLate
       const program = Effect.gen(function* () {
         const caller = yield* Effect.forkChild(raw.set("a", 1))
         yield* Deferred.await(sent)
@@ -146,7 +146,7 @@ for (const [what, isApplied] of [
 it("a transaction that is interrupted while it asks for priority does not delay other processes", () =>
   new Sim().run(
     Effect.gen(function* () {
-      const { answer, inner, sent, slow } = yield* answeringLate
+      const { answer, inner, sent, slow } = yield* respondingLate
       const request = { keys: [], ranges: [{ start: priorityPrefix, end: `${priorityPrefix}\xff` }] }
       const countCells = Effect.map(inner.read(request), ({ ranges }) => ranges[0]!.length)
       const program = Effect.gen(function* () {

@@ -12,14 +12,14 @@ import { later, number, raw } from "./support.ts"
 const count = 300
 
 it("a commit that is withdrawn costs no look at all others", async () => {
-  const answering = Deferred.makeUnsafe<void>()
+  const mayRespond = Deferred.makeUnsafe<void>()
   const backend = later(MemoryBackend.make())
   const silent = {
     ...backend,
     // So only one batch is in flight.
     hasWriterLease: () => true,
     commit: (requests: Parameters<typeof backend.commit>[0]) =>
-      Effect.andThen(Deferred.await(answering), backend.commit(requests))
+      Effect.andThen(Deferred.await(mayRespond), backend.commit(requests))
   }
   await Effect.gen(function* () {
     const { engine } = yield* Store
@@ -48,7 +48,7 @@ it("a commit that is withdrawn costs no look at all others", async () => {
     yield* Fiber.interruptAll(waiting)
     expect(groupCommit.openCount).toBe(1)
     expect(looks).toBeLessThan(10 * count)
-    yield* Deferred.succeed(answering, undefined)
+    yield* Deferred.succeed(mayRespond, undefined)
     yield* Fiber.join(first)
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, silent))), Effect.runPromise)
 })

@@ -4,18 +4,18 @@ import { describe, expect, it } from "vitest"
 import { DQueue, DRef, RetryPolicy, Store, Tx } from "../../src/index.ts"
 import { contenderIn } from "../../src/stm/contention/Contender.ts"
 import { attemptOf } from "../../src/stm/run/runTransaction.ts"
-import { type Elsewhere, places, runOn } from "./twoStores.ts"
+import { type Elsewhere, storeKinds, runOn } from "./twoStores.ts"
 
 const price = DRef.make("price", { value: Schema.Int, initial: 0 })
 const note = DRef.make("note", { value: Schema.String, initial: "" })
 const orders = DQueue.make("orders", { value: Schema.String })
 
 /** A body whose first `losses` attempts have a conflict. */
-const losing = (elsewhere: Elsewhere, losses: number) => {
+const losing = (elsewhere: Elsewhere, conflicts: number) => {
   const counts = { runs: 0 }
   const body = Effect.gen(function* () {
     const before = yield* price.get
-    if (++counts.runs <= losses) yield* elsewhere(price.update((n) => n + 100))
+    if (++counts.runs <= conflicts) yield* elsewhere(price.update((n) => n + 100))
     yield* price.set(before + 1)
   })
   return { body, counts }
@@ -26,12 +26,17 @@ const outcomeOf = <R>(call: Effect.Effect<unknown, { readonly _tag: string }, R>
 
 const twice = Schedule.upTo(Schedule.spaced("10 seconds"), { times: 2 })
 const rows = [
-  { name: "a schedule goes on", options: { retry: twice }, losses: 2, ends: ["committed", 3, 20] },
-  { name: "a schedule ends", options: { retry: twice, escalate: false }, losses: 9, ends: ["RetriesExhausted", 3, 20] },
+  { name: "a schedule goes on", options: { retry: twice }, conflicts: 2, ends: ["committed", 3, 20] },
+  {
+    name: "a schedule ends",
+    options: { retry: twice, escalate: false },
+    conflicts: 9,
+    ends: ["RetriesExhausted", 3, 20]
+  },
   {
     name: "time ends in a delay",
     options: { retry: twice, timeout: 15_000 },
-    losses: 9,
+    conflicts: 9,
     ends: ["TransactionTimeout", 2, 15]
   },
   {
@@ -41,14 +46,14 @@ const rows = [
     ends: ["TransactionTimeout", 1, 5]
   },
   { name: "time ends in a wait", options: { timeout: 5_000 }, last: orders.take, ends: ["TransactionTimeout", 1, 5] },
-  { name: "time suffices", options: { timeout: 5_000 }, losses: 1, ends: ["committed", 2, 0] }
+  { name: "time suffices", options: { timeout: 5_000 }, conflicts: 1, ends: ["committed", 2, 0] }
 ]
 
-describe.each(places)("options %s", (place) => {
+describe.each(storeKinds)("options %s", (storeKind) => {
   describe.each([0, 1, 2])("inside %i transactions", (depth) => {
-    it.each(rows)("$name", ({ ends, last = Effect.void, losses = 0, options }) =>
-      runOn(place, function* (elsewhere) {
-        const { body, counts } = losing(elsewhere, losses)
+    it.each(rows)("$name", ({ ends, last = Effect.void, conflicts = 0, options }) =>
+      runOn(storeKind, function* (elsewhere) {
+        const { body, counts } = losing(elsewhere, conflicts)
         let call = Effect.tap(outcomeOf(Tx.transactWith(Effect.all([body, last]), options)), (text) => note.set(text))
         for (let n = 0; n < depth; n++) call = Tx.transact(call)
         const [time, outcome] = yield* Effect.timed(call)
@@ -59,8 +64,8 @@ describe.each(places)("options %s", (place) => {
   })
 
   it("a nested schedule replaces the program's, but not that of the outer transaction", () =>
-    runOn(place, function* (elsewhere) {
-      const nested = (losses = 2) => Tx.transactWith(losing(elsewhere, losses).body, { retry: twice })
+    runOn(storeKind, function* (elsewhere) {
+      const nested = (conflicts = 2) => Tx.transactWith(losing(elsewhere, conflicts).body, { retry: twice })
       const retry = RetryPolicy.times(0)
       expect(yield* outcomeOf(Effect.provide(Tx.transact(nested()), RetryPolicy.layer(retry)))).toBe("committed")
       // On a remote store, the key is hot and cached by now. So two attempts may end without a conflict.
@@ -68,14 +73,14 @@ describe.each(places)("options %s", (place) => {
     }))
 
   it("each call of one function has its own time", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const next = Effect.option(Tx.transactWith(orders.take, { timeout: "10 seconds" }))
       yield* Effect.forkChild(Effect.delay(elsewhere(orders.offer("tea")), "15 seconds"))
       expect(yield* Tx.transact(Effect.all([next, next]))).toEqual([Option.none(), Option.some("tea")])
     }))
 
   it("a call that has ended does not time out while the rest of the transaction waits", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const next = Effect.option(Tx.transactWith(orders.take, { timeout: "10 seconds" }))
       yield* orders.offer("tea")
       expect(yield* Tx.transact(Effect.all([next, next]))).toEqual([Option.some("tea"), Option.none()])
@@ -85,7 +90,7 @@ describe.each(places)("options %s", (place) => {
     }))
 
   it("`escalate: false` holds for the whole transaction", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const stopsOthers = Effect.withFiber((fiber) => {
         const { priority, turn } = contenderIn(attemptOf(fiber)!.transaction) ?? {}
         return Effect.succeed((priority ?? turn)?.sharedKey !== undefined)
@@ -97,7 +102,7 @@ describe.each(places)("options %s", (place) => {
     }))
 
   it("`runLocked` is refused inside a transaction that is not locked", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       const cause = yield* Effect.flip(Effect.sandbox(Tx.transact(Store.runLocked(price.set(1)))))
       expect(Cause.pretty(cause)).toContain("around the outermost transaction")
     }))

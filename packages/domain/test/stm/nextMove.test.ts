@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { rangeOf } from "../../src/core/commits/Reads.ts"
 import { maxTurnKeys } from "../../src/core/commits/Turns.ts"
-import { groupsOf, HotSpots } from "../../src/stm/contention/HotSpots.ts"
+import { groupsOf, HotRanges } from "../../src/stm/contention/HotRanges.ts"
 import { backoffMillis, type Facts, type Move, nextMove, type Standing } from "../../src/stm/contention/nextMove.ts"
 
 const plain: Facts = {
@@ -11,7 +11,7 @@ const plain: Facts = {
   foreign: 0,
   lostTurns: 0,
   lostKeys: 1,
-  fitsNoTurn: false,
+  exceedsTurn: false,
   isUrgent: false,
   isWrongGuess: false,
   isHot: false,
@@ -44,9 +44,9 @@ it.for<[string, Standing, Partial<Facts>, Move]>([
   ["two lost turns", "inLine", { isHot, lostTurns: 2 }, "inLine"],
   ["three lost turns", "inLine", { isHot, lostTurns: 3 }, "sharedPriority"],
   ["one lost turn if it is urgent", "inLine", { isHot, lostTurns: 1, isUrgent }, "sharedPriority"],
-  ["a body that fits into no turn", "inLine", { isHot, fitsNoTurn: true }, "sharedPriority"],
-  ["that body without `escalate`", "inLine", { isHot, fitsNoTurn: true, limit: "localPriority" }, "queued"],
-  ["that body with SQL", "inLine", { isHot, fitsNoTurn: true, limit: "inLine" }, "optimistic"],
+  ["a body that fits into no turn", "inLine", { isHot, exceedsTurn: true }, "sharedPriority"],
+  ["that body without `escalate`", "inLine", { isHot, exceedsTurn: true, limit: "localPriority" }, "queued"],
+  ["that body with SQL", "inLine", { isHot, exceedsTurn: true, limit: "inLine" }, "optimistic"],
   ["many lost turns with SQL", "inLine", { isHot, lostTurns: 99, limit: "inLine" }, "inLine"],
   ["a user who gives way", "new", { isHot, local: 99, foreign: 99, limit: "optimistic" }, "optimistic"]
 ])("the move after %s", ([, standing, facts, move]) => expect(nextMove(standing, { ...plain, ...facts })).toBe(move))
@@ -65,7 +65,7 @@ it.for([
   ["the last free turn takes all the rest", "a b c d", "", 2, "a bcd"],
   ["no turn is free", "a", "", 0, ""]
 ] as const)("%s", ([, waiters, busy, max, groups]) => {
-  const wanted = waiters.split(" ").map((spots) => spots.split(""))
+  const wanted = waiters.split(" ").map((ranges) => ranges.split(""))
   expect(
     groupsOf(wanted, busy, max)
       .map((group) => [...group].join(""))
@@ -88,10 +88,10 @@ it.for([
   ["a series of needless turns cools it", "++++------", 0, 10, false],
   ["no series keeps it hot for long", "+".repeat(999), 0, 6_000, false]
 ] as const)("%s", ([, turns, users, laterMillis, isStillHot]) => {
-  const spots = new HotSpots()
-  const spot = Object.assign(spots.heat(rangeOf("a"), 0), { users })
-  turns.split("").forEach((sign, i) => spot.noteTurn(sign === "+", 10 * i, 10 * i + 10))
-  expect(spots.among({ keys: ["a", "b"], ranges: [] }, 10 * turns.length + laterMillis)).toEqual(
-    isStillHot ? [spot] : []
+  const hotRanges = new HotRanges()
+  const range = Object.assign(hotRanges.heat(rangeOf("a"), 0), { users })
+  turns.split("").forEach((sign, i) => range.noteTurn(sign === "+", 10 * i, 10 * i + 10))
+  expect(hotRanges.among({ keys: ["a", "b"], ranges: [] }, 10 * turns.length + laterMillis)).toEqual(
+    isStillHot ? [range] : []
   )
 })

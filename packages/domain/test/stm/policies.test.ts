@@ -92,7 +92,7 @@ describe("retry policies", () => {
 
   it("the store's background work ignores the policy of a Layer", async () => {
     const inner = MemoryBackend.make()
-    const losesOnce = Effect.gen(function* () {
+    const conflictsOnce = Effect.gen(function* () {
       const n = yield* raw.get("k")
       if (n === 0) yield* Effect.orDie(foreign(inner, "k", 1))
       yield* raw.set("k", n + 1)
@@ -100,7 +100,9 @@ describe("retry policies", () => {
     const program = Effect.flatMap(Store, (store) =>
       Effect.callback<void, StoreError>((resume) =>
         store.engine.fork(
-          Effect.map(Effect.exit(Effect.provideService(Tx.transact(losesOnce), Store, store)), (exit) => resume(exit))
+          Effect.map(Effect.exit(Effect.provideService(Tx.transact(conflictsOnce), Store, store)), (exit) =>
+            resume(exit)
+          )
         )
       )
     )

@@ -103,8 +103,8 @@ test("a transaction that has earned priority catches up with a batch of an old r
 test("work that inherits priority asks for none of its own, however often it loses", function* (one) {
   let attempts = 0
   const rival = Effect.suspend(() => (++attempts <= 20 ? Tx.outside(visits.increment) : Effect.void))
-  const loser = Tx.transact(Effect.flatMap(Effect.tap(visits.get, rival), (n) => visits.set(2 * n)))
-  yield* one(Store.runLocked(Tx.outside(loser)))
+  const conflicting = Tx.transact(Effect.flatMap(Effect.tap(visits.get, rival), (n) => visits.set(2 * n)))
+  yield* one(Store.runLocked(Tx.outside(conflicting)))
   expect(yield* one(visits.get)).toBe(40)
 })
 

@@ -44,11 +44,11 @@ const test = (name: string, body: () => Generator<Effect.Effect<unknown, unknown
 const worldOf = (backend: Options["backend"], storeOptions = {}) => World.make({ backend, storeOptions }, subjects)
 
 test("readers are right through a move, and after it", function* () {
-  const places = new Locations()
-  const layerOf = (name: string) => new Link().layer(places.places[name]!)
+  const stores = new Locations()
+  const layerOf = (name: string) => new Link().layer(stores.locations[name]!)
   const moveTwice = Effect.gen(function* () {
     const world = yield* worldOf(layerOf("a"))
-    for (const fault of [places.move("a", "b"), places.move("b", "c")]) {
+    for (const fault of [stores.move("a", "b"), stores.move("b", "c")]) {
       expect(yield* throughFault(world, { fault })).toEqual(["readOnly"])
       yield* playRounds(world, subjects, 4)
     }

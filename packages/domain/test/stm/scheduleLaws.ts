@@ -16,7 +16,7 @@ const hours = Schedule.exponential("1 hour").pipe(Schedule.upTo({ times: 2 }))
  * Makes a body that loses to another fiber of its process in each attempt, and a clock that skips sleeps of hours. `log`
  * gets these sleeps, and the attempts.
  */
-const loser = Effect.gen(function* () {
+const conflicting = Effect.gen(function* () {
   const log: Array<string> = []
   const outside = yield* Effect.context<Store>()
   const real = yield* Clock.Clock
@@ -42,7 +42,7 @@ export const scheduleLaws = (setup: StoreSetup): void => {
   it("follows a schedule as written after conflicts within the process", () =>
     run(
       Effect.gen(function* () {
-        const { body, log, withClock } = yield* loser
+        const { body, log, withClock } = yield* conflicting
         const error = yield* Effect.flip(withClock(Tx.transactWith(body, { retry: hours })))
         expect(error).toMatchObject({ _tag: "RetriesExhausted", conflict: { attempt: 3 } })
         expect(log).toEqual(asWritten)
@@ -60,7 +60,7 @@ export const scheduleLaws = (setup: StoreSetup): void => {
     it(`follows the policy that a Layer gives to the ${where}, and then fails with a StoreError`, () =>
       run(
         Effect.gen(function* () {
-          const { body, log, withClock } = yield* loser
+          const { body, log, withClock } = yield* conflicting
           const error = yield* Effect.flip(withClock(Tx.transact(body)))
           expect(error.reason).toMatchObject({ _tag: "Unavailable", cause: { _tag: "RetriesExhausted" } })
           expect(log).toEqual(asWritten)

@@ -154,12 +154,12 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       expect(yield* millisOf(processes[0]!.run(transfer(new Prng(i))))).toBeLessThan(turnLeaseMillis / 2)
   })
 
-  const unfit: Record<string, (random: Prng, process: number) => Work> = {
+  const unsuited: Record<string, (random: Prng, process: number) => Work> = {
     "seldom meet": (random) => add(numbers, random.below(100)),
     "mostly only read a key that a few of them change": (random, process) =>
       Tx.transact(Effect.all([random.chance(0.1) ? oneKey() : numbers.get(0), add(stock, process)]))
   }
-  for (const [name, work] of Object.entries(unfit))
+  for (const [name, work] of Object.entries(unsuited))
     test(`writers that ${name} hardly take turns`, function* () {
       const { measure } = yield* start(12, work)
       expect((yield* measure(1_000)).turns).toBeLessThan(0.1)

@@ -107,7 +107,7 @@ const requestsOf = (prng: Prng, { queues }: ReturnType<typeof applicationOf>, id
   ])()
 }
 
-type Place = (
+type Deployment = (
   fleet: Fleet,
   layer: Layer.Layer<never, unknown, Store>,
   prng: Prng
@@ -117,12 +117,12 @@ type Place = (
   Scope.Scope
 >
 
-const oneStore: Place = Effect.fnUntraced(function* (fleet, layer) {
+const oneStore: Deployment = Effect.fnUntraced(function* (fleet, layer) {
   const context = yield* Layer.build(Layer.provideMerge(layer, Store.layer(Layer.succeed(Backend, fleet.server("a")))))
   return { send: ({ call }: Request) => Effect.provideContext(call, context as Context.Context<any>) }
 })
 
-const tenant: Place = Effect.fnUntraced(function* (fleet, layer, prng) {
+const tenant: Deployment = Effect.fnUntraced(function* (fleet, layer, prng) {
   const worker = yield* fleet.start({ layer: () => layer, maxWoken: 1, idleTimeToLive: prng.pick([0, 0, 10_000]) })
   const web = yield* fleet.start({ layer: () => engine, maxWoken: 0, idleTimeToLive: prng.pick([0, 100_000]) })
   yield* web.create("a")
@@ -134,7 +134,7 @@ const tenant: Place = Effect.fnUntraced(function* (fleet, layer, prng) {
 })
 
 /** Returns the seconds at which each handler has run. */
-const play = async (seed: number, place: Place) => {
+const play = async (seed: number, deployment: Deployment) => {
   const [prng, runs] = [new Prng(seed), {} as Record<string, Array<number>>]
   const program = Effect.fnUntraced(function* (fleet: Fleet) {
     const start = 60 * Math.ceil((yield* seconds) / 60 + 1)
@@ -145,7 +145,7 @@ const play = async (seed: number, place: Place) => {
       })
     const application = applicationOf(prng, note)
     const requests = Array.from({ length: 7 }, (_, id) => requestsOf(prng, application, id)).flat()
-    const { openings = [], send } = yield* place(fleet, application.layer, prng)
+    const { openings = [], send } = yield* deployment(fleet, application.layer, prng)
     let minute = -1
     for (const request of requests.toSorted((a, b) => a.minute - b.minute)) {
       minute = Math.max(minute + 1, request.minute)

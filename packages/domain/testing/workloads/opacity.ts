@@ -177,19 +177,19 @@ export const opacity = (space: string, options: { readonly accounts: number }): 
       ),
     step: (context) =>
       Effect.suspend(() => {
-        const ending = context.prng.unit()
+        const outcomeRoll = context.prng.unit()
         let isInterrupted = false
         const body = (ops: Array<Op>) =>
           Effect.gen(function* () {
             isInterrupted = false
             yield* steps(context, { ops, values: new Map() }, 4)
-            if (ending < 0.1) return yield* new Aborted()
-            if (ending < 0.14) {
+            if (outcomeRoll < 0.1) return yield* new Aborted()
+            if (outcomeRoll < 0.14) {
               isInterrupted = true
               return yield* Effect.interrupt
             }
           })
-        const run = ending > 0.93 ? interruptAfter(context.prng.below(12)) : undefined
+        const run = outcomeRoll > 0.93 ? interruptAfter(context.prng.below(12)) : undefined
         return transact(context, body, { run, status: () => (isInterrupted ? "failed" : undefined) })
       }),
     finish: (context) => Effect.asVoid(transact(context, (ops) => readAll(context, { ops, values: new Map() })))

@@ -20,7 +20,7 @@ import * as ReadIndex from "./clients/ReadIndex.ts"
 import { receive } from "./Receive.ts"
 import { rewriteCorrupted } from "./replication/Repair.ts"
 import { replicateAll } from "./replication/Replication.ts"
-import { commandKey, endAllRequests, forwardDropped, propose, answerCommitted } from "./clients/Requests.ts"
+import { commandKey, endAllRequests, forwardDropped, propose, replyToCommitted } from "./clients/Requests.ts"
 import { restore } from "./Restore.ts"
 import { installFailed, chunkStored, snapshotInstalled } from "./snapshots/SnapshotReceive.ts"
 import { resendDropped, sendChunk, resendChunks } from "./snapshots/SnapshotSend.ts"
@@ -120,7 +120,7 @@ export class Raft {
     Persistence.sendOrHoldMessages(s)
     sendAcknowledgement(s)
     const committed = takeCommittedEntries(s)
-    ReadIndex.answerAppliedReads(s)
+    ReadIndex.replyToAppliedReads(s)
     const snapshotWanted = requestSnapshot(s)
     const { install } = s
     s.install = undefined
@@ -369,7 +369,7 @@ const takeCommittedEntries = (s: State): ReadonlyArray<Entry> => {
     if (bytes > 0 && bytes + size > maxApplyBytes) break
     bytes += size
     s.applied = entry.index
-    if (s.requests.length > 0) answerCommitted(s, entry.index, entry.term)
+    if (s.requests.length > 0) replyToCommitted(s, entry.index, entry.term)
     if (s.openCommands.size > 0 && entry.session > 0) s.openCommands.delete(commandKey(entry))
   }
   s.bytesSinceSnapshot += bytes

@@ -229,7 +229,7 @@ export class State {
     | { readonly to: NodeId; readonly requestIds: Array<number>; readonly until: number; sent: boolean }
     | undefined = undefined
   /** Transfer requests that wait to learn the new leader after this node has stepped down. */
-  unansweredTransfers: { readonly requestIds: ReadonlyArray<number>; readonly until: number } | undefined = undefined
+  pendingTransfers: { readonly requestIds: ReadonlyArray<number>; readonly until: number } | undefined = undefined
   /**
    * A `TimeoutNow` was sent in this term. Its receiver may win an election at any time, so the leader's lease no longer
    * holds.

@@ -217,10 +217,10 @@ export class Driver {
     this.hasEnded = true
     this.disk.end()
     this.inbox.take()
-    for (const request of this.requests.takeAll()) this.endWithoutAnswer(request)
+    for (const request of this.requests.takeAll()) this.endWithoutReply(request)
   }
 
-  private endWithoutAnswer(request: OpenRequest): void {
+  private endWithoutReply(request: OpenRequest): void {
     this.guard(() => (request._tag === "Read" ? request.done(undefined) : request.done(outcomeUnknown)))
   }
 
@@ -236,7 +236,7 @@ export class Driver {
   /** Passes a request to the core in the next cycle. If the node has stopped, answers it at once. */
   private submit(request: OpenRequest, input: (requestId: number) => Types.Input): Cancel {
     if (this.hasEnded) {
-      this.endWithoutAnswer(request)
+      this.endWithoutReply(request)
       return () => {}
     }
     const requestId = this.requests.add(request)
@@ -294,7 +294,7 @@ export class Driver {
     if (this.isTickDue) {
       this.isTickDue = false
       this.raft.step({ _tag: "Tick", now })
-      for (const request of this.requests.takeExpired(now)) this.endWithoutAnswer(request)
+      for (const request of this.requests.takeExpired(now)) this.endWithoutReply(request)
     }
     return now
   }

@@ -11,7 +11,7 @@ import type { AdminOutcome, Driver } from "../driver/Driver.ts"
 import { Refused, type Unreachable } from "../RaftError.ts"
 import type { Connections } from "../Transport.ts"
 import { type AdminReply, type AdminRequest, requestedChange } from "./AdminRequest.ts"
-import { answerWhenCaughtUp } from "./awaitOthers.ts"
+import { replyWhenCaughtUp } from "./awaitOthers.ts"
 import type { LimitWatch } from "./nearLimits.ts"
 import type { PeerFinder } from "./PeerFinder.ts"
 
@@ -50,7 +50,7 @@ export interface Responder {
  * Answers a request of another node. Any node answers `Identify`, `CatchUp` and `NearLimits`. The other requests are
  * refused unless this node leads. `identity` is that of the caller's cluster.
  */
-export const answerRequest = (
+export const handleRequest = (
   { driver, finder, limitWatch }: Responder,
   request: AdminRequest,
   identity: number | undefined
@@ -64,12 +64,12 @@ export const answerRequest = (
     if (areDifferent(identity, driver?.raft.lineage?.identity)) return Effect.succeed(denialOf(driver, "OtherCluster"))
     if (request._tag === "NearLimits")
       return Effect.succeed({ _tag: "Done", changed: false, addresses: {}, nearLimits: limitWatch?.near() ?? [] })
-    return request._tag === "CatchUp" ? answerWhenCaughtUp(driver) : answerAsLeader(driver, request)
+    return request._tag === "CatchUp" ? replyWhenCaughtUp(driver) : handleAsLeader(driver, request)
   })
 
 type LeaderRequest = Exclude<AdminRequest, { readonly _tag: "CatchUp" | "Identify" | "NearLimits" }>
 
-const answerAsLeader = (driver: Driver | undefined, request: LeaderRequest): Effect.Effect<AdminReply> =>
+const handleAsLeader = (driver: Driver | undefined, request: LeaderRequest): Effect.Effect<AdminReply> =>
   Effect.callback((resume) => {
     if (driver === undefined || driver.ended || driver.raft.role !== "leader") {
       return resume(Effect.succeed(denialOf(driver, "NotLeader")))
@@ -103,7 +103,7 @@ const askLeader = (
 ): Effect.Effect<AdminReply, Unreachable> =>
   Effect.suspend(() => {
     const leader = driver.raft.role === "leader" ? undefined : (leaderAddress(driver) ?? address)
-    return leader === undefined ? answerAsLeader(driver, request) : connections.ask(leader, request)
+    return leader === undefined ? handleAsLeader(driver, request) : connections.ask(leader, request)
   })
 
 /** Sends a request to the leader once. The caller retries it if necessary. */

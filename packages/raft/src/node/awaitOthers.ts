@@ -11,17 +11,17 @@ import type { Connections } from "../Transport.ts"
 import type { AdminReply } from "./AdminRequest.ts"
 
 /** Answers as soon as this node has applied everything that was committed before the request. */
-export const answerWhenCaughtUp = (driver: Driver | undefined): Effect.Effect<AdminReply> =>
+export const replyWhenCaughtUp = (driver: Driver | undefined): Effect.Effect<AdminReply> =>
   Effect.callback((resume) => {
-    const answer = (isDone: boolean): void =>
+    const reply = (isDone: boolean): void =>
       resume(
         Effect.succeed(
           isDone ? { _tag: "Done", changed: false, addresses: {} } : { _tag: "Denied", because: "NotLeader" }
         )
       )
-    if (driver === undefined) return answer(false)
+    if (driver === undefined) return reply(false)
     // A linearizable read waits for just that.
-    return Effect.sync(driver.read("readIndex", (index) => answer(index !== undefined)))
+    return Effect.sync(driver.read("readIndex", (index) => reply(index !== undefined)))
   })
 
 /** Asks each other voter until it has confirmed, at most for `waitMillis`. Opens a connection to each. */

@@ -40,7 +40,7 @@ type Fields = Record<string, unknown>
  * value is directly in another collection, such as a map, so only its fields can be changed. `hashed`: the value is
  * somewhere inside a key of a map or an element of a set, so nothing in it may be replaced.
  */
-type Place = "free" | "held" | "hashed"
+type Position = "free" | "held" | "hashed"
 
 const hasFields = (value: unknown): value is Fields =>
   isPlain(value) || (Predicate.isObject(value) && Schema.isSchema(value.constructor))
@@ -79,18 +79,18 @@ export const outlineOf = (state: unknown, copy: unknown): string => {
         "Declare each field in the Schema of the state, and don't cut a string inside a character"
     )
   }
-  const lacking = (value: unknown, place: Place) =>
-    place === "free" && (value === undefined || isJson(value)) ? add({ value }) : refuse()
+  const lacking = (value: unknown, position: Position) =>
+    position === "free" && (value === undefined || isJson(value)) ? add({ value }) : refuse()
   const below = (key: string | undefined, part: () => number): number => {
     path.push(key)
     const position = part()
     path.pop()
     return position
   }
-  const visit = (written: unknown, read: unknown, place: Place): number => {
+  const visit = (written: unknown, read: unknown, position: Position): number => {
     if (Object.is(written, read)) return AS_READ
-    if (!Predicate.isObjectKeyword(written) || !Predicate.isObjectKeyword(read)) return lacking(written, place)
-    const inner = place === "hashed" ? place : "free"
+    if (!Predicate.isObjectKeyword(written) || !Predicate.isObjectKeyword(read)) return lacking(written, position)
+    const inner = position === "hashed" ? position : "free"
     if (hasFields(read)) {
       const keys = keysOf(written, read)
       const partAt = (key: string, value = (written as Fields)[key]) =>
@@ -101,11 +101,11 @@ export const outlineOf = (state: unknown, copy: unknown): string => {
     const [before, after] = [elementsOf(written), elementsOf(read)]
     if (before === undefined || after === undefined) return AS_READ
     if (before.length !== after.length) return refuse()
-    const placeAt = (at: number): Place => {
-      if (place === "hashed" || Array.isArray(read)) return inner
+    const positionAt = (at: number): Position => {
+      if (position === "hashed" || Array.isArray(read)) return inner
       return isSet(read) || (isMap(read) && at % 2 === 0) ? "hashed" : "held"
     }
-    const parts = after.map((part, at) => below(undefined, () => visit(before[at], part, placeAt(at))))
+    const parts = after.map((part, at) => below(undefined, () => visit(before[at], part, positionAt(at))))
     return parts.every((part) => part === AS_READ) ? AS_READ : add({ parts })
   }
   visit(state, copy, "free")

@@ -39,7 +39,7 @@ export interface ScannedLog {
   readonly isStructureCorrupted: boolean
 }
 
-const rowsAtOnce = 64
+const rowsPerRead = 64
 
 /** Runs queries. If the file's structure is corrupted, sets `isStructureCorrupted` and returns `undefined`. */
 class Reader {
@@ -121,7 +121,7 @@ const readNextBatches = (
   from: number,
   direction: 1 | -1
 ): { readonly batches: ReadonlyArray<StoredBatch>; readonly ended: "more" | "end" | "corruption" } => {
-  for (let limit = rowsAtOnce; limit >= 1; limit = limit >>> 1) {
+  for (let limit = rowsPerRead; limit >= 1; limit = limit >>> 1) {
     // The limit is written into the SQL text. With `LIMIT ?`, SQLite would compile the statement again for each call.
     const rows = reader.rows(`${sql} LIMIT ${limit}`, from)
     if (rows === undefined) continue

@@ -13,11 +13,11 @@ import { Failure, failureOf, isCorrupt } from "./sqliteFile.ts"
 import { type FilePorts, nodePorts } from "./sqlitePorts.ts"
 import { workerCode } from "./sqliteWorkerCode.ts"
 
-export type Answer = (failure: FailureReason | undefined, value: CommandResult) => void
+export type Callback = (failure: FailureReason | undefined, value: CommandResult) => void
 
 export interface LogThread {
   readonly restored: Restored
-  readonly submit: (command: Command, answer: Answer) => void
+  readonly submit: (command: Command, callback: Callback) => void
 }
 
 /** Runs commands until one fails permanently. Runs on the thread that has the file open. */
@@ -84,9 +84,9 @@ export const openOnThisThread = (ports: FilePorts, file: string): LogThread => {
   const runner = new CommandRunner(engine, () => openEngine(ports, file).engine)
   return {
     restored,
-    submit: (command, answer) => {
+    submit: (command, callback) => {
       const { failure, value } = runner.run(command)
-      answer(failure, value)
+      callback(failure, value)
       if (command.op !== "close") runner.runCheckpoint()
     }
   }
@@ -119,16 +119,16 @@ export const openInWorker = (file: string): Promise<LogThread> =>
     if (workerCode === undefined) return resolve(openOnThisThread(nodePorts, file))
     const options = { eval: typeof workerCode === "string", workerData: { file }, name: "weft-raft-log" }
     const worker = new Worker(workerCode, options)
-    const answers: Array<Answer> = []
+    const callbacks: Array<Callback> = []
     let fatalReason: FailureReason | undefined
     const failAll = (detail: string): void => {
       fatalReason ??= { _tag: "IoFailed", kind: "write", detail }
       reject(new Failure(fatalReason))
-      for (const answer of answers.splice(0)) answer(fatalReason, undefined)
+      for (const callback of callbacks.splice(0)) callback(fatalReason, undefined)
     }
-    const submit = (command: Command, answer: Answer): void => {
-      if (fatalReason !== undefined) return answer(fatalReason, undefined)
-      answers.push(answer)
+    const submit = (command: Command, callback: Callback): void => {
+      if (fatalReason !== undefined) return callback(fatalReason, undefined)
+      callbacks.push(callback)
       worker.postMessage(command, buffersOf(command))
     }
     worker.once("message", (hello: WorkerStartMessage) => {
@@ -136,14 +136,14 @@ export const openInWorker = (file: string): Promise<LogThread> =>
       let hasFailed = false
       worker.on("message", (replies: ReadonlyArray<Reply>) => {
         for (const reply of replies) {
-          const answer = answers.shift()!
+          const callback = callbacks.shift()!
           if (!reply.ok) hasFailed ||= isFinalReason(reply.reason)
-          if (reply.ok) answer(undefined, reply.value)
-          else answer(reply.reason, undefined)
+          if (reply.ok) callback(undefined, reply.value)
+          else callback(reply.reason, undefined)
         }
         // A failed log is never closed, so its thread does not end by itself. `unref` keeps that thread from holding
         // the process alive.
-        if (hasFailed && answers.length === 0) worker.unref()
+        if (hasFailed && callbacks.length === 0) worker.unref()
       })
       decodeAll(hello.entries, (entries) => resolve({ restored: { ...hello.restored, entries }, submit }))
     })

@@ -73,7 +73,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
     if (refusal !== undefined) throw new BadFrame(refusal)
     deliver(payload, sender.from, endpoint)
   }
-  const answer = (payload: Uint8Array, { identity }: Hello): void => {
+  const respond = (payload: Uint8Array, { identity }: Hello): void => {
     const request = Schema.decodeUnknownSync(requestCodec)(Buffer.from(payload).toString())
     acceptor.run(
       Effect.map(endpoint.answer(request, identity), (reply) => {
@@ -86,7 +86,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
     frame: (payload) => {
       if (hello === undefined) handleHello(payload)
       else if (payload.length === 0) return
-      else if (hello.purpose === "request") answer(payload, hello)
+      else if (hello.purpose === "request") respond(payload, hello)
       else receive(payload, hello)
     },
     closed: (why, wasWrong) => {

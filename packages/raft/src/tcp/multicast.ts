@@ -55,7 +55,7 @@ export class Announcer {
   private readonly address: string
   /** The open queries of this node by nonce, with the addresses found. */
   private readonly open = new Map<string, Set<string>>()
-  private readonly answered = new Set<string>()
+  private readonly seenNonces = new Set<string>()
 
   /** `key`: derived from the password and the cluster's name. */
   constructor(key: Buffer, address: string) {
@@ -85,14 +85,14 @@ export class Announcer {
     if (!timingSafeEqual(this.mac(body), datagram.subarray(-macBytes))) return undefined
     const nonce = body.toString("hex", 1, 1 + nonceBytes)
     if (body[0] === Kind.announcement) this.open.get(nonce)?.add(body.toString("utf8", 1 + nonceBytes))
-    if (body[0] !== Kind.query || this.answered.has(nonce)) return undefined
+    if (body[0] !== Kind.query || this.seenNonces.has(nonce)) return undefined
     this.remember(nonce)
     return this.sign(Kind.announcement, nonce, this.address)
   }
 
   private remember(nonce: string): void {
-    this.answered.add(nonce)
-    if (this.answered.size > maxNonces) this.answered.delete(this.answered.values().next().value!)
+    this.seenNonces.add(nonce)
+    if (this.seenNonces.size > maxNonces) this.seenNonces.delete(this.seenNonces.values().next().value!)
   }
 
   private mac(body: Buffer): Buffer {

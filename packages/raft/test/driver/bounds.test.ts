@@ -26,10 +26,10 @@ describe("forwarded commands", () => {
     const { follower, leader } = cluster
     cluster.full.add(leader!.raft.id)
     assert.deepInclude(cluster.propose(follower, big), { _tag: "Refused", reason: "NotLeader" })
-    const answers: Array<number | undefined> = []
-    follower.read("readIndex", (index) => answers.push(index))
+    const results: Array<number | undefined> = []
+    follower.read("readIndex", (index) => results.push(index))
     cluster.settle()
-    assert.deepStrictEqual(answers, [undefined])
+    assert.deepStrictEqual(results, [undefined])
     cluster.full.clear()
     cluster.tick(2)
     assert.propertyVal(cluster.propose(follower, big), "_tag", "Applied")
@@ -42,15 +42,15 @@ describe("every request", () => {
     const leader = cluster.leader!
     const { id } = leader.raft
     for (const other of cluster.drivers.keys()) if (other !== id) cluster.cut.add(other)
-    const answers: Array<unknown> = []
-    leader.propose(command("x"), ({ _tag }) => answers.push(_tag))
+    const results: Array<unknown> = []
+    leader.propose(command("x"), ({ _tag }) => results.push(_tag))
     const change = { voters: ["a", "b", "c"], learners: ["d"], addresses: {}, force: true }
-    leader.changeMembership(change, ({ _tag }) => answers.push(_tag))
-    leader.read("readIndex", (index) => answers.push(index))
+    leader.changeMembership(change, ({ _tag }) => results.push(_tag))
+    leader.read("readIndex", (index) => results.push(index))
     cluster.tick(4)
-    assert.deepStrictEqual(answers, [])
+    assert.deepStrictEqual(results, [])
     cluster.tick(2)
-    assert.sameMembers(answers, ["Unknown", "Unknown", undefined])
+    assert.sameMembers(results, ["Unknown", "Unknown", undefined])
     assert.strictEqual(leader.raft.role, "leader")
   })
 
@@ -62,15 +62,15 @@ describe("every request", () => {
     const { session } = opened.applied
     const last = leader.raft.lastIndex
     for (const other of cluster.drivers.keys()) if (other !== leader.raft.id) cluster.cut.add(other)
-    const answers: Array<unknown> = []
+    const results: Array<unknown> = []
     for (let at = 0; at < 3; at++) {
-      leader.propose(command("once", { session, sequence: 1 }), ({ _tag }) => answers.push(_tag))
+      leader.propose(command("once", { session, sequence: 1 }), ({ _tag }) => results.push(_tag))
       cluster.tick(4)
     }
     assert.strictEqual(leader.raft.lastIndex, last + 1)
     cluster.cut.clear()
     cluster.tick(2)
-    assert.deepStrictEqual(answers, ["Unknown", "Unknown", "Applied"])
+    assert.deepStrictEqual(results, ["Unknown", "Unknown", "Applied"])
     const outcome = cluster.propose(leader, command("once", { session, sequence: 1 }))
     assert.deepInclude(outcome, { index: last + 2 })
     assert.deepNestedInclude(outcome, { "applied.repeated": true })
@@ -79,27 +79,27 @@ describe("every request", () => {
   it("can be cancelled: before its cycle it has no effect, later only its response is dropped", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
-    const answers: Array<unknown> = []
-    const answer = (outcome: unknown): void => void answers.push(outcome)
-    const before = leader.propose(command("before"), answer)
+    const results: Array<unknown> = []
+    const record = (outcome: unknown): void => void results.push(outcome)
+    const before = leader.propose(command("before"), record)
     leader.propose(command("kept"), () => {})
     before()
     cluster.settle()
     cluster.cut.add(leader.raft.id)
-    const later = leader.propose(command("later"), answer)
+    const later = leader.propose(command("later"), record)
     cluster.settle()
     later()
     cluster.cut.clear()
     cluster.tick(5)
     later()
-    assert.deepStrictEqual([answers, cluster.machines.get(leader.raft.id)!.words], [[], ["kept", "later"]])
+    assert.deepStrictEqual([results, cluster.machines.get(leader.raft.id)!.words], [[], ["kept", "later"]])
   })
 })
 
 describe("stored results of sessions", () => {
   const make = () => {
-    const answer = new Uint8Array(200)
-    const machine = { apply: () => answer, snapshot: () => answer, restore: () => {} }
+    const result = new Uint8Array(200)
+    const machine = { apply: () => result, snapshot: () => result, restore: () => {} }
     const replica = new Replica(machine, { limits: { maxSessionBytes: 1000 } })
     const entry = (kind: Entry["kind"], session = 0, sequence = 0, resolved = 0) =>
       replica.apply({ ...makeEntry(replica.applied + 1, 1, kind), session, sequence, resolved })._tag
@@ -201,10 +201,10 @@ describe("the clock of a real node", () => {
     assert.isTrue(driver.raft.hasLease)
     time.wall += 60_000
     for (const other of cluster.drivers.keys()) if (other !== id) cluster.cut.add(other)
-    const answers: Array<number | undefined> = []
-    driver.read("lease", (index) => answers.push(index))
+    const results: Array<number | undefined> = []
+    driver.read("lease", (index) => results.push(index))
     cluster.settle()
-    assert.deepStrictEqual(answers, [])
+    assert.deepStrictEqual(results, [])
   })
 
   it("so a follower whose wall clock is set forward still respects the lease of its leader", () => {

@@ -198,14 +198,14 @@ describe("driver", () => {
       supports: 0,
       recovering: false
     })
-    const answers: Array<number | undefined> = []
-    node.driver.read("lease", (index) => answers.push(index))
+    const results: Array<number | undefined> = []
+    node.driver.read("lease", (index) => results.push(index))
     node.settle()
-    assert.deepStrictEqual(answers, [2])
+    assert.deepStrictEqual(results, [2])
     node.wait(100)
-    node.driver.read("lease", (index) => answers.push(index))
+    node.driver.read("lease", (index) => results.push(index))
     node.settle()
-    assert.deepStrictEqual(answers, [2])
+    assert.deepStrictEqual(results, [2])
     assert.isNotEmpty(node.takeOf("Heartbeat"))
   })
 })

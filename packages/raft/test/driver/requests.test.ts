@@ -51,17 +51,17 @@ describe("a malformed proposal", () => {
   it("names and addresses that no disk or message has room for are refused as members", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
-    const answers: Array<unknown> = []
+    const results: Array<unknown> = []
     for (const change of [
       { voters: ["a", "b", "c"], learners: ["d".repeat(513)], addresses: {} },
       { voters: ["a", "b", "c"], learners: [""], addresses: {} },
       { voters: ["a", "b", "c"], learners: [], addresses: { a: "x".repeat(1 << 20) } }
     ]) {
-      leader.changeMembership({ ...change, force: true }, (outcome) => answers.push(outcome))
+      leader.changeMembership({ ...change, force: true }, (outcome) => results.push(outcome))
     }
     cluster.settle()
     const refused = { _tag: "Refused", reason: "BadConfiguration", leader: leader.raft.id }
-    assert.deepStrictEqual(answers, [refused, refused, refused])
+    assert.deepStrictEqual(results, [refused, refused, refused])
   })
 })
 
@@ -85,12 +85,12 @@ describe("limits", () => {
       cluster.start(id, { raft: { ...cluster.bootstrap(id), limits: { maxEntryBytes: 1000 } } })
     }
     const learners = ["d", "e", "f"].map((letter) => letter.repeat(500))
-    const answers: Array<unknown> = []
+    const results: Array<unknown> = []
     const change = { voters: ["a", "b", "c"], learners, addresses: {}, force: true }
-    cluster.elect().changeMembership(change, (outcome) => answers.push(outcome))
+    cluster.elect().changeMembership(change, (outcome) => results.push(outcome))
     cluster.tick(2)
-    assert.deepStrictEqual([answers.length, cluster.fatal], [1, []])
-    assert.propertyVal(answers[0], "_tag", "Done")
+    assert.deepStrictEqual([results.length, cluster.fatal], [1, []])
+    assert.propertyVal(results[0], "_tag", "Done")
   })
 
   it("a limit that would stop all work is refused by its name", () => {
@@ -127,27 +127,27 @@ describe("a callback that throws", () => {
   it("harms neither the node nor the other requests of its cycle", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
-    const answers: Array<string> = []
+    const results: Array<string> = []
     leader.propose(command("1"), fail)
     leader.read("readIndex", fail)
     leader.transfer("nobody", fail)
-    leader.propose(command("2"), ({ _tag }) => answers.push(_tag))
-    leader.read("readIndex", (index) => answers.push(`read ${index !== undefined}`))
+    leader.propose(command("2"), ({ _tag }) => results.push(_tag))
+    leader.read("readIndex", (index) => results.push(`read ${index !== undefined}`))
     cluster.settle()
-    assert.deepStrictEqual([answers.toSorted(), cluster.fatal], [["Applied", "read true"], []])
+    assert.deepStrictEqual([results.toSorted(), cluster.fatal], [["Applied", "read true"], []])
     assert.deepStrictEqual(cluster.thrown, [bug, bug, bug])
   })
 
   it("at the end of the node does not keep the others from their responses", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
-    const answers: Array<unknown> = []
+    const results: Array<unknown> = []
     leader.propose(command("1"), fail)
-    leader.propose(command("2"), (outcome) => answers.push(outcome))
-    leader.read("readIndex", (index) => answers.push(index))
-    leader.transfer(undefined, (outcome) => answers.push(outcome))
+    leader.propose(command("2"), (outcome) => results.push(outcome))
+    leader.read("readIndex", (index) => results.push(index))
+    leader.transfer(undefined, (outcome) => results.push(outcome))
     leader.end()
-    assert.deepStrictEqual(answers, [{ _tag: "Unknown" }, undefined, { _tag: "Unknown" }])
+    assert.deepStrictEqual(results, [{ _tag: "Unknown" }, undefined, { _tag: "Unknown" }])
   })
 
   it("may end the node: nothing is called after that", () => {
@@ -183,7 +183,7 @@ describe("a callback that throws", () => {
 describe("a state machine", () => {
   /** Answers a command with whatever `answers` has for it. */
   class Odd extends Words {
-    static answers: Record<string, () => unknown> = {
+    static results: Record<string, () => unknown> = {
       nothing: () => undefined,
       length: () => 2 ** 40,
       bare: () => {
@@ -197,8 +197,8 @@ describe("a state machine", () => {
       }
     }
     override apply(bytes: Uint8Array): Uint8Array {
-      const answer = Odd.answers[Buffer.from(bytes).toString()]
-      return answer === undefined ? super.apply(bytes) : (answer() as Uint8Array)
+      const result = Odd.results[Buffer.from(bytes).toString()]
+      return result === undefined ? super.apply(bytes) : (result() as Uint8Array)
     }
   }
 
@@ -208,7 +208,7 @@ describe("a state machine", () => {
     const opened = cluster.propose(leader, command("", { kind: "openSession" }))
     assert(opened?._tag === "Applied" && opened.applied._tag === "SessionOpened")
     const { session } = opened.applied
-    for (const [at, name] of Object.keys(Odd.answers).entries()) {
+    for (const [at, name] of Object.keys(Odd.results).entries()) {
       const outcome = cluster.propose(leader, command(name, { session, sequence: at + 1 }))
       assert(outcome?._tag === "Applied" && outcome.applied._tag === "Failed", name)
       assert.isTrue(outcome.applied.message.isWellFormed())
@@ -266,8 +266,8 @@ describe("a state machine", () => {
     leader.hint({ _tag: "Compact" })
     cluster.settle()
     assert.isAtMost(taken, 4, "no more than the disk has room for")
-    const answer = cluster.propose(leader, command("later"))
-    assert.propertyVal(answer, "_tag", "Applied")
+    const result = cluster.propose(leader, command("later"))
+    assert.propertyVal(result, "_tag", "Applied")
     disk.setManual(false)
     cluster.settle()
     assert.isAbove(leader.raft.snapshotIndex, 0)

@@ -29,7 +29,7 @@ const blobs = [blob(1, 2), blob(2, 1), blob(3, 1), blob(4, 1)]
 const lengths = (blobs: ReadonlyArray<Uint8Array>) => blobs.map((blob) => [blob.length, blob[0], blob.at(-1)])
 
 /** Addresses and files for nodes, which can be started again and again. */
-const places = Effect.fnUntraced(function* (names: ReadonlyArray<string>, host = "127.0.0.1") {
+const makeNodes = Effect.fnUntraced(function* (names: ReadonlyArray<string>, host = "127.0.0.1") {
   const folder = yield* Effect.acquireRelease(
     Effect.sync(() => mkdtempSync(join(existsSync("/dev/shm") ? "/dev/shm" : tmpdir(), "weft-life-"))),
     (folder) => Effect.sync(() => rmSync(folder, { recursive: true, force: true }))
@@ -54,7 +54,7 @@ const isVoter = (node: RaftNode.RaftNode, id: string) =>
 describe("clusters on disk", () => {
   it.live("restart as a whole with their state and a member that has joined", () =>
     Effect.gen(function* () {
-      const { members, start } = yield* places(["a", "b", "c"])
+      const { members, start } = yield* makeNodes(["a", "b", "c"])
       const [a, b] = [members["a"]!, members["b"]!]
       const startAll = Effect.gen(function* () {
         const first = yield* Effect.forEach(["a", "b"], (id) => start(id, { members: { a, b } }))
@@ -81,7 +81,7 @@ describe("clusters on disk", () => {
 
   it.live("keep large commands and states, in the log and in snapshots", () =>
     Effect.gen(function* () {
-      const { members, start } = yield* places(["a", "b"])
+      const { members, start } = yield* makeNodes(["a", "b"])
       const startBoth = Effect.forEach(["a", "b"], (id) => start(id, { members }))
       yield* Effect.scoped(
         Effect.gen(function* () {
@@ -99,7 +99,7 @@ describe("clusters on disk", () => {
 
   it.live("answer small commands while large ones are sent, and while a new node gets a large snapshot", () =>
     Effect.gen(function* () {
-      const { members, start } = yield* places(["a", "b", "c"])
+      const { members, start } = yield* makeNodes(["a", "b", "c"])
       const first = { a: members["a"]!, b: members["b"]! }
       const [a, b] = yield* Effect.forEach(["a", "b"], (id) => start(id, { members: first }))
       let count = 0
@@ -125,7 +125,7 @@ describe("clusters on disk", () => {
 
   it.live("a node that starts alone has its state, and waits with commands for the others", () =>
     Effect.gen(function* () {
-      const { members, start } = yield* places(["a", "b"])
+      const { members, start } = yield* makeNodes(["a", "b"])
       yield* Effect.scoped(
         Effect.gen(function* () {
           const [a] = yield* Effect.forEach(["a", "b"], (id) => start(id, { members }))
@@ -148,7 +148,7 @@ describe("clusters on disk", () => {
   for (const host of hasIpv6 ? ["localhost", "[::1]"] : ["localhost"]) {
     it.live(`connect by ${host}`, () =>
       Effect.gen(function* () {
-        const { members, start } = yield* places(["a", "b"], host)
+        const { members, start } = yield* makeNodes(["a", "b"], host)
         const [a, b] = yield* Effect.forEach(["a", "b"], (id) => start(id, { members }))
         assert.deepStrictEqual([yield* a!.objects.counter.inc(), yield* b!.objects.counter.inc()], [1, 2])
         assert.strictEqual(yield* a!.all.counter.inc(), 3)

@@ -10,7 +10,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { setTimeout } from "node:timers/promises"
 import { assert, describe, it } from "@effect/vitest"
-import type { Answer, Numbered, Request } from "./memberWorker.ts"
+import type { Response, Numbered, Request } from "./memberWorker.ts"
 import { isFullScale } from "../support/scale.ts"
 
 const rounds = isFullScale ? 40 : 1
@@ -26,7 +26,7 @@ class Member {
   address = "127.0.0.1:0"
   private readonly folder: string
   private child: ChildProcess | undefined
-  private waiting = new Map<number, (answer: Answer) => void>()
+  private waiting = new Map<number, (response: Response) => void>()
   private lastId = 0
 
   constructor(id: string, folder: string) {
@@ -51,7 +51,7 @@ class Member {
   async join(members: Record<string, string>): Promise<void> {
     this.child!.send(members)
     await this.message()
-    this.child!.on("message", ({ body, id }: Numbered<Answer>) => {
+    this.child!.on("message", ({ body, id }: Numbered<Response>) => {
       this.waiting.get(id)?.(body)
       this.waiting.delete(id)
     })
@@ -64,7 +64,7 @@ class Member {
     })
   }
 
-  ask(body: Request): Promise<Answer> {
+  ask(body: Request): Promise<Response> {
     return new Promise((go) => {
       const id = ++this.lastId
       this.waiting.set(id, go)
@@ -98,19 +98,19 @@ const start = async (members: ReadonlyArray<Member>, all: ReadonlyArray<Member>)
 }
 
 /** Sends commands one after the other, until the node is killed. */
-const write = async (member: Member, numbers: Iterator<number>, answers: Map<number, Answer>): Promise<void> => {
+const write = async (member: Member, numbers: Iterator<number>, responses: Map<number, Response>): Promise<void> => {
   for (let sent = 0; sent < commandsPerWriter; sent++) {
     const number = numbers.next().value as number
-    const answer = await member.ask({ _tag: "Append", number })
-    answers.set(number, answer)
-    if (answer._tag === "Failed" && answer.reason === "Killed") return
+    const response = await member.ask({ _tag: "Append", number })
+    responses.set(number, response)
+    if (response._tag === "Failed" && response.reason === "Killed") return
   }
 }
 
 const leaderOf = async (members: ReadonlyArray<Member>): Promise<Member> => {
   for (;;) {
-    const answer = await members[0]!.ask({ _tag: "Leader" })
-    const leader = members.find(({ id }) => answer._tag === "Leader" && answer.leader === id)
+    const response = await members[0]!.ask({ _tag: "Leader" })
+    const leader = members.find(({ id }) => response._tag === "Leader" && response.leader === id)
     if (leader !== undefined) return leader
     await setTimeout(20)
   }
@@ -120,18 +120,18 @@ function* count(): Generator<number, never> {
   for (let number = 1; ; number++) yield number
 }
 
-const check = async (members: ReadonlyArray<Member>, answers: ReadonlyMap<number, Answer>): Promise<void> => {
-  const withAnswer = (isWanted: (answer: Answer) => boolean): ReadonlyArray<number> =>
-    [...answers].filter(([, answer]) => isWanted(answer)).map(([number]) => number)
-  const acknowledged = withAnswer(({ _tag }) => _tag === "Done")
-  const refused = withAnswer((answer) => answer._tag === "Failed" && answer.reason === "Refused")
-  console.log(`${answers.size} commands: ${acknowledged.length} acknowledged, ${refused.length} refused`)
+const check = async (members: ReadonlyArray<Member>, responses: ReadonlyMap<number, Response>): Promise<void> => {
+  const withResponse = (isWanted: (response: Response) => boolean): ReadonlyArray<number> =>
+    [...responses].filter(([, response]) => isWanted(response)).map(([number]) => number)
+  const acknowledged = withResponse(({ _tag }) => _tag === "Done")
+  const refused = withResponse((response) => response._tag === "Failed" && response.reason === "Refused")
+  console.log(`${responses.size} commands: ${acknowledged.length} acknowledged, ${refused.length} refused`)
   assert.isAbove(acknowledged.length, 0)
   for (const member of members) {
-    const answer = await member.ask({ _tag: "Read" })
-    if (answer._tag !== "Numbers") assert.fail(`node ${member.id} cannot read: ${JSON.stringify(answer)}`)
-    const stored = new Set(answer.numbers)
-    assert.strictEqual(stored.size, answer.numbers.length, `node ${member.id} has a command twice`)
+    const response = await member.ask({ _tag: "Read" })
+    if (response._tag !== "Numbers") assert.fail(`node ${member.id} cannot read: ${JSON.stringify(response)}`)
+    const stored = new Set(response.numbers)
+    assert.strictEqual(stored.size, response.numbers.length, `node ${member.id} has a command twice`)
     assert.deepStrictEqual(
       acknowledged.filter((number) => !stored.has(number)),
       [],
@@ -164,20 +164,20 @@ describe("three processes", () => {
   it(`lose nothing when leaders are killed or paused, or all are killed, ${rounds} times`, { timeout }, async () => {
     const folder = mkdtempSync(join(existsSync("/dev/shm") ? "/dev/shm" : tmpdir(), "weft-raft-"))
     const members = ids.map((id) => new Member(id, folder))
-    const answers = new Map<number, Answer>()
+    const responses = new Map<number, Response>()
     const numbers = count()
     try {
       await start(members, members)
       for (const fault of Array.from({ length: rounds }, () => faults).flat()) {
         const writers = members.flatMap((member) =>
-          Array.from({ length: writersPerNode }, () => write(member, numbers, answers))
+          Array.from({ length: writersPerNode }, () => write(member, numbers, responses))
         )
         const leader = await leaderOf(members)
         await Promise.race(writers)
         await fault(leader, members)
         await Promise.all(writers)
       }
-      await check(members, answers)
+      await check(members, responses)
     } finally {
       await Promise.all(members.map((member) => member.kill()))
       rmSync(folder, { recursive: true })

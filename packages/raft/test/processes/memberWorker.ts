@@ -15,7 +15,7 @@ export type Request =
   | { readonly _tag: "Read" }
   | { readonly _tag: "Leader" }
 
-export type Answer =
+export type Response =
   | { readonly _tag: "Done" }
   | { readonly _tag: "Numbers"; readonly numbers: ReadonlyArray<number> }
   | { readonly _tag: "Leader"; readonly leader: string | undefined }
@@ -65,7 +65,7 @@ const main = Effect.gen(function* () {
     // Small enough that snapshots are made and sent during the test.
     limits: { snapshotEntries: 200, keepEntries: 50 }
   })
-  const answer = (request: Request): Effect.Effect<Answer, RaftError> => {
+  const respond = (request: Request): Effect.Effect<Response, RaftError> => {
     switch (request._tag) {
       case "Append":
         return Effect.as(node.propose(Buffer.from(String(request.number))), { _tag: "Done" })
@@ -77,9 +77,9 @@ const main = Effect.gen(function* () {
   }
   process.on("message", ({ body, id }: Numbered<Request>) =>
     Effect.runFork(
-      answer(body).pipe(
-        Effect.catch(({ reason }) => Effect.succeed<Answer>({ _tag: "Failed", reason: reason._tag })),
-        Effect.map((answered) => process.send!({ id, body: answered } satisfies Numbered<Answer>))
+      respond(body).pipe(
+        Effect.catch(({ reason }) => Effect.succeed<Response>({ _tag: "Failed", reason: reason._tag })),
+        Effect.map((response) => process.send!({ id, body: response } satisfies Numbered<Response>))
       )
     )
   )

@@ -35,14 +35,14 @@ const record = Effect.fnUntraced(function* (consistencies: ReadonlyArray<Consist
     const value = nextRandom(random) < 0.5 ? ++written : undefined
     const id = recorder.call(client, value === undefined ? { op: "get", key } : { op: "set", key, value })
     const consistency = consistencies[id % consistencies.length]
-    const answer: Effect.Effect<MapOutput, unknown> =
+    const result: Effect.Effect<MapOutput, unknown> =
       value === undefined
         ? Effect.map(map.read(consistency), (map) => map.get(key) ?? null)
         : Effect.map(map.set({ key, value }), () => {
             acknowledged++
             return null
           })
-    yield* answer.pipe(
+    yield* result.pipe(
       Effect.map((output) => recorder.ok(id, output)),
       // If a command was refused, it is treated like one without a response, which is a weaker claim.
       Effect.catch(() => Effect.sync(() => (value === undefined ? recorder.failed(id) : recorder.unknown(id))))

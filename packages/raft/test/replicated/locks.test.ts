@@ -12,14 +12,14 @@ const start = Effect.fnUntraced(function* (lease: "1 hour" | "1 second") {
   const nodes = yield* startThree({ locks: Locks.table }, { transport })
   const tables = nodes.map(({ objects }) => objects.locks)
   // Time passes only as fast as the nodes answer, so neither a busy machine nor an election uses up a lease.
-  const answerOf = (id: string, at: number) => {
+  const responseOf = (id: string, at: number) => {
     const isPartitioned = Effect.repeat(
       Effect.sync(() => transport.isolated.has(id)),
       { until: (is) => is, schedule: Schedule.spaced(5) }
     )
     return Effect.raceFirst(Effect.ignore(tables[at]!.read()), TestClock.withLive(isPartitioned))
   }
-  yield* Effect.forkScoped(Effect.forever(Effect.andThen(Effect.forEach(ids, answerOf), TestClock.adjust(20))))
+  yield* Effect.forkScoped(Effect.forever(Effect.andThen(Effect.forEach(ids, responseOf), TestClock.adjust(20))))
   const holders = yield* Effect.forEach(tables, (table) => Locks.make(table, { lease }))
   return { transport, tables, holders }
 })
@@ -59,8 +59,8 @@ describe("locks", () => {
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const scope = yield* Scope.make()
-      const ending = yield* Scope.provide(Locks.make(tables[0]!), scope)
-      yield* ending.tryAcquire("x")
+      const closing = yield* Scope.provide(Locks.make(tables[0]!), scope)
+      yield* closing.tryAcquire("x")
       yield* Scope.close(scope, Exit.void)
       assert.isTrue(Option.isSome(yield* holders[1]!.tryAcquire("x")))
     })

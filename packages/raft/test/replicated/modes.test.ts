@@ -56,8 +56,8 @@ describe("commands with best effort", () => {
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const [leader, follower] = yield* startLed(transport)
-      const answer: Unconfirmed = yield* follower!.bestEffort.counter.add(10)
-      assert.strictEqual(answer._tag, "Unconfirmed")
+      const result: Unconfirmed = yield* follower!.bestEffort.counter.add(10)
+      assert.strictEqual(result._tag, "Unconfirmed")
       assert.strictEqual(yield* leader!.objects.counter.read(), 10)
       transport.isolated.add(leader!.node.id)
       yield* leader!.bestEffort.counter.add(100)

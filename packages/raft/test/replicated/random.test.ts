@@ -139,11 +139,11 @@ describe("random commands", () => {
         const reachable = nodes.filter(({ node }) => !transport.isolated.has(node.id))
         const possible = steps(pick)
         const { call, expected, name } = possible[pick(possible.length)]!
-        const answer = yield* call(reachable[pick(reachable.length)]!.objects).pipe(
+        const result = yield* call(reachable[pick(reachable.length)]!.objects).pipe(
           Effect.catchTag("NotFound", () => Effect.undefined)
         )
         const wanted = expected(model)
-        if (!Equal.equals(answer, wanted)) assert.deepStrictEqual(answer, wanted, `step ${at}, ${name}. ${replay}`)
+        if (!Equal.equals(result, wanted)) assert.deepStrictEqual(result, wanted, `step ${at}, ${name}. ${replay}`)
       }
       transport.isolated.clear()
       const { dict, list, queue, set, sorted } = model
@@ -161,19 +161,19 @@ describe("random commands", () => {
         { transport, leaderWaitTimeout: 60_000, limits: { requestTicks: 10 } }
       )
       const total = 600 * scale
-      let answered = 0
+      let completed = 0
       const client = ({ objects }: (typeof nodes)[number]) =>
         Effect.gen(function* () {
-          const answers: Array<number> = []
+          const results: Array<number> = []
           for (let at = 0; at < total / nodes.length / 10; at++) {
-            answers.push(yield* objects.counter.inc())
-            answered++
+            results.push(yield* objects.counter.inc())
+            completed++
           }
-          return answers
+          return results
         })
       const disturb = Effect.gen(function* () {
         for (let round = 1; round <= 4; round++) {
-          while (answered < (total / 5) * round) yield* Effect.sleep(5)
+          while (completed < (total / 5) * round) yield* Effect.sleep(5)
           const leader = nodes[0]!.node.driver.raft.leader
           if (leader === undefined) continue
           transport.isolated.add(leader)
@@ -182,10 +182,10 @@ describe("random commands", () => {
         }
       })
       const clients = nodes.flatMap((node) => Array.from({ length: 10 }, () => client(node)))
-      const [answers] = yield* Effect.all([Effect.all(clients, { concurrency: "unbounded" }), disturb], {
+      const [results] = yield* Effect.all([Effect.all(clients, { concurrency: "unbounded" }), disturb], {
         concurrency: "unbounded"
       })
-      const sorted = answers.flat().sort((a, b) => a - b)
+      const sorted = results.flat().sort((a, b) => a - b)
       assert.deepStrictEqual(
         sorted,
         Array.from({ length: total }, (_, at) => at + 1)

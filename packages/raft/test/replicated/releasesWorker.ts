@@ -153,7 +153,7 @@ class Run {
   }
 
   /** A node must run, unless its release does not fit. Then it must stop, and runs again with the other one. */
-  private deploy(member: Member, isNew: boolean, fits: boolean): Step {
+  private deploy(member: Member, isNew: boolean, isCompatible: boolean): Step {
     return Effect.gen({ self: this }, function* () {
       const writer = this.any()
       const load = yield* Effect.forkChild(
@@ -161,7 +161,7 @@ class Run {
       )
       yield* this.start(member, isNew)
       yield* Fiber.join(load)
-      if (fits) return
+      if (isCompatible) return
       if (member.running !== undefined) yield* Effect.timeoutOption(Effect.ignore(member.running.node.stopped), 5000)
       yield* Effect.sleep(1)
       assert.match(member.failure ?? "it runs", /data is intact/, `${member.id} has a release that does not fit`)

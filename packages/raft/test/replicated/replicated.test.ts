@@ -149,7 +149,7 @@ describe("without a leader", () => {
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const objects = { counter: Objects.counter }
-      const patient = yield* startNode("a", objects, { transport })
+      const longTimeout = yield* startNode("a", objects, { transport })
       const hasty = yield* startNode("b", objects, { transport, leaderWaitTimeout: 0 })
       yield* startNode("c", objects, { transport })
       transport.isolated.add("b").add("c")
@@ -157,7 +157,7 @@ describe("without a leader", () => {
       assert.deepInclude(reason, { _tag: "Refused", because: "NotLeader" })
       assert.strictEqual(yield* hasty.objects.counter.read("local"), 0)
       const [total] = yield* Effect.all(
-        [patient.objects.counter.inc(), Effect.sync(() => transport.isolated.clear())],
+        [longTimeout.objects.counter.inc(), Effect.sync(() => transport.isolated.clear())],
         { concurrency: "unbounded" }
       )
       assert.strictEqual(total, 1)

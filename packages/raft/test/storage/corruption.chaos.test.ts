@@ -152,7 +152,7 @@ const fileOf = (random: SeededRandom, log: string): string => {
 }
 
 /** The used part of a file. SQLite's first 100 bytes are corrupted as often as all the rest of their page. */
-const placeIn = (random: SeededRandom, bytes: Buffer): number => random.below(bytes.length)
+const offsetIn = (random: SeededRandom, bytes: Buffer): number => random.below(bytes.length)
 
 it(`a flipped bit anywhere is reported or refused, never silent (${replay})`, { timeout: 300_000 }, () => {
   const file = path.join(directory, "log")
@@ -167,7 +167,7 @@ it(`a flipped bit anywhere is reported or refused, never silent (${replay})`, { 
       (copy) => {
         const suffix = fileOf(random, copy)
         const bytes = fs.readFileSync(copy + suffix)
-        const at = placeIn(random, bytes)
+        const at = offsetIn(random, bytes)
         bytes[at]! ^= 1 << random.below(8)
         fs.writeFileSync(copy + suffix, bytes)
         return `bit at ${at} of ${suffix === "" ? "the file" : suffix}, ${times}`

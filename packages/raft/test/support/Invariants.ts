@@ -84,9 +84,9 @@ export class RaftInvariants extends LogInvariants {
     seen.installing = meta.index
     seen.installingLast = raft.lastIndex
     this.acknowledged.recordInstall(node, install)
-    const fits = raft.termOf(meta.index) === meta.term
+    const matches = raft.termOf(meta.index) === meta.term
     invariant(
-      keepLog ? fits : !fits || raft.lastIndex < meta.index || raft.snapshot().corrupted.length > 0,
+      keepLog ? matches : !matches || raft.lastIndex < meta.index || raft.snapshot().corrupted.length > 0,
       "the log behind a snapshot stays if it holds the snapshot's last entry, and only then (paper, figure 13)",
       () => `${id} ${keepLog ? "keeps" : "drops"} it at ${meta.index} of term ${meta.term}`
     )

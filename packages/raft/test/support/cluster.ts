@@ -140,9 +140,9 @@ export class Cluster<Machine extends StateMachine = Words> {
 
   /** Proposes at a node and returns the response, or `undefined` if there is none yet. */
   propose(driver: Driver, proposal: Proposal): ProposeOutcome | undefined {
-    let answer: ProposeOutcome | undefined
-    driver.propose(proposal, (outcome) => (answer = outcome))
+    let result: ProposeOutcome | undefined
+    driver.propose(proposal, (outcome) => (result = outcome))
     this.settle()
-    return answer
+    return result
   }
 }

@@ -23,7 +23,7 @@ export type Change = (typeof changes)[keyof typeof changes][number]
 type Codec = Schema.Codec<any, any>
 
 /** The places in a value where the change may be. */
-const places: ReadonlyArray<readonly [(inner: Codec) => Codec, (inner: unknown) => unknown]> = [
+const positions: ReadonlyArray<readonly [(inner: Codec) => Codec, (inner: unknown) => unknown]> = [
   [(inner) => inner, (inner) => inner],
   [(inner) => Schema.Struct({ inner }), (inner) => ({ inner })],
   [(inner) => Schema.Array(inner), (inner) => [inner, inner]],
@@ -79,8 +79,8 @@ const releases = new Map<string, Replicated.Definitions>()
 
 /** `pick(n)`: a random number below `n`. Each write stores a value under a new key. */
 export const generateReleases = (change: Change, pick: (count: number) => number) => {
-  const picked = Array.from({ length: pick(3) }, () => pick(places.length))
-  const path = picked.map((at) => places[at]!)
+  const picked = Array.from({ length: pick(3) }, () => pick(positions.length))
+  const path = picked.map((at) => positions[at]!)
 
   const objectsOf = (change: Change | undefined): Replicated.Definitions => {
     const value = path.reduce((inner, [wrap]) => wrap(inner), userOf(change) as Codec)

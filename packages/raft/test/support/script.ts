@@ -35,7 +35,7 @@ export const runStep = (log: LogStorage, step: Step, done: Done<void>): void => 
 /** For storages that answer before the call returns. Throws on a failure. */
 export const runNow = (log: LogStorage, step: Step): void => {
   let result: Result.Result<void, LogStorageError> | undefined
-  runStep(log, step, (answer) => (result = answer))
+  runStep(log, step, (given) => (result = given))
   if (result === undefined) throw new Error("the storage did not answer at once")
   if (Result.isFailure(result)) throw result.failure
 }

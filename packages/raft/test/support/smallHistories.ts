@@ -28,9 +28,9 @@ export const historyOf = <I, O>(lines: ReadonlyArray<Line<I, O>>): History<I, O>
 /** Tries every order of every choice of unknown operations. Cost: factorial, so use it for at most 8 operations. */
 export const exhaustive = <S, I, O>(model: Model<S, I, O>, history: History<I, O>): boolean => {
   const go = (state: S, left: ReadonlyArray<Operation<I, O>>): boolean => {
-    const answered = left.filter(({ output }) => output !== unknown)
-    if (answered.length === 0) return true
-    const deadline = Math.min(...answered.map(({ returned }) => returned!))
+    const completed = left.filter(({ output }) => output !== unknown)
+    if (completed.length === 0) return true
+    const deadline = Math.min(...completed.map(({ returned }) => returned!))
     return left.some((operation) => {
       if (operation.call > deadline) return false
       const next = model.step(state, operation.input, operation.output)
@@ -68,7 +68,7 @@ export interface Lies {
   /** Writes per 1,000 that are acknowledged but lost. */
   readonly lostWrites?: number
   /** Operations per 1,000 whose answer is lost. Not a fault: the client knows that the result is unknown. */
-  readonly lostAnswers?: number
+  readonly lostResponses?: number
 }
 
 /** Runs clients against an object that takes effect at a random time between call and return. Counts the faults. */
@@ -98,7 +98,7 @@ export const simulate = <I, O>(
       const input = object.draw(random, started++)
       open.set(client, { id: recorder.call(`c${client}`, input), input, effect: undefined })
     } else if (call.effect === undefined) {
-      if (chance(lies.lostAnswers)) {
+      if (chance(lies.lostResponses)) {
         // Lost on the way to the object, or on the way back.
         if (random.below(2) === 0) object.apply(call.input, () => false)
         recorder.unknown(call.id)

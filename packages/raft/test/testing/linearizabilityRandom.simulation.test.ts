@@ -180,7 +180,7 @@ const runMap = (random: SeededRandom, lies: Lies, keys: number) => {
 it(`correct maps always pass, whichever answers are lost (${replay})`, () => {
   const random = new SeededRandom(seed, "honest")
   for (let times = 0; times < (isFullScale ? 5000 : 200); times++) {
-    const { history } = runMap(random, { lostAnswers: random.below(2) * 100 }, 1 + random.below(4))
+    const { history } = runMap(random, { lostResponses: random.below(2) * 100 }, 1 + random.below(4))
     expect(check(map(), history)._tag, `history ${times}`).toBe("Linearizable")
   }
 })

@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Result } from "effect"
 import { DurableMirror, SimDisk } from "../support/sim/SimDisk.ts"
-import { encodeCommand, decodeAnswer, Machine } from "../support/sim/Machine.ts"
+import { encodeCommand, decodeResult, Machine } from "../support/sim/Machine.ts"
 import { EventQueue } from "../support/sim/EventQueue.ts"
 import { Network, type NetworkOptions } from "../support/sim/Network.ts"
 import { drawOptions } from "../support/sim/Options.ts"
@@ -134,33 +134,33 @@ describe("network", () => {
 })
 
 describe("partitions", () => {
-  const places = [0, 1, 2, 3, 4]
+  const hosts = [0, 1, 2, 3, 4]
   const reach = (impose: (network: Network<number>, random: SeededRandom) => void): ReadonlyArray<number> => {
     const { network } = makeNetwork(perfect)
     impose(network, new SeededRandom(5))
-    return places.map((from) => places.filter((to) => from !== to && !network.isBlocked(from, to)).length)
+    return hosts.map((from) => hosts.filter((to) => from !== to && !network.isBlocked(from, to)).length)
   }
 
   it("isolate one, split in two, ring, bridge and one way have their shapes", () => {
     assert.deepStrictEqual(
-      reach((network) => isolate(network, places, 2)),
+      reach((network) => isolate(network, hosts, 2)),
       [3, 3, 0, 3, 3]
     )
-    const halves = reach((network, random) => split(network, places, random))
+    const halves = reach((network, random) => split(network, hosts, random))
     assert.isTrue(halves.every((count) => count < 4))
     assert.deepStrictEqual(
-      reach((network, random) => ring(network, places, random)),
+      reach((network, random) => ring(network, hosts, random)),
       [2, 2, 2, 2, 2]
     )
-    assert.deepStrictEqual(reach((network, random) => bridge(network, places, random)).toSorted(), [2, 2, 2, 2, 4])
-    const lame = reach((network, random) => oneWay(network, places, random, 1))
+    assert.deepStrictEqual(reach((network, random) => bridge(network, hosts, random)).toSorted(), [2, 2, 2, 2, 4])
+    const lame = reach((network, random) => oneWay(network, hosts, random, 1))
     assert.isTrue(lame.some((count) => count < 4))
   })
 
   it("heal as a whole, one by one where they overlap", () => {
     const { network } = makeNetwork(perfect)
-    const first = isolate(network, places, 0)
-    const second = isolate(network, places, 0)
+    const first = isolate(network, hosts, 0)
+    const second = isolate(network, hosts, 0)
     first.heal()
     assert.isTrue(network.isBlocked(0, 1))
     second.heal()
@@ -288,7 +288,7 @@ describe("machine", () => {
     const ops = ["write", "cas", "offer", "poll", "add", "remove", "acquire", "release", "bump"] as const
     const context = { index: 1, term: 1, version: 0 }
     const step = (machine: Machine, bytes: Uint8Array): string =>
-      JSON.stringify(decodeAnswer(machine.apply(bytes, context, () => {})))
+      JSON.stringify(decodeResult(machine.apply(bytes, context, () => {})))
     for (let i = 1; i <= 400; i++) {
       const command = {
         op: random.pick(ops),

@@ -43,9 +43,9 @@ export const set = (initial: Iterable<Value> = []): Model<SetState, SetInput, Se
   name: "set",
   initial: new Map(Array.from(initial, (element) => [valueKey(element), element])),
   step: (state, input, output) => {
-    const [next, answer] = stepSet(state, input)
+    const [next, result] = stepSet(state, input)
     if (output === unknown || (output === null && (input.op === "add" || input.op === "remove"))) return next
-    return valueKey(input.op === "members" ? sortedMembers(output) : output) === valueKey(answer) ? next : illegal
+    return valueKey(input.op === "members" ? sortedMembers(output) : output) === valueKey(result) ? next : illegal
   },
   stateKey: (state) => Array.from(state.keys()).sort().join(","),
   observes: (input, output) => input.op === "has" || input.op === "size" || input.op === "members" || output === false,
@@ -78,8 +78,8 @@ export const queue = (
             : state
           : illegal
       }
-      const answer = input.op === "size" ? state.length : (state[0] ?? null)
-      if (output !== unknown && valueKey(output) !== valueKey(answer)) return illegal
+      const result = input.op === "size" ? state.length : (state[0] ?? null)
+      if (output !== unknown && valueKey(output) !== valueKey(result)) return illegal
       return input.op === "poll" && state.length > 0 ? state.slice(1) : state
     },
     stateKey: (state) => state.map(valueKey).join(","),
@@ -302,9 +302,9 @@ export const lock = (): Model<LockState, LockInput, LockOutput> => ({
   stateKey: ({ holders, token }) => `${JSON.stringify(holders)}${token}`,
   observes: (input, output) => input.op === "holders" || output === false,
   show: (input, output) => {
-    const answer = output === unknown ? "?" : JSON.stringify(output)
-    if (input.op === "holders") return `holders -> ${answer}`
-    return `${input.op}${"mode" in input ? ` ${input.mode}` : ""} by ${input.owner} -> ${answer}`
+    const result = output === unknown ? "?" : JSON.stringify(output)
+    if (input.op === "holders") return `holders -> ${result}`
+    return `${input.op}${"mode" in input ? ` ${input.mode}` : ""} by ${input.owner} -> ${result}`
   },
   showState: ({ holders, token }) => {
     const owners = holders.map(([owner, mode]) => `${owner} (${mode})`).join(", ")

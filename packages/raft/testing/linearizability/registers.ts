@@ -195,8 +195,8 @@ export const map = (initial: ReadonlyArray<readonly [string, Value]> = []): Mode
   name: "map",
   initial: new Map(initial),
   step: (state, input, output) => {
-    const [next, answer] = stepMap(state, input)
-    return output === unknown || input.op === "set" || isEqual(answer, output) ? next : illegal
+    const [next, result] = stepMap(state, input)
+    return output === unknown || input.op === "set" || isEqual(result, output) ? next : illegal
   },
   stateKey: (state) => valueKey(entriesOf(state)),
   observes: (input, output) =>
@@ -221,10 +221,10 @@ export const map = (initial: ReadonlyArray<readonly [string, Value]> = []): Mode
     )
   },
   show: (input, output) => {
-    const answer = input.op === "set" && output !== unknown ? "" : ` -> ${text(output)}`
-    if (input.op === "entries") return `entries${answer}`
-    if (input.op === "cas") return `cas ${input.key} ${text(input.from)} to ${text(input.to)}${answer}`
-    return `${input.op} ${input.key}${"value" in input ? ` ${text(input.value)}` : ""}${answer}`
+    const result = input.op === "set" && output !== unknown ? "" : ` -> ${text(output)}`
+    if (input.op === "entries") return `entries${result}`
+    if (input.op === "cas") return `cas ${input.key} ${text(input.from)} to ${text(input.to)}${result}`
+    return `${input.op} ${input.key}${"value" in input ? ` ${text(input.value)}` : ""}${result}`
   },
   showState: (state) => valueKey(Object.fromEntries(entriesOf(state)))
 })

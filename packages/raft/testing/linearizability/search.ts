@@ -74,7 +74,7 @@ class Search<S, I, O> {
   private readonly timeoutMillis: number
   private readonly spent: Spent
   /** Answered operations by call time, then the unknown ones by call time. */
-  private readonly answered: ReadonlyArray<Operation<I, O>>
+  private readonly completed: ReadonlyArray<Operation<I, O>>
   private readonly unknowns: ReadonlyArray<Operation<I, O>>
   /** 1 for each answered operation that changes nothing. */
   private readonly changesNothing: Uint8Array
@@ -88,18 +88,18 @@ class Search<S, I, O> {
   private readonly after: Int32Array
   private readonly before: Int32Array
   /** Bit sets of the operations that are in `order`: the answered and the unknown ones. */
-  private readonly placedAnswered: Uint32Array
+  private readonly placedCompleted: Uint32Array
   private readonly placedUnknowns: Uint32Array
   /** The configurations that the search has reached, each with the unknown operations placed. */
   private readonly seen = new Map<string, Array<Uint32Array>>()
   private readonly order: Array<number> = []
   private configurations = 0
   private rounds = 0
-  private answeredPlaced = 0
+  private completedPlaced = 0
   /** The highest index of an answered operation in `order`. */
   private highest = -1
   private deepest: ReadonlyArray<number> = []
-  private deepestAnswered = -1
+  private deepestCompleted = -1
 
   constructor(model: Model<S, I, O>, operations: ReadonlyArray<Operation<I, O>>, limits: Limits, spent: Spent) {
     this.model = model
@@ -107,18 +107,20 @@ class Search<S, I, O> {
     this.timeoutMillis = millisOption("timeout", limits.timeout ?? Infinity)
     this.spent = spent
     const byCall = operations.toSorted((a, b) => a.call - b.call)
-    this.answered = byCall.filter((operation) => operation.output !== unknown)
+    this.completed = byCall.filter((operation) => operation.output !== unknown)
     const unknowns = byCall.filter(
       (operation) => operation.output === unknown && !model.observes(operation.input, unknown)
     )
-    this.unknowns = model.useful === undefined ? unknowns : model.useful(unknowns, this.answered)
-    const count = this.answered.length
-    this.changesNothing = Uint8Array.from(this.answered, ({ input, output }) => (model.observes(input, output) ? 1 : 0))
+    this.unknowns = model.useful === undefined ? unknowns : model.useful(unknowns, this.completed)
+    const count = this.completed.length
+    this.changesNothing = Uint8Array.from(this.completed, ({ input, output }) =>
+      model.observes(input, output) ? 1 : 0
+    )
     const hint = model.hint?.(operations)
-    this.rank = Float64Array.from(this.answered, (operation) => hint?.(operation) ?? operation.returned ?? Infinity)
+    this.rank = Float64Array.from(this.completed, (operation) => hint?.(operation) ?? operation.returned ?? Infinity)
     this.deadEnd = model.deadEnd?.(operations)
     this.sameBefore = sameInputBefore(this.unknowns)
-    this.placedAnswered = new Uint32Array((count >>> 5) + 1)
+    this.placedCompleted = new Uint32Array((count >>> 5) + 1)
     this.placedUnknowns = new Uint32Array((this.unknowns.length + 31) >>> 5)
     this.after = new Int32Array(2 * count + 1).fill(-1)
     this.before = new Int32Array(2 * count + 1).fill(-1)
@@ -161,7 +163,7 @@ class Search<S, I, O> {
     let node = this.after[head]!
     while (node !== -1 && (node & 1) === 1) {
       const index = node >> 1
-      const { input, output } = this.answered[index]!
+      const { input, output } = this.completed[index]!
       const before = this.before[node]!
       if (this.changesNothing[index] === 1) this.spent.steps++
       if (this.changesNothing[index] === 1 && this.model.step(state, input, output) !== illegal) {
@@ -170,7 +172,7 @@ class Search<S, I, O> {
         node = this.after[before]!
       } else node = this.after[node]!
     }
-    if (this.answeredPlaced === this.answered.length) return "ordered"
+    if (this.completedPlaced === this.completed.length) return "ordered"
     const stateKey = this.model.stateKey(state)
     if (this.wasReachedBefore(stateKey)) {
       this.noteDeepest()
@@ -186,11 +188,11 @@ class Search<S, I, O> {
       if (this.changesNothing[node >> 1] === 0) candidates.push(node >> 1)
     }
     candidates.sort((a, b) => this.rank[a]! - this.rank[b]!)
-    const deadline = this.answered[(firstReturn >> 1) - 1]!.returned!
+    const deadline = this.completed[(firstReturn >> 1) - 1]!.returned!
     for (let index = 0; index < this.unknowns.length && this.unknowns[index]!.call <= deadline; index++) {
       const earlier = this.sameBefore[index]!
       if (!this.isUnknownPlaced(index) && (earlier === -1 || this.isUnknownPlaced(earlier)))
-        candidates.push(this.answered.length + index)
+        candidates.push(this.completed.length + index)
     }
     return candidates
   }
@@ -200,7 +202,7 @@ class Search<S, I, O> {
     this.spent.steps++
     if (this.deadEnd?.(frame.state, input) === true) return illegal
     const next = this.model.step(frame.state, input, output)
-    if (next === illegal || candidate < this.answered.length) return next
+    if (next === illegal || candidate < this.completed.length) return next
     return this.model.stateKey(next) === frame.stateKey ? illegal : next
   }
 
@@ -209,7 +211,7 @@ class Search<S, I, O> {
     const lowest = this.after[head]! >> 1
     let key = String.fromCharCode(lowest & 0xffff, lowest >>> 16)
     for (let word = lowest >>> 5; word <= this.highest >>> 5 && this.highest >= 0; word++) {
-      key += String.fromCharCode(this.placedAnswered[word]! & 0xffff, this.placedAnswered[word]! >>> 16)
+      key += String.fromCharCode(this.placedCompleted[word]! & 0xffff, this.placedCompleted[word]! >>> 16)
     }
     key += `|${stateKey}`
     // States can be long (a queue), so their length counts towards the limit.
@@ -230,37 +232,37 @@ class Search<S, I, O> {
 
   private place(index: number): void {
     this.order.push(index)
-    const unknownIndex = index - this.answered.length
+    const unknownIndex = index - this.completed.length
     if (unknownIndex >= 0) {
       this.placedUnknowns[unknownIndex >>> 5]! |= 1 << (unknownIndex & 31)
       return
     }
     this.unlink(callNode(index))
     this.unlink(returnNode(index))
-    this.placedAnswered[index >>> 5]! |= 1 << (index & 31)
-    this.answeredPlaced++
+    this.placedCompleted[index >>> 5]! |= 1 << (index & 31)
+    this.completedPlaced++
     if (index > this.highest) this.highest = index
   }
 
   private undoTo(length: number): void {
     while (this.order.length > length) {
       const index = this.order.pop()!
-      const unknownIndex = index - this.answered.length
+      const unknownIndex = index - this.completed.length
       if (unknownIndex >= 0) {
         this.placedUnknowns[unknownIndex >>> 5]! &= ~(1 << (unknownIndex & 31))
         continue
       }
       this.relink(returnNode(index))
       this.relink(callNode(index))
-      this.placedAnswered[index >>> 5]! &= ~(1 << (index & 31))
-      this.answeredPlaced--
+      this.placedCompleted[index >>> 5]! &= ~(1 << (index & 31))
+      this.completedPlaced--
     }
   }
 
   /** Keeps the order that explains the most operations. Called just before undoing a step. */
   private noteDeepest(): void {
-    if (this.answeredPlaced <= this.deepestAnswered) return
-    this.deepestAnswered = this.answeredPlaced
+    if (this.completedPlaced <= this.deepestCompleted) return
+    this.deepestCompleted = this.completedPlaced
     this.deepest = this.order.slice()
   }
 
@@ -277,7 +279,7 @@ class Search<S, I, O> {
   }
 
   private operation(index: number): Operation<I, O> {
-    return index < this.answered.length ? this.answered[index]! : this.unknowns[index - this.answered.length]!
+    return index < this.completed.length ? this.completed[index]! : this.unknowns[index - this.completed.length]!
   }
 
   private isUnknownPlaced(unknownIndex: number): boolean {
@@ -286,7 +288,7 @@ class Search<S, I, O> {
 
   private linkEvents(): void {
     const events: Array<{ readonly node: number; readonly time: number }> = []
-    for (const [index, operation] of this.answered.entries()) {
+    for (const [index, operation] of this.completed.entries()) {
       events.push({ node: callNode(index), time: operation.call })
       events.push({ node: returnNode(index), time: operation.returned! })
     }

@@ -11,7 +11,7 @@ import type { Shape } from "@weft/domain/core/values/Shape"
 import { Description, JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Row } from "../protocol/operators/AdminAnswers.ts"
+import type { Row } from "../protocol/operators/AdminResponses.ts"
 
 /** Characters of a value that a table gets. */
 const maxCellLength = 200

@@ -12,11 +12,11 @@ import * as Workflows from "@weft/domain/internal/Workflows"
 import * as DJobs from "@weft/domain/DJobs"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { manyAtOnce } from "./manyCollections.ts"
+import { manyConcurrently } from "./manyCollections.ts"
 import { OfferedNames } from "../auth/rawStore.ts"
 
 /** Time in which the store must answer for all queues, in milliseconds. Prometheus waits 10 seconds. */
-const answerMillis = 4_000
+const timeoutMillis = 4_000
 
 /** How long a measurement serves, in milliseconds. The port needs no token, so anybody may ask at any rate. */
 const reuseMillis = 1_000
@@ -24,7 +24,7 @@ const reuseMillis = 1_000
 /** Makes an effect that returns a recent measurement, or `undefined` if the store has failed or is too slow. */
 export const cachedMeasurement = <A, E>(read: Effect.Effect<A, E>): Effect.Effect<Effect.Effect<A | undefined>> =>
   Effect.cachedWithTTL(
-    Effect.timeout(read, answerMillis).pipe(
+    Effect.timeout(read, timeoutMillis).pipe(
       Effect.sandbox,
       Effect.orElseSucceed(() => undefined)
     ),
@@ -62,7 +62,7 @@ export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Eff
         ...Workflows.among(names.filter(isOffered)).map(ofWorkflow)
       ],
       (measure: Effect.Effect<Effect.Effect<void>, StoreError, Store>) => Effect.option(measure),
-      manyAtOnce
+      manyConcurrently
     )
   ).pipe(Effect.provide(store, { local: true }))
   const cached = yield* cachedMeasurement(read)

@@ -5,7 +5,7 @@
  * The dashboard splits the delayed jobs into two lists. The `failing` ones have an error, and the `planned` ones have
  * none.
  */
-import type { JobList, JobSearch } from "../protocol/operators/AdminAnswers.ts"
+import type { JobList, JobSearch } from "../protocol/operators/AdminResponses.ts"
 import { valueTest } from "./valueTest.ts"
 import type { EntryOf } from "./Viewer.ts"
 

@@ -13,8 +13,8 @@ import type * as DJobs from "@weft/domain/DJobs"
 import { InspectCollections, InspectJobs, toJsonBy } from "@weft/domain/internal"
 import { JobSchemas } from "@weft/domain/internal/client"
 import * as Tx from "@weft/domain/Tx"
-import type * as Answers from "../protocol/operators/AdminAnswers.ts"
-import { maxRows, pageRows } from "../protocol/operators/AdminAnswers.ts"
+import type * as Responses from "../protocol/operators/AdminResponses.ts"
+import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
 import { cut, fromId } from "./columns.ts"
 import { filterOf, isSearch, type SomeJobs } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
@@ -24,7 +24,7 @@ import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 type Queue = EntryOf<"DJobs">
 
 /** Returns the counts and controls of a queue. */
-export const summaryOf = (viewer: Viewer, { name }: { readonly name: string }): Read<Answers.Queue> =>
+export const summaryOf = (viewer: Viewer, { name }: { readonly name: string }): Read<Responses.Queue> =>
   Effect.map(InspectJobs.summary(name), ({ controls: { heldUntilMillis, isPaused }, ...rest }) => ({
     name,
     ...rest,
@@ -33,7 +33,7 @@ export const summaryOf = (viewer: Viewer, { name }: { readonly name: string }): 
     mayWrite: mayWrite(viewer, name)
   }))
 
-const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answers.Job => ({
+const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Responses.Job => ({
   ...Struct.pick(job, ["id", "state", "attempts", "failure", "addedMillis", "readyMillis"]),
   ...Struct.pick(job, ["startedMillis", "finishedMillis"]),
   value: Option.match(job.value, {
@@ -123,10 +123,10 @@ export const jobsIn = Effect.fnUntraced(function* (
     ? failingPage(queue, cursor)
     : matchingPage(queue, which, cursor)
   const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: cut(row.value) }))
-  return { ...page, jobs: rows } satisfies Answers.Jobs
+  return { ...page, jobs: rows } satisfies Responses.Jobs
 })
 
-export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameOf): ReadonlyArray<Answers.Attempt> =>
+export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameOf): ReadonlyArray<Responses.Attempt> =>
   failures
     .toReversed()
     .map(({ error: _, session, worker, ...attempt }) => ({ ...attempt, worker: worker ?? nameOf(session) }))
@@ -149,7 +149,7 @@ export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, 
       .toSorted((a, b) => Number(a.state === "completed") - Number(b.state === "completed"))
       .slice(0, maxRows)
       .map(({ failure, id, queue, state }) => ({ queue, id, state, failure }))
-  } satisfies Answers.JobDetail
+  } satisfies Responses.JobDetail
 })
 
 /** The times of a schedule, in words. */
@@ -158,7 +158,7 @@ export const textOfTimes = (times: Cron.Cron | number): string =>
     ? `every ${Duration.format(Duration.millis(times))}`
     : [Cron.format(times), ...Option.toArray(Option.map(times.tz, DateTime.zoneToString))].join(" ")
 
-export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined): Read<Answers.Schedules> =>
+export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined): Read<Responses.Schedules> =>
   Effect.map(handle.schedules({ after, limit: pageRows + 1 }), (found) => ({
     schedules: found.slice(0, pageRows).map((each) => ({
       ...Struct.pick(each, ["id", "nextMillis", "lastJob", "skipped"]),

@@ -202,10 +202,10 @@ export const makeLogin = (
   const cookies = cookiesBy((secret && Redacted.value(secret)) || randomBytes(32))
 
   const fromThisDashboard =
-    <E, R>(answer: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
+    <E, R>(respond: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
     (request: HttpServerRequest): Effect.Effect<Response, E, R> =>
       isFromThisDashboard(request, names)
-        ? answer(request)
+        ? respond(request)
         : Effect.as(
             refused({ what: "client", reason: "CrossSite", who: addressOf(request), message: crossSiteMessage }),
             HttpServerResponse.text(crossSiteMessage, { status: 403 })
@@ -220,7 +220,7 @@ export const makeLogin = (
   /** Calls `answer` for a person who has logged in. All others get the form of the login, with this status. */
   const guard = <E, R>(
     status: number,
-    answer: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
+    respond: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
   ) =>
     fromThisDashboard((request) => {
       if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
@@ -236,7 +236,7 @@ export const makeLogin = (
         {
           onFailure: () => Effect.succeed(loginPage(status)),
           onSuccess: (identity) =>
-            admits(identity) ? answer(request, identity) : refuse(request, notOffered("this dashboard").reason.message)
+            admits(identity) ? respond(request, identity) : refuse(request, notOffered("this dashboard").reason.message)
         }
       )
     })

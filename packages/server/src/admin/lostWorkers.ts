@@ -9,7 +9,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { InspectProcesses, monotonicMillis } from "@weft/domain/internal"
-import { maxRows } from "../protocol/operators/AdminAnswers.ts"
+import { maxRows } from "../protocol/operators/AdminResponses.ts"
 import type { Read } from "./Viewer.ts"
 
 /**

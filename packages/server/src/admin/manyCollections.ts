@@ -5,7 +5,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { withoutPatterns } from "./Viewer.ts"
 
 /** Collections that are read at once. A remote store gets their reads in a few calls, so 1,000 cost few round trips. */
-export const manyAtOnce = { concurrency: 128 }
+export const manyConcurrently = { concurrency: 128 }
 
 const workOfSpace = (name: string) => {
   const { dead, delayed, inFlight, tuples } = SpaceStatus.keysOf(name)

@@ -18,7 +18,7 @@ import { inAnyOrder, runSchema, type SchemaContext } from "@weft/domain/internal
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { Bounds, Part } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminAnswers.ts"
+import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
 import { cut, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
 import { type AnySchema, ownOf } from "./maps.ts"
 import { Reveal } from "./secrets.ts"

@@ -11,7 +11,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as Entries from "@weft/domain/internal/Entries"
 import type { StoreError } from "@weft/domain/StoreError"
-import { By, pageRows, type SearchStep } from "../protocol/operators/AdminAnswers.ts"
+import { By, pageRows, type SearchStep } from "../protocol/operators/AdminResponses.ts"
 import { fromId, shapeOf, withDates } from "./columns.ts"
 import {
   cursorAfter,

@@ -15,7 +15,7 @@ import { Description, InspectMaps, JsonCodec, toJsonIn } from "@weft/domain/inte
 import type { Part } from "@weft/domain/Key"
 import { invalidInput } from "@weft/domain/internal/errors"
 import * as Tx from "@weft/domain/Tx"
-import type { Entry } from "../protocol/operators/AdminAnswers.ts"
+import type { Entry } from "../protocol/operators/AdminResponses.ts"
 import { fromId, timeFieldsOf } from "./columns.ts"
 import { asShown } from "./secrets.ts"
 import { type EntryOf, type Read } from "./Viewer.ts"

@@ -12,7 +12,7 @@ import { endSession as end, InspectCollections, InspectProcesses } from "@weft/d
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
-import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminAnswers.ts"
+import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminResponses.ts"
 import { may, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 /** Whether the viewer has the permission for the lock or the coordination tool of a request. */

@@ -11,8 +11,8 @@ import { format } from "@weft/domain/core/keys/KeyDecode"
 import { type Stats, sumByName } from "@weft/domain/core/reports/Stats"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
 import type { InspectHistory } from "@weft/domain/internal"
-import { maxRows } from "../protocol/operators/AdminAnswers.ts"
-import type * as Answers from "../protocol/operators/ReportAnswers.ts"
+import { maxRows } from "../protocol/operators/AdminResponses.ts"
+import type * as Responses from "../protocol/operators/ReportResponses.ts"
 import { curesOf, keyInWords } from "@weft/domain/core/keyNames"
 
 type History = InspectHistory.History
@@ -56,7 +56,7 @@ const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<n
   return last < 0 ? undefined : errors.findIndex((count, step) => step > healthy && count > 0)
 }
 
-const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Answers.NameStats => {
+const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Responses.NameStats => {
   const all = found.map(([, stats]) => stats)
   const callsByStep = byStep(history, found, ({ calls }) => calls)
   const errorsByStep = byStep(history, found, failuresOf)
@@ -79,9 +79,9 @@ const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): An
 
 export const statsOf = (
   history: History,
-  kind: Answers.WorkKind,
+  kind: Responses.WorkKind,
   isWanted: (name: string) => boolean
-): Answers.Stats => {
+): Responses.Stats => {
   const isShown = (stats: Stats) => stats.kind === kind && isWanted(stats.name)
   const found = inSteps(history, isShown)
   const times = history.steps.map((all) => timesOf(all.filter(isShown)))
@@ -103,7 +103,7 @@ export const statsOf = (
 }
 
 /** Returns the runs of a queue, or those of its jobs with one name. `jobs` has a row for each name. */
-export const statsOfQueue = (history: History, queue: string, job: string | undefined): Answers.Stats => {
+export const statsOfQueue = (history: History, queue: string, job: string | undefined): Responses.Stats => {
   const steps = history.steps.map((all) =>
     all.filter((stats) => stats.name === queue && stats.job === (job ?? stats.job))
   )
@@ -129,13 +129,13 @@ const maxHotKeys = 24
  * Returns the keys with most conflicts. Each key is described for people by `keyInWords`. Keys with the same
  * description count as one, such as all cells of an index. `kinds` has the kind of each collection.
  */
-export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Answers.HotKey> => {
+export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Responses.HotKey> => {
   const found = inSteps(history, ({ kind }) => kind === "transaction" || kind === "unnamed")
   const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)
   const words = new Map<Key, string>()
   const wordsOf = (key: Key) => words.get(key) ?? words.set(key, keyInWords(format(key), kinds)).get(key)!
   // One attempt may lose on several cells with the same description. So the sum is capped at the number of conflicts.
-  const losses = found.flatMap(([step, { conflicts, lost, name }]) =>
+  const keyConflicts = found.flatMap(([step, { conflicts, lost, name }]) =>
     Array.from(
       Map.groupBy(lost, ([key]) => wordsOf(key)),
       ([key, same]) => ({
@@ -150,8 +150,8 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       })
     )
   )
-  const lostIn = (some: typeof losses) => sum(some, ({ lost }) => lost)
-  return [...Map.groupBy(losses, ({ key }) => key)]
+  const lostIn = (some: typeof keyConflicts) => sum(some, ({ lost }) => lost)
+  return [...Map.groupBy(keyConflicts, ({ key }) => key)]
     .map(([key, same]) => ({ key, same, lost: lostIn(same) }))
     .sort((a, b) => b.lost - a.lost)
     .slice(0, maxHotKeys)

@@ -8,8 +8,8 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import type * as Answers from "../protocol/operators/AdminAnswers.ts"
-import { maxRows, pageRows } from "../protocol/operators/AdminAnswers.ts"
+import type * as Responses from "../protocol/operators/AdminResponses.ts"
+import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
 import { cut } from "./columns.ts"
 import { attemptsOf, cursorOf, jobAt } from "./jobs.ts"
 import type { NameOf } from "./processes.ts"
@@ -19,12 +19,12 @@ import type { Read } from "./Viewer.ts"
 /** Returns a page of the executions in a state. */
 export const executionsIn = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
-  state: Answers.ExecutionState,
+  state: Responses.ExecutionState,
   cursor: string | undefined,
   limit: number
-): Effect.fn.Return<Answers.Executions, StoreError, Store> {
+): Effect.fn.Return<Responses.Executions, StoreError, Store> {
   const show = yield* showStored
-  const shown = (row: Answers.Execution) => ({ ...row, payload: show(row.payload) })
+  const shown = (row: Responses.Execution) => ({ ...row, payload: show(row.payload) })
   if (state === "ended") {
     const { next, rows } = yield* Workflows.ended(workflow, { cursor, limit })
     return { rows: rows.map(shown), next }
@@ -52,7 +52,7 @@ export const executionDetail = (
   workflow: Workflows.Found,
   idOrKey: string,
   nameOf: NameOf
-): Read<Answers.ExecutionDetail | null> =>
+): Read<Responses.ExecutionDetail | null> =>
   Effect.zipWith(
     byIdOrKey(workflow, idOrKey, (id) => Workflows.show(workflow, id)),
     showStored,
@@ -74,7 +74,7 @@ export const executionDetail = (
 export const changeExecution = (
   workflow: Workflows.Found,
   id: string,
-  action: Answers.ExecutionAction,
+  action: Responses.ExecutionAction,
   request?: Parameters<typeof Workflows.resume>[2]
 ): Effect.Effect<boolean, StoreError, Store> => {
   if (action === "resume")
@@ -90,17 +90,17 @@ export const causeFirst = (failure: string | undefined) => {
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
 }
 
-const cutIfAny = (json: Answers.Execution["payload"]) => (json === undefined ? undefined : cut(json))
+const cutIfAny = (json: Responses.Execution["payload"]) => (json === undefined ? undefined : cut(json))
 
 /** The dashboard gets only the beginnings of long values. */
-export const pageOf = (workflow: Workflows.Found, state: Answers.ExecutionState, cursor: string | undefined) =>
+export const pageOf = (workflow: Workflows.Found, state: Responses.ExecutionState, cursor: string | undefined) =>
   Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
     rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload), failure: causeFirst(row.failure) })),
     next
   }))
 
 /** The dashboard gets only the latest events, and the beginnings of their values. */
-export const shortened = (detail: Answers.ExecutionDetail | null): Answers.ExecutionDetail | null =>
+export const shortened = (detail: Responses.ExecutionDetail | null): Responses.ExecutionDetail | null =>
   detail && {
     ...detail,
     failure: causeFirst(detail.failure),

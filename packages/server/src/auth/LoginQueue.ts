@@ -14,7 +14,7 @@ import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 
 /** The time limit of a check grows by at most this factor. */
-const maxPatience = 4
+const maxTimeoutFactor = 4
 
 type Start = () => void
 
@@ -26,7 +26,7 @@ export class LoginQueue {
   private readonly queues = new Map<string, Set<Start>>()
   private running = 0
   /** A lookup that has timed out may still load the database, and make the next ones late. So these get more time. */
-  private patience = 1
+  private timeoutFactor = 1
 
   /** The end of `scope` interrupts all checks. */
   constructor(maxLogins: number, timeoutMillis: number, scope: Scope.Scope) {
@@ -49,7 +49,7 @@ export class LoginQueue {
           fiber.addObserver((exit) => {
             this.running--
             this.startNext()
-            if (this.running === 0 && Exit.isSuccess(exit) && Option.isSome(exit.value)) this.patience = 1
+            if (this.running === 0 && Exit.isSuccess(exit) && Option.isSome(exit.value)) this.timeoutFactor = 1
             resume(exit)
           })
           Fiber.runIn(fiber, this.scope)
@@ -78,8 +78,8 @@ export class LoginQueue {
 
   private untilLate(): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      for (let periods = 0; periods < this.patience; periods++) yield* Effect.sleep(this.timeoutMillis)
-      this.patience = Math.min(maxPatience, 2 * this.patience)
+      for (let periods = 0; periods < this.timeoutFactor; periods++) yield* Effect.sleep(this.timeoutMillis)
+      this.timeoutFactor = Math.min(maxTimeoutFactor, 2 * this.timeoutFactor)
     })
   }
 }

@@ -28,7 +28,7 @@ export const confirmation = (
       fiber = Effect.runForkWith(context)(check)
       fiber.addObserver(renew)
     }
-    const answer = Effect.timeoutOption(Fiber.join(fiber), Math.max(0, untilMillis - now()))
-    return fiber.pollUnsafe() ?? Effect.map(answer, Option.contains(true))
+    const result = Effect.timeoutOption(Fiber.join(fiber), Math.max(0, untilMillis - now()))
+    return fiber.pollUnsafe() ?? Effect.map(result, Option.contains(true))
   })
 }

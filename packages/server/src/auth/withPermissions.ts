@@ -110,14 +110,14 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
         return request.seal ? request : { ...request, reads: [...request.reads, { key: permissionsKey, version }] }
       })
       const replies = yield* backend.commit(checked)
-      return replies.map((reply, i) => answer(requests[i]!, reply, verdicts[i]!))
+      return replies.map((reply, i) => replyFor(requests[i]!, reply, verdicts[i]!))
     })
 
   /**
    * Returns the reply that the user gets for a commit. If the commit has conflicted on the cell with the permissions,
    * `known` is outdated and is dropped. The user's reply does not name that key, because only the server has read it.
    */
-  const answer = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
+  const replyFor = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
     if (verdict._tag !== "Allowed") {
       // The store got a seal in place of this request (`withoutEffect`). If its reply is no conflict, an earlier copy
       // of the commit may have taken effect while the user still had the permission. So the user gets that reply.

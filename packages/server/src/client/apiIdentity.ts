@@ -59,8 +59,8 @@ const advice = "Give the Layer the same object as the remote handles"
 export const notInLayer = (tag: string, provided: ReadonlyArray<ApiIdentity>): StoreError =>
   notSent(tag, `the client's Layer is for another API: ${shown(provided)}. ${advice}`)
 
-export const severalConnections = (tag: string, fitting: ReadonlyArray<ApiIdentity>): StoreError =>
-  notSent(tag, `it matches several clients: ${shown(fitting)}. ${advice}`)
+export const severalConnections = (tag: string, matching: ReadonlyArray<ApiIdentity>): StoreError =>
+  notSent(tag, `it matches several clients: ${shown(matching)}. ${advice}`)
 
 export const ofOtherConnection = (tag: string): StoreError =>
   notSent(tag, "this live client is for another API. Use Live.clientOf(query)")

@@ -48,9 +48,9 @@ export const ownConnection = (origin: Origin): OwnConnection =>
 
 const choose = (origin: Origin, all: ReadonlyArray<RemoteShape>): Effect.Effect<RemoteShape, StoreError> => {
   for (const match of matches) {
-    const fitting = all.filter(({ api }) => match(origin, api))
-    if (fitting.length === 1) return Effect.succeed(fitting[0]!)
-    if (fitting.length > 1) return Effect.fail(severalConnections(origin.tag, apisOf(fitting)))
+    const matching = all.filter(({ api }) => match(origin, api))
+    if (matching.length === 1) return Effect.succeed(matching[0]!)
+    if (matching.length > 1) return Effect.fail(severalConnections(origin.tag, apisOf(matching)))
   }
   return Effect.fail(notInLayer(origin.tag, apisOf(all)))
 }

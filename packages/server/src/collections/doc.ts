@@ -36,7 +36,7 @@ interface PartJson {
 const path = { path: Schema.Array(Schema.String) }
 const part = { value: Schema.optionalKey(Schema.Json) }
 
-const misfit =
+const mismatch =
   (keys: Path) =>
   ({ message }: Schema.SchemaError) =>
     invalidInput(`${keys.join(".")} does not match its Schema: ${message}. Nothing was written`)
@@ -78,7 +78,7 @@ class PartCodec {
   toJson(keys: Path, value: unknown): Effect.Effect<PartJson, StoreError, any> {
     const codec = this.codec(keys)
     if (value === undefined || codec === undefined) return Effect.succeed({})
-    const encoded = Effect.mapError(Schema.encodeUnknownEffect(codec)(value), misfit(keys))
+    const encoded = Effect.mapError(Schema.encodeUnknownEffect(codec)(value), mismatch(keys))
     return Effect.map(encoded, (json) => ({ value: json }))
   }
 
@@ -91,7 +91,7 @@ class PartCodec {
     if (codec === undefined)
       return Effect.fail(invalidInput(`The document has no part ${keys.join(".")}. Nothing was done`))
     if (value === undefined) return Effect.undefined
-    return Effect.flatMap(Effect.mapError(decodeNoticing(codec, value), misfit(keys)), ({ dropped, value }) =>
+    return Effect.flatMap(Effect.mapError(decodeNoticing(codec, value), mismatch(keys)), ({ dropped, value }) =>
       dropped === undefined || writtenTo === undefined ? Effect.succeed(value) : wouldDrop(writtenTo, dropped)
     )
   }

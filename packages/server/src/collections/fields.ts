@@ -21,7 +21,7 @@ export const requeueCall = (how?: Requeuing) =>
   rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id, how), {
     runs: "standalone",
     permission: "own",
-    isUpkeep: true
+    isKeepAlive: true
   })
 
 /** For `follow`, which begins with a snapshot: after a lost connection, it simply begins again. */

@@ -38,7 +38,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
 import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
 import { over, type OwnConnection } from "../client/ownConnection.ts"
-import { beginWait, patiently } from "../client/patiently.ts"
+import { beginWait, retryingInOutages } from "../client/retryingInOutages.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import { hasNoSession, Name } from "../protocol/calls/sessionHeaders.ts"
@@ -115,7 +115,7 @@ export const endCall = <B>(
       ? permit(end(id, toExit(how)))
       : end(id, toExit(how), how._tag === "Cancelled" ? how.reader : undefined),
   permission: "own",
-  isUpkeep: true
+  isKeepAlive: true
 })
 
 /**
@@ -131,7 +131,7 @@ export const acknowledgeCall = <B>(
   payload: { id: RequestId, result },
   success: Schema.Boolean,
   run: (p) => acknowledge(p.id, p.result),
-  isUpkeep: true
+  isKeepAlive: true
 })
 
 /**
@@ -307,7 +307,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       const take = Effect.filterOrElse(
         beginWait(calls.connection, calls.take(id, reader)),
         () => !session.mayBeOver(),
-        () => patiently(calls.connection, calls.take(id, reader))
+        () => retryingInOutages(calls.connection, calls.take(id, reader))
       )
       let mustRest = false
       const tired = Effect.sync(() => {
@@ -323,7 +323,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
         // again.
         const call = <C>(call: Calling<C>, ifLost: C) =>
-          orIfLost(session.run(over(remote, patiently(calls.connection, call))), ifLost)
+          orIfLost(session.run(over(remote, retryingInOutages(calls.connection, call))), ifLost)
         return { item: taken.value.value, id, session, remote, call, end, release }
       }
       // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
@@ -335,7 +335,8 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       }
       yield* end({ _tag: "Cancelled" }, refusal)
       yield* taken
-      if (mustRest) yield* restore(untilRetry(reader, Effect.asSome(patiently(calls.connection, calls.rest!(reader)))))
+      if (mustRest)
+        yield* restore(untilRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.rest!(reader)))))
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.

@@ -6,14 +6,14 @@
 import * as Schema from "effect/Schema"
 import { Change, Frame, liveTag, Opening } from "../protocol/live/liveFrames.ts"
 import { feed, type Member, rpc } from "./Kind.ts"
-import { upkeep } from "./locks/sessionTable.ts"
+import { keepAlive } from "./locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 
 /** The server checks the permission to each query, and counts each like a call that waits. */
 const liveTable = () => ({
   open: feed(Opening.fields, Frame, (opening, server) => server.openLive(opening), { permission: "own" }),
-  change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), upkeep)
+  change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), keepAlive)
 })
 
 /** Returns a member without a handle for each store of some queries. */

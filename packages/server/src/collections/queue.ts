@@ -39,7 +39,7 @@ import {
 import { Reader } from "./Reader.ts"
 import { readFirst, upTo } from "./readFirst.ts"
 import { requireKnownOptions, withGraceOf, withoutPromise } from "@weft/domain/internal/client"
-import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
+import { beginWait, retryingInOutages, stepsOfStream } from "../client/retryingInOutages.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
@@ -131,7 +131,7 @@ const untilDone = <A>(
 ): Effect.Effect<A, StoreError, Remote> =>
   Effect.gen(function* () {
     let done = yield* begin?.(connection, attempt) ?? attempt
-    while (Option.isNone(done)) done = yield* patiently(connection, Effect.andThen(ready, attempt))
+    while (Option.isNone(done)) done = yield* retryingInOutages(connection, Effect.andThen(ready, attempt))
     return done.value
   })
 

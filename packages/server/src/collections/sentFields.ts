@@ -71,11 +71,11 @@ export const decodeNoticing = <A, R>(
 /**
  * A payload that does not fit its Schema is decoded to an empty object, its *stand-in*. This has the reason for each.
  */
-const misfits = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
+const mismatches = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
 
-const misfit = (why: string): object => {
+const mismatch = (why: string): object => {
   const standIn = {}
-  misfits.set(standIn, why)
+  mismatches.set(standIn, why)
   return standIn
 }
 
@@ -97,8 +97,8 @@ export const checkedPayload = (declared: Payload, areArguments: boolean): Schema
   const known = (json: unknown) => Object.fromEntries(Object.entries(json as object).filter(([name]) => name in fields))
   const decode = (json: unknown) =>
     Effect.matchEager(decodeNoticing(codec(), json, areArguments ? undefined : known), {
-      onFailure: ({ message }) => misfit(message),
-      onSuccess: ({ dropped, value }) => (dropped === undefined ? value : misfit(whyDropped(dropped)))
+      onFailure: ({ message }) => mismatch(message),
+      onSuccess: ({ dropped, value }) => (dropped === undefined ? value : mismatch(whyDropped(dropped)))
     }) as Effect.Effect<object>
   const encode = (payload: object) =>
     isEncoded(payload)
@@ -131,6 +131,6 @@ export const wouldDrop = (collection: string, path: string): StoreError => outda
 
 /** Returns the error for a payload of `checkedPayload` that does not fit. */
 export const refusalOf = (name: string, payload: unknown): StoreError | undefined => {
-  const why = misfits.get(payload as object)
+  const why = mismatches.get(payload as object)
   return why === undefined ? undefined : outdated(name, why)
 }

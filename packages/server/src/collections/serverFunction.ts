@@ -12,7 +12,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { contentText, requireKnownOptions, type SchemaHint } from "@weft/domain/internal/client"
 import type * as Tx from "@weft/domain/Tx"
-import { patiently } from "../client/patiently.ts"
+import { retryingInOutages } from "../client/retryingInOutages.ts"
 import type { Remote } from "../client/Remote.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
@@ -146,7 +146,7 @@ const functionHandle =
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
     // The call is retried under overload. Otherwise the handler would fail, and its work would be done
     // again. The retries can't go on for ever, because the handler ends with its lease.
-    const sent = hasLease ? patiently(connection, call) : call
+    const sent = hasLease ? retryingInOutages(connection, call) : call
     return options === undefined
       ? sent
       : Effect.andThen(requireKnownOptions("A call", options, { idempotencyKey: true }), sent)

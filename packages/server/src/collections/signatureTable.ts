@@ -5,15 +5,17 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { Fit, signaturesTag } from "../protocol/calls/signatures.ts"
+import { Compatibility, signaturesTag } from "../protocol/calls/signatures.ts"
 import { type Member, rpc } from "./Kind.ts"
-import { upkeep } from "./locks/sessionTable.ts"
+import { keepAlive } from "./locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 
 /** Each function and each query has this call. Its result says something about their Schemas, so it needs their right. */
 export const compareCall = () =>
-  rpc("read", { text: Schema.String }, Fit, ({ text }, server) => Effect.sync(() => server.fitOf(text)))
+  rpc("read", { text: Schema.String }, Compatibility, ({ text }, server) =>
+    Effect.sync(() => server.compatibilityOf(text))
+  )
 
 /** Returns a member without a handle, if there is a function or a query. Its call names those with another digest. */
 export const signatureMembers = (members: Members): Members => {
@@ -27,7 +29,7 @@ export const signatureMembers = (members: Members): Members => {
       Effect.succeed(
         digests.flatMap(([tag, digest]) => (byTag.get(tag)?.signature?.().digest === digest ? [] : [tag]))
       ),
-    upkeep
+    keepAlive
   )
   return [[signaturesTag, { name: signaturesTag, store: undefined, table: { differing }, client: () => undefined }]]
 }

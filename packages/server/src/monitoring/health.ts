@@ -13,7 +13,7 @@ import { lastRefusal } from "./withMetrics.ts"
 import { problemsOf } from "./problems.ts"
 
 /** Time in which the store must answer, in milliseconds. */
-const answerMillis = 2_000
+const timeoutMillis = 2_000
 
 /** For how long a refused commit makes the status `degraded`, unless a later commit succeeds. */
 const refusalSeconds = 60
@@ -52,17 +52,17 @@ export const healthOf = Effect.fnUntraced(function* (
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)
   const started = yield* Clock.currentTimeMillis
-  const answer = backend.read({ keys: [], ranges: [] }).pipe(
-    Effect.timeout(answerMillis),
+  const probe = backend.read({ keys: [], ranges: [] }).pipe(
+    Effect.timeout(timeoutMillis),
     Effect.match({
       onFailure: (error) =>
-        error._tag === "StoreError" ? error.reason.message : `no response within ${answerMillis} ms`,
+        error._tag === "StoreError" ? error.reason.message : `no response within ${timeoutMillis} ms`,
       onSuccess: ({ version }) => version
     })
   )
   return Effect.gen(function* () {
     const node = Option.isSome(replica) ? yield* nodeOf(replica.value) : undefined
-    const version = yield* answer
+    const version = yield* probe
     const isThere = typeof version === "number"
     const { value: refusedSeconds } = yield* Metric.value(lastRefusal)
     const now = yield* Clock.currentTimeMillis

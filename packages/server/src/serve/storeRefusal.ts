@@ -18,13 +18,13 @@ import { StoreCheck } from "./store/StoreCheck.ts"
 export const atStore = <A, E, R>(
   store: StoreKey<any> | undefined,
   headers: Headers,
-  needsAnswer: boolean,
+  needsStore: boolean,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R> =>
   store === undefined
     ? call
     : Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
-        const error = needsAnswer && store.key === Store.key ? fiber.getRef(LostStore)() : undefined
+        const error = needsStore && store.key === Store.key ? fiber.getRef(LostStore)() : undefined
         if (error !== undefined) return Effect.fail(error)
         return StoreCheck.of(Context.getUnsafe(fiber.context, store).engine.backend).admit(headers, "endUser", call)
       })

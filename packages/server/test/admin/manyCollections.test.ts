@@ -305,8 +305,8 @@ simulate("a dropped name keeps its history in a backup, and takes it back when i
   yield* on(restored, DQueue.make("cart", { value: Schema.String }).offer("tea"))
   expect(yield* on(restored, Catalog.list)).toMatchObject([{ name: "cart", kind: "DQueue" }])
   // The number of the list's Schema is still taken.
-  const has = (place: string, number: number) =>
-    restored.sync!.cell(encode([null, place, "cart", number])) !== undefined
+  const has = (prefix: string, number: number) =>
+    restored.sync!.cell(encode([null, prefix, "cart", number])) !== undefined
   expect([has("schema", 1), has("schema", 2), has("freed", 1)]).toEqual([true, true, false])
 })
 

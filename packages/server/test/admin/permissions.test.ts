@@ -69,7 +69,7 @@ it.live("a user sees and changes on the dashboard only what its permissions allo
         admin["Admin.clients"](),
         admin["Admin.collections"]({ names: ["notes", "secret items"] })
       ])
-    for (const answer of yield* everything(root)) assert.include(JSON.stringify(answer), "secret")
+    for (const result of yield* everything(root)) assert.include(JSON.stringify(result), "secret")
     const seen = yield* everything(ada)
     assert.notInclude(JSON.stringify(seen), "secret")
     const [{ collections, mayWrite, queues }, , locks, clients] = seen

@@ -108,9 +108,9 @@ it.effect("a key that most attempts lose on is a problem, with its transactions,
   Effect.gen(function* () {
     const other = yield* Layer.build(Layer.fresh(reporting(yield* Backend, 0)))
     const interfere = Effect.promise(() => Effect.runPromise(Effect.provide(stock.set("apples", 0), other)))
-    const losing = (losses: number, label?: string) =>
+    const losing = (conflicts: number, label?: string) =>
       Effect.suspend(() => {
-        let left = losses
+        let left = conflicts
         const body = Effect.andThen(
           stock.get("apples"),
           Effect.suspend(() => Effect.andThen(left-- > 0 ? interfere : Effect.void, stock.set("pears", 1)))

@@ -49,7 +49,7 @@ it.each([[[]], [[logins, keys]]])("the page gets secrets only if it asks, and ca
       yield* fill
       const admin = yield* client
       const [queue, list] = ["workflow/runs/Flow", "completed"] as const
-      const answers = (reveal?: boolean) =>
+      const results = (reveal?: boolean) =>
         Effect.all({
           rows: admin["Admin.rows"]({ collection: "logins", section: "entries", reveal }),
           entry: admin["Admin.entry"]({ collection: "keys", id: "1", reveal }),
@@ -61,8 +61,8 @@ it.each([[[]], [[logins, keys]]])("the page gets secrets only if it asks, and ca
           executions: admin["Admin.executions"]({ queue, state: "ended", reveal }),
           execution: admin["Admin.execution"]({ queue, id: "ada", reveal })
         })
-      const [hidden, shown] = [yield* answers(), new Map(Object.entries(yield* answers(true)))]
-      for (const [what, answer] of Object.entries(hidden)) expectHidden(what, answer, shown.get(what))
+      const [hidden, shown] = [yield* results(), new Map(Object.entries(yield* results(true)))]
+      for (const [what, result] of Object.entries(hidden)) expectHidden(what, result, shown.get(what))
       expect(hidden.execution).toMatchObject({ payload: masked, result: masked, timeline: [{ value: masked }] })
       for (const value of ["SECRET", "act"])
         expect(yield* admin["Admin.changeJobs"]({ queue: "jobs", list, search: { value }, action: "remove" })).toBe(0)

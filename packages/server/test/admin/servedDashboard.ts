@@ -17,7 +17,7 @@ import * as Dashboard from "../../src/Dashboard.ts"
 import { AdminRpcs } from "../../src/protocol/operators/AdminRpcs.ts"
 
 /** Closes no idle connection. After a stall, a request could otherwise meet one that is being closed. */
-const patientServer = () => createServer({ keepAliveTimeout: 0 })
+const serverWithoutIdleTimeout = () => createServer({ keepAliveTimeout: 0 })
 
 /** The `Store` is that of another process: it shares only the backend with the page. */
 export const served = (
@@ -25,7 +25,7 @@ export const served = (
   store = MemoryBackend.layer()
 ): Layer.Layer<HttpServer | Backend | Store> =>
   HttpRouter.serve(Dashboard.routes(options), { disableLogger: true, disableListenLog: true }).pipe(
-    Layer.provideMerge(NodeHttpServer.layer(patientServer, { host: "127.0.0.1", port: 0 })),
+    Layer.provideMerge(NodeHttpServer.layer(serverWithoutIdleTimeout, { host: "127.0.0.1", port: 0 })),
     Layer.merge(Store.layer(Layer.effect(Backend, Backend))),
     Layer.provideMerge(store),
     Layer.orDie

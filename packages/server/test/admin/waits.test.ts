@@ -99,7 +99,7 @@ it.each<[string, Any, Scene?]>([
   expect(problems).toEqual([])
 })
 
-const loses = Tx.transactWith(slowly(messages.set(1, 0)), {
+const conflicting = Tx.transactWith(slowly(messages.set(1, 0)), {
   label: "poll",
   timeout,
   retry: Schedule.spaced("6 seconds")
@@ -108,7 +108,7 @@ const afterArrival = (body: Any) => Effect.andThen(Effect.flatMap(messages.has(2
 const arrivesLate = Effect.delay(messages.set(2, 0), "8 seconds")
 
 it.each<[string, Any, Scene?]>([
-  ["conflicts", loses, { other: often }],
+  ["conflicts", conflicting, { other: often }],
   ["a body that hangs", limited(Effect.never)],
   ["a body that hangs after its wait", limited(afterArrival(Effect.never)), { other: arrivesLate }],
   ["a nested body that hangs after its wait", nested(afterArrival(Effect.never)), { other: arrivesLate }],

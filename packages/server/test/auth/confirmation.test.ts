@@ -7,18 +7,18 @@ import { logInBy } from "../../src/auth/logIn.ts"
 import type { LoginQueue } from "../../src/auth/LoginQueue.ts"
 import * as Login from "../../src/Login.ts"
 
-type Answer = Effect.Effect<Login.Identity | undefined, string>
+type AuthResult = Effect.Effect<Login.Identity | undefined, string>
 
 const ada: Login.Identity = { user: "ada", roles: ["clerk"], expiresAtMillis: Number.POSITIVE_INFINITY }
 // The cast is right, because a login uses only `run`.
-const noQueue = { run: (_: string, check: Answer) => Effect.asSome(check) } as unknown as LoginQueue
+const noQueue = { run: (_: string, check: AuthResult) => Effect.asSome(check) } as unknown as LoginQueue
 
 /** Logs Ada in. `state.answer` is what `authenticate` does from then on. */
 const setUp = Effect.gen(function* () {
-  const state = { answer: Effect.succeed(ada) as Answer, asked: -1 }
+  const state = { result: Effect.succeed(ada) as AuthResult, asked: -1 }
   const authenticate = () => {
     state.asked++
-    return state.answer
+    return state.result
   }
   const login = Login.make({ authenticate, permissions: { default: {} } })["~login"]
   const logIn = logInBy(
@@ -34,7 +34,7 @@ const setUp = Effect.gen(function* () {
 const test = (name: string, body: (given: Effect.Success<typeof setUp>) => Effect.fn.Return<void>) =>
   it(name, () => new Sim().run(Effect.flatMap(setUp, (given) => Effect.gen(() => body(given)))))
 
-const endings: Record<string, Answer> = {
+const outcomes: Record<string, AuthResult> = {
   "refuses it": Effect.undefined,
   "refuses it after a while": Effect.delay(Effect.undefined, 100),
   "gives other roles": Effect.succeed({ ...ada, roles: [] }),
@@ -43,15 +43,15 @@ const endings: Record<string, Answer> = {
   "is silent": Effect.never
 }
 
-for (const [what, answer] of Object.entries(endings))
+for (const [what, result] of Object.entries(outcomes))
   test(`a confirmed login ends after a second, if authenticate ${what}`, function* ({ holds, state }) {
     expect(yield* holds).toBe(true)
-    state.answer = answer
+    state.result = result
     expect([yield* Effect.delay(holds, 900), yield* Effect.delay(holds, 200)]).toEqual([true, false])
   })
 
 test("a slow authenticate runs once, and its answer holds for a second", function* ({ holds, state }) {
-  state.answer = Effect.delay(Effect.succeed(ada), 2500)
-  const answers = yield* Effect.forEach([0, 500, 1500], (millis) => Effect.delay(holds, millis))
-  expect([answers, state.asked]).toEqual([[false, false, true], 1])
+  state.result = Effect.delay(Effect.succeed(ada), 2500)
+  const results = yield* Effect.forEach([0, 500, 1500], (millis) => Effect.delay(holds, millis))
+  expect([results, state.asked]).toEqual([[false, false, true], 1])
 })

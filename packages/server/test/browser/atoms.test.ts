@@ -116,7 +116,7 @@ it.live("a call whose response is lost counts once", () =>
     const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
     const connection = watch(client.connection, String)
     yield* count.shows("0")
-    link.swallowAnswers()
+    link.swallowResponses()
     registry.set(like, { by: 1 })
     yield* until(local(likes.get), (stored) => stored === 1)
     link.cut()
@@ -162,7 +162,7 @@ it.live("the hooks' promises have the outcomes of their own calls, also at a cha
     renderToString(createElement(RegistryContext, { value: registry }, createElement(Button)))
     const outcomeOf = (by: number) => call({ by }).catch((error) => (error.reason ?? error)._tag)
     assert.deepStrictEqual(yield* Effect.promise(() => Promise.all([1, -1, 1].map(outcomeOf))), [1, "Negative", 2])
-    link.swallowAnswers()
+    link.swallowResponses()
     const lost = outcomeOf(1)
     yield* until(local(likes.get), (stored) => stored === 3)
     registry.refresh(client.runtime)

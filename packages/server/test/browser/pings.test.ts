@@ -30,18 +30,18 @@ it.effect.each([
     yield* on(remote.count({}))
     const socket = sockets[0]!
     const send = socket.send.bind(socket)
-    let [pings, answered] = [0, 0]
+    let [pings, pongs] = [0, 0]
     socket.send = (bytes: Uint8Array) => {
       pings += Number(Buffer.from(bytes).includes("Ping"))
       return send(bytes)
     }
-    socket.on("message", () => (answered = pings))
+    socket.on("message", () => (pongs = pings))
     const check = TestClock.adjust(1250)
     let checks = 0
-    for (; pings < 4; checks++) yield* Effect.andThen(check, withLive(until(() => answered === pings)))
+    for (; pings < 4; checks++) yield* Effect.andThen(check, withLive(until(() => pongs === pings)))
     expect(checks).toBeGreaterThan(3 * 8)
 
-    line.swallowAnswers()
+    line.swallowResponses()
     yield* check
     if (cause === "a call") yield* Effect.forkScoped(on(remote.count({})), { startImmediately: true })
     if (cause === "online") page.dispatchEvent(new Event(cause))

@@ -1,4 +1,4 @@
-/** One case for each guard of `weft query`, in few databases. `queryAnswers.laws.test.ts` runs many more through the command. */
+/** One case for each guard of `weft query`, in few databases. `queryResults.laws.test.ts` runs many more through the command. */
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -18,7 +18,7 @@ const inDatabase = (test: (database: Database) => Promise<void>) =>
 
 it("answers as PostgreSQL does, and keeps the digits within JSON", () =>
   inDatabase(async ({ connection }) => {
-    for (const [sql, answer] of Object.entries({
+    for (const [sql, result] of Object.entries({
       "7 / 2": 3,
       "x FROM (VALUES (1), (NULL)) t(x) ORDER BY x DESC": null,
       "extract(month FROM DATE '2024-07-01') / 2": 3.5,
@@ -26,7 +26,7 @@ it("answers as PostgreSQL does, and keeps the digits within JSON", () =>
       "round(19.99 / 2, 2)": 10,
       "floor(0.3 / 0.1)": 3
     })) {
-      expect((await connection.runAndReadAll(`SELECT ${sql}`)).value(0, 0), sql).toBe(answer)
+      expect((await connection.runAndReadAll(`SELECT ${sql}`)).value(0, 0), sql).toBe(result)
     }
     expect(parsed("[9007199254740993]")).toEqual(["9007199254740993"])
   }))

@@ -19,7 +19,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import { storeError } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
@@ -60,7 +60,7 @@ describe("a remote store without answers", () => {
             )
           )
           yield* Effect.yieldNow
-          if (round % 2 === 0) between.swallowAnswers()
+          if (round % 2 === 0) between.swallowResponses()
           yield* Effect.sleep(5)
           cuts += between.cut()
           yield* Fiber.join(work)
@@ -129,7 +129,7 @@ it.for([
   ["the server has no room for more calls", Effect.fail(storeError(new StoreError.Overloaded(busy)))],
   ["the server is overloaded", Effect.fail(storeError(new StoreError.Overloaded(busy)))],
   ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", versionWatermark: 0, version: 0 } as const])]
-] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, answer]) => {
+] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, response]) => {
   const total = DRef.make("total", { value: Schema.Int, initial: 0 })
   const inner = MemoryBackend.make()
   let commits = 0
@@ -141,7 +141,7 @@ it.for([
       // An interrupt by the server is a lost response.
       if (commits === 3) return Effect.andThen(inner.commit(requests), Effect.interrupt)
       if (commits !== 4) return inner.commit(requests)
-      return answer
+      return response
     }
   }
   const found = await Effect.gen(function* () {
@@ -168,7 +168,7 @@ it("a response that is too long for a message arrives in chunks, and other calls
       ),
       Store.layer(served)
     )
-    const remote = RemoteBackend.layer({ timeout: patientMillis }).pipe(Layer.provide(protocol(port, "binary")))
+    const remote = RemoteBackend.layer({ timeout: generousMillis }).pipe(Layer.provide(protocol(port, "binary")))
     yield* Effect.gen(function* () {
       const waiting = yield* Effect.forkChild(Stream.runHead(Store.changes()))
       expect((yield* photos.values()).map(({ length }) => length)).toEqual(Array(count).fill(photo.length))

@@ -12,7 +12,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { Sim } from "@weft/domain/testing/Sim"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
-import { untilAnswered } from "../../src/client/calls/retry.ts"
+import { untilResponse } from "../../src/client/calls/retry.ts"
 import { withoutDefects } from "../../src/serve/errors/defects.ts"
 import { UnencodablePayload } from "../../src/client/calls/fixedPayload.ts"
 
@@ -40,7 +40,7 @@ const ask = (results: ReadonlyArray<Effect.Effect<string, StoreError.StoreError>
   const endCopy = () => ended++ < copies
   return Effect.gen(function* () {
     const retry = Schedule.spaced("100 millis")
-    const asked = yield* Effect.forkChild(untilAnswered(sent, { ...retries(retry), endCopy }))
+    const asked = yield* Effect.forkChild(untilResponse(sent, { ...retries(retry), endCopy }))
     yield* TestClock.adjust("2 seconds")
     return yield* Fiber.await(asked)
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
@@ -59,7 +59,7 @@ it("a server with too many calls of this client says so at once, and keeps its c
   const busy = storeError(new StoreError.Overloaded(max))
   let isLeft = false
   const leave = Effect.sync(() => void (isLeft = true))
-  const asked = untilAnswered(Effect.fail(busy), retries(Schedule.forever, leave))
+  const asked = untilResponse(Effect.fail(busy), retries(Schedule.forever, leave))
   expect(await Effect.runPromise(Effect.flip(asked))).toBe(busy)
   expect(isLeft).toBe(false)
 })
@@ -101,7 +101,7 @@ it.each([
       isMutation,
       setAside: () => pause
     }
-    await new Sim().run(Effect.flip(untilAnswered(sent, given)))
+    await new Sim().run(Effect.flip(untilResponse(sent, given)))
     expect(copies).toBe(count)
   }
 )
@@ -110,7 +110,7 @@ it("a call that finds its partition down does not say that nothing was changed, 
   const down = storeError(new StoreError.Unavailable({ message: "down", code: "PartitionDown" }))
   const results = [Effect.interrupt, Effect.fail(down)]
   const sent = Effect.suspend(() => results.shift()!)
-  const asked = untilAnswered(sent, { ...retries(Schedule.spaced(100)), setAside: () => undefined })
+  const asked = untilResponse(sent, { ...retries(Schedule.spaced(100)), setAside: () => undefined })
   expect((await new Sim().run(Effect.flip(asked))).reason._tag).toBe("CommitUnknown")
 })
 
@@ -121,6 +121,6 @@ it("a write whose payload can't be encoded again after a lost copy has an unknow
     Effect.die(new UnencodablePayload({ cause: "the key service is down" }))
   ]
   const sent = Effect.suspend(() => copies.shift()!)
-  const asked = untilAnswered(sent, { ...retries(Schedule.spaced(100)), endCopy: () => true, unknown })
+  const asked = untilResponse(sent, { ...retries(Schedule.spaced(100)), endCopy: () => true, unknown })
   expect((await new Sim().run(Effect.flip(asked))).message).toMatch(/^CommitUnknown.*encoded again/)
 })

@@ -13,7 +13,7 @@ import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { until } from "@weft/domain/test/until"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { patientMillis, withLongLease } from "@weft/domain/test/patience"
+import { generousMillis, withLongLease } from "@weft/domain/test/timeouts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
 
@@ -30,7 +30,7 @@ it("are served in their order, and each once", { timeout: 600_000 }, () =>
     yield* Effect.addFinalizer(() => Effect.sync(() => server.process.kill("SIGKILL")))
     const { port } = server
     const connect = Layer.build(
-      Layer.fresh(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, timeout: patientMillis })))
+      Layer.fresh(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, timeout: generousMillis })))
     )
     const clients = yield* Effect.all([connect, connect, connect])
     const on = (client: number) => Effect.provideContext(clients[client % clients.length]! as Context.Context<Store>)

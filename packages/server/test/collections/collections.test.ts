@@ -18,7 +18,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import { type Format, protocol, proxy, serve, throughCuts } from "../support/connection.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/server/test/collections/collections.test.ts`
@@ -37,14 +37,14 @@ const collections = {
 }
 const group = Collections.rpcs(collections)
 const client = Collections.remote(collections)
-const handlers = Collections.layerHandlers(collections, patient)
+const handlers = Collections.layerHandlers(collections, longQueueTime)
 const quick = { retry: Schedule.spaced("5 millis") }
 
 /** Runs a program of a client in the scope of a server and a store, through a proxy. */
 const connected = <A, E>(
   run: (world: {
     readonly cut: () => number
-    readonly swallowAnswers: () => void
+    readonly swallowResponses: () => void
     readonly port: number
   }) => Effect.Effect<A, E, Collections.Remote | Store>,
   options: {
@@ -140,7 +140,7 @@ describe("functions run at the client", () => {
 
 describe("once, whatever is lost", () => {
   it("counts, offers and takes through cut connections", () =>
-    connected(({ cut, swallowAnswers }) =>
+    connected(({ cut, swallowResponses }) =>
       Effect.gen(function* () {
         const random = Prng.make(seed)
         const calls = isFullScale ? 1_000 : 50
@@ -165,7 +165,7 @@ describe("once, whatever is lost", () => {
             })
           )
         })
-        const faults = yield* throughCuts(round, { cut, swallowAnswers }, random, faultsMin)
+        const faults = yield* throughCuts(round, { cut, swallowResponses }, random, faultsMin)
         // Its last connection may still swallow answers.
         cut()
         expect(yield* client.total.get, replay).toBe(asked)
@@ -229,7 +229,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
   const cases = ways.map((way, i) => ({ way, i, name: way.name }))
   it.each(cases)("$name", { timeout: 600_000 }, ({ i, way }) =>
     Effect.gen(function* () {
-      const port = yield* serve(Collections.rpcs(taken), Collections.layerHandlers(taken, patient))
+      const port = yield* serve(Collections.rpcs(taken), Collections.layerHandlers(taken, longQueueTime))
       const between = yield* proxy(() => port)
       const remote = Collections.layerRemote(taken, quick).pipe(Layer.provide(protocol(between.port)))
       // Responses that cross a cut connection are lost as well.

@@ -7,7 +7,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
 
 const releaseOf = (kinds: ReadonlyArray<string>) => {
@@ -20,7 +20,7 @@ type Handler = (attempt: number) => Effect.Effect<void>
 
 const serve = Effect.gen(function* () {
   const served = Layer.provide(
-    StoreServer.layerWith(after, { port: 0, ...patient }),
+    StoreServer.layerWith(after, { port: 0, ...longQueueTime }),
     Store.layer(MemoryBackend.layer())
   )
   const { address } = Context.get(yield* Layer.build(served), SocketServer)

@@ -18,7 +18,7 @@ import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { protocol, serve } from "../support/connection.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
 
 const Sale = Schema.Struct({ receipt: Schema.String, day: Schema.Date, price: Schema.NullOr(Schema.BigDecimal) })
@@ -74,7 +74,7 @@ it("a user who may only read can count and find by an index, but not remove by i
   Effect.gen(function* () {
     const backend = Layer.succeed(Backend, MemoryBackend.make())
     const ada = Redacted.make("ada's token")
-    const options = { port: 0, token: Redacted.make("administrator"), users: { ada }, ...patient }
+    const options = { port: 0, token: Redacted.make("administrator"), users: { ada }, ...longQueueTime }
     const served = yield* Layer.build(Layer.provide(StoreServer.layerWith(collections, options), Store.layer(backend)))
     const { address } = Context.get(served, SocketServer)
     const direct = Effect.provideContext(yield* Layer.build(Store.layer(backend)))

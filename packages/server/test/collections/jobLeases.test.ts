@@ -40,8 +40,8 @@ it("a client's `process` fails if the result of its handler is refused, unless t
 it("a client keeps its session while each call takes most of a lease, and loses it within a lease of silence", () => {
   const sim = new Sim()
   let callMillis = 7_000
-  const answer = (tag: string) => (tag.endsWith("open") ? { version: 1, leaseMillis: 10_000 } : "open")
-  const call = (tag: string) => Effect.delay(Effect.succeed(answer(tag)), callMillis)
+  const responseTo = (tag: string) => (tag.endsWith("open") ? { version: 1, leaseMillis: 10_000 } : "open")
+  const call = (tag: string) => Effect.delay(Effect.succeed(responseTo(tag)), callMillis)
   return Effect.gen(function* () {
     const log = new OutageLog({ label: "the server", probe: Effect.void, fork: Effect.runFork })
     const grace = new Grace({ graceMillis: 5_000, clock: yield* Effect.clockWith(Effect.succeed), log })

@@ -24,7 +24,7 @@ import { toHeaders } from "../../src/protocol/calls/callId.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { protocol, proxy, serve } from "../support/connection.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
 import { twoServers } from "../support/twoServers.ts"
 
@@ -77,7 +77,7 @@ const machine = Effect.map(Clock.Clock, (real) => {
 
 /** A server of the store in the context, with a raw client, and typed ones whose responses can be lost. */
 const served = Effect.gen(function* () {
-  const port = yield* serve(Collections.rpcs(shop), Collections.layerHandlers(shop, patient))
+  const port = yield* serve(Collections.rpcs(shop), Collections.layerHandlers(shop, longQueueTime))
   const raw = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(shop)), yield* Layer.build(protocol(port)))
   const client = Effect.gen(function* () {
     const link = yield* proxy(() => port)
@@ -149,7 +149,7 @@ describe("a call has one outcome", () => {
         const { client } = yield* server.has(served)
         const { link, use } = yield* laptop.has(client)
         yield* use(remote.paid.add(0))
-        link.swallowAnswers()
+        link.swallowResponses()
         const call = yield* Effect.forkChild(told(use(remote.pay({ cents: 100 }))))
         yield* until(Effect.map(paid.get, (cents) => cents > 0))
         server.state.aheadMillis = server.state.awakeMillis = 3 * hours

@@ -36,8 +36,8 @@ const fill = (from: number, until: number) =>
 
 /** Changes an entry. Half of the changes are in one narrow part, which moves, so pages both grow and become empty. */
 const change = (random: Prng.Prng, step: number) => {
-  const place = () => (random.chance(0.5) ? random.below(200) : 50 * (Math.floor(step / 100) % 4) + random.below(50))
-  return random.chance(step % 200 < 100 ? 0.8 : 0.1) ? scores.set(place(), place()) : scores.remove(place())
+  const pick = () => (random.chance(0.5) ? random.below(200) : 50 * (Math.floor(step / 100) % 4) + random.below(50))
+  return random.chance(step % 200 < 100 ? 0.8 : 0.1) ? scores.set(pick(), pick()) : scores.remove(pick())
 }
 
 const startScores = scores.setMany(Array.from({ length: 16 }, (_, i) => [12 * i, (84 * i) % 200] as const))

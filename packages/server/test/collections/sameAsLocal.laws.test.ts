@@ -15,7 +15,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, serve } from "../support/connection.ts"
 import { type Call, effectOf, endOf, kept, spoilt } from "../support/spoiltCalls.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 
 interface Kind {
   readonly make: () => object
@@ -234,7 +234,7 @@ it.each(Object.entries(kinds))("%s", (_, kind) =>
     const api = { it: kind.make() as DRef.DRef<number> }
     const ofServer = yield* Layer.build(Layer.fresh(Store.layer(MemoryBackend.layer())))
     const port = yield* Effect.provideContext(
-      serve(Collections.rpcs(api), Collections.layerHandlers(api, patient)),
+      serve(Collections.rpcs(api), Collections.layerHandlers(api, longQueueTime)),
       ofServer
     )
     const connection = yield* TestClock.withLive(

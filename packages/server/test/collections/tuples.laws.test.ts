@@ -11,7 +11,7 @@ import * as TupleSpace from "@weft/tuplespace/TupleSpace"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, proxy, serve, throughCuts } from "../support/connection.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
 
 const seed = Prng.chooseSeed()
@@ -20,7 +20,7 @@ const spaces = { space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Sch
 
 /** Serves the space, and connects through a proxy. */
 const connected = Effect.gen(function* () {
-  const port = yield* serve(Collections.rpcs(spaces), Collections.layerHandlers(spaces, patient), "binary")
+  const port = yield* serve(Collections.rpcs(spaces), Collections.layerHandlers(spaces, longQueueTime), "binary")
   const between = yield* proxy(() => port)
   const connection = Collections.layerRemote(spaces, { retry: Schedule.spaced("5 millis") })
   const context = yield* Layer.build(connection.pipe(Layer.provide(protocol(between.port, "binary"))))
@@ -31,7 +31,7 @@ it("each tuple is put out once and taken once while connections are cut", { time
   run(
     Effect.gen(function* () {
       const { space } = Collections.remote(spaces)
-      const { context, cut, swallowAnswers } = yield* connected
+      const { context, cut, swallowResponses } = yield* connected
       const random = Prng.make(seed)
       const faultsMin = isFullScale ? 2_000 : 20
       const taken: Array<number> = []
@@ -52,7 +52,7 @@ it("each tuple is put out once and taken once while connections are cut", { time
           each
         )
       })
-      yield* Effect.provideContext(throughCuts(round, { cut, swallowAnswers }, random, faultsMin), context)
+      yield* Effect.provideContext(throughCuts(round, { cut, swallowResponses }, random, faultsMin), context)
       const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/server/test/collections/tuples.laws.test.ts`
       expect(
         taken.toSorted((a, b) => a - b),

@@ -76,7 +76,7 @@ const team = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
   return { ...made, board, counts, gates, remote, visit }
 })
 
-const places = {
+const setups = {
   "in memory": Effect.succeed({}),
   "far away": Effect.succeed({ viewOf: (store: Backend["Service"]) => FarStore.remote(store) }),
   "behind a read cache": Effect.map(serve({}), (port) => ({
@@ -84,10 +84,10 @@ const places = {
   }))
 }
 
-it.each(Object.entries(places))("a write runs a private query once, and checks no member again: %s", (_, place) =>
+it.each(Object.entries(setups))("a write runs a private query once, and checks no member again: %s", (_, setup) =>
   run(
     Effect.gen(function* () {
-      const { counts, local, visit } = yield* team(yield* place)
+      const { counts, local, visit } = yield* team(yield* setup)
       const users = ["ada", "bob", "cy", "dee"]
       for (const user of users) yield* local(edit(user, true))
       const subscribers = yield* Effect.forEach(users, visit)
@@ -103,13 +103,13 @@ it.each(Object.entries(places))("a write runs a private query once, and checks n
 
 const seed = Prng.chooseSeed()
 
-it.each(Object.entries(places))(
+it.each(Object.entries(setups))(
   `a subscriber gets only versions at which it is a member: %s (WEFT_SEED=${seed})`,
-  (_, place) =>
+  (_, setup) =>
     run(
       Effect.gen(function* () {
         const random = Prng.make(seed)
-        const { local, visit } = yield* team(yield* place)
+        const { local, visit } = yield* team(yield* setup)
         const users = ["ada", "bob", "cy"]
         const subscribers = yield* Effect.forEach(users, visit)
         const history = [users.map(() => false)]

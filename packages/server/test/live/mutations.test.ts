@@ -276,13 +276,13 @@ test("a page whose clock is ahead loses no edit, even if it misses the first ref
 })
 
 test("a frame without the progress is not shown", function* () {
-  const mayAnswer = Latch.makeUnsafe(true)
+  const mayRespond = Latch.makeUnsafe(true)
   // The second server is slow to read outcomes and the progress.
   const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
     ...FarStore.uncached(store),
     read: (request) =>
       server === 1 && request.keys.some((key) => /weft\.(calls|pipelines)/.test(key))
-        ? mayAnswer.whenOpen(store.read(request))
+        ? mayRespond.whenOpen(store.read(request))
         : store.read(request)
   })
   const { client, edit, failOver, goOffline, holdEnds, link, live, outcomes, shown, untilStored } = yield* start({
@@ -294,9 +294,9 @@ test("a frame without the progress is not shown", function* () {
   // Another subscriber has the result there already.
   const other = yield* client()
   yield* Effect.andThen(other.failOver, other.follow(log))
-  yield* Effect.all([mayAnswer.close, failOver, failOver])
+  yield* Effect.all([mayRespond.close, failOver, failOver])
   yield* until(Effect.map(holdEnds.release, () => live.snapshot().connection === "connected"))
-  yield* Effect.andThen(mayAnswer.open, outcomes)
+  yield* Effect.andThen(mayRespond.open, outcomes)
   expect(shown).toEqual(["a"])
 })
 

@@ -17,7 +17,7 @@ import * as Client from "../../src/Client.ts"
 import * as Live from "../../src/Live.ts"
 import { maxHoldMillis } from "../../src/protocol/live/liveFrames.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 
 /** On this clock, `maxHoldMillis` pass only while the latch is open. So a busy machine makes no query late. */
 const clockWith = (clock: Clock.Clock, holdEnds: Latch.Latch): Clock.Clock =>
@@ -66,7 +66,7 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
   const ports = yield* Effect.forEach([0, 1] as const, (index) => {
     const backend = Layer.succeed(Backend, viewOf?.(stores[index], index) ?? stores[index])
     const server = Layer.provide(
-      StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options }),
+      StoreServer.layerWith(collections as {}, { port: 0, ...longQueueTime, ...options }),
       Store.layer(backend)
     )
     return Effect.map(Effect.provideService(Layer.build(Layer.fresh(server)), Clock.Clock, clock), (context) => {

@@ -28,7 +28,7 @@ import { removeSession } from "@weft/domain/test/locks/deadSessions"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/test/until"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { longLease } from "@weft/domain/test/patience"
+import { longLease } from "@weft/domain/test/timeouts"
 import { permissions } from "../../src/auth/Permissions.ts"
 import { sessionId } from "../../src/serve/locks/sessionHandlers.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -179,8 +179,8 @@ it("holders keep their locks and waiters their positions at another server", () 
           const before = yield* local(locks.desk.status)
           yield* moving.failOver
           yield* moving.use(held.guard(writes.add(1)))
-          const impatient = desk.request({ write: ["/a"] }, { timeout: 0 }).withLock(Effect.void)
-          const { reason } = yield* staying.use(Effect.flip(impatient))
+          const withTimeout = desk.request({ write: ["/a"] }, { timeout: 0 }).withLock(Effect.void)
+          const { reason } = yield* staying.use(Effect.flip(withTimeout))
           expect(reason).toMatchObject({ _tag: "LockTimeout", wasWaiting: true })
           expect(yield* moving.use(desk.status)).toEqual(before)
           return waiting

@@ -18,7 +18,7 @@ import * as CoordinationSuite from "@weft/domain/test/CoordinationSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/test/internal/provideStore"
 import * as LockSuite from "@weft/domain/test/LockSuite"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { longLease } from "@weft/domain/test/patience"
+import { longLease } from "@weft/domain/test/timeouts"
 import type { Remote } from "../../src/Collections.ts"
 import { clientOf, remote, Traffic } from "../support/lockModule.ts"
 import { weftServe } from "../support/serveProcess.ts"
@@ -56,8 +56,8 @@ beforeAll(async () => {
     { traffic }
   )
   // A busy machine may stop the client for long.
-  const patient = Layer.provide(layer, longLease)
-  client = await Effect.runPromise(Layer.buildWithScope(patient, scope))
+  const withLongLeases = Layer.provide(layer, longLease)
+  client = await Effect.runPromise(Layer.buildWithScope(withLongLeases, scope))
 })
 
 afterAll(async () => {

@@ -29,8 +29,8 @@ const monitor = (backend: Layer.Layer<Backend>, options?: Monitoring.Options) =>
     const port = "port" in address ? address.port : 0
     const get = (path: string) =>
       Effect.promise(async () => {
-        const answer = await fetch(`http://127.0.0.1:${port}${path}`)
-        return { status: answer.status, text: await answer.text() }
+        const response = await fetch(`http://127.0.0.1:${port}${path}`)
+        return { status: response.status, text: await response.text() }
       })
     return { get, port }
   })
@@ -113,8 +113,8 @@ it("stays ready without its store if it has the option for that", () =>
       const backend = Layer.succeed(Backend, { ...store, read })
       const [usual, kept] = [yield* monitor(backend), yield* monitor(backend, { readyWithoutStore: true })]
       isDown = true
-      const answers = yield* Effect.all([usual.get("/readyz"), kept.get("/readyz"), kept.get("/healthz")])
-      expect(answers.map(({ status }) => status)).toEqual([503, 200, 503])
+      const responses = yield* Effect.all([usual.get("/readyz"), kept.get("/readyz"), kept.get("/healthz")])
+      expect(responses.map(({ status }) => status)).toEqual([503, 200, 503])
     })
   ))
 
@@ -124,18 +124,18 @@ it("a cluster is degraded without one node, and unavailable without two", () =>
       const quick = { tickInterval: 10, leaderWaitTimeout: 200 }
       const [a, b, c] = yield* makeCluster(["a", "b", "c"], () => quick)
       const { get } = yield* monitor(Layer.succeedContext(a!))
-      const untilAnswer = (body: string, path: string, code: number) =>
+      const untilResponse = (body: string, path: string, code: number) =>
         until(
           Effect.retry(get(path), Schedule.spaced(50)),
           ({ status, text }) => text.includes(body) && status === code
         )
-      yield* untilAnswer('"ok"', "/healthz", 200)
+      yield* untilResponse('"ok"', "/healthz", 200)
       yield* Context.get(b!, RaftBackend.Replica).node.stop
-      yield* untilAnswer('"degraded"', "/healthz", 503)
-      yield* untilAnswer("true", "/readyz", 200)
+      yield* untilResponse('"degraded"', "/healthz", 503)
+      yield* untilResponse("true", "/readyz", 200)
       yield* Context.get(c!, RaftBackend.Replica).node.stop
-      yield* untilAnswer('"unavailable"', "/healthz", 503)
-      yield* untilAnswer("false", "/readyz", 503)
+      yield* untilResponse('"unavailable"', "/healthz", 503)
+      yield* untilResponse("false", "/readyz", 503)
     })
   ))
 

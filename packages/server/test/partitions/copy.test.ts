@@ -16,7 +16,7 @@ import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "../support/connection.ts"
 import { portOf } from "../support/endUsers.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
@@ -60,7 +60,7 @@ const setUp = Effect.gen(function* () {
   /** Starts the server to which the link leads from now on. */
   const serve = Effect.fnUntraced(function* <S, E>(members: object, stores: Layer.Layer<S, E>) {
     const scope = yield* Scope.fork(yield* Effect.scope)
-    const server = StoreServer.layerWith(members as typeof api, { port: 0, rawStore: true, ...patient })
+    const server = StoreServer.layerWith(members as typeof api, { port: 0, rawStore: true, ...longQueueTime })
     const context = yield* Layer.buildWithScope(Layer.provideMerge(server, stores as Layer.Layer<S | Store, E>), scope)
     port = portOf(context)
     link.cut()
@@ -98,7 +98,7 @@ it("edits and calls take effect once through two copies, also those whose replie
       ) {
         const sum = Effect.map(values, (all) => all.reduce((a, b) => a + b))
         const before = yield* sum
-        link.swallowAnswers()
+        link.swallowResponses()
         const lost = yield* Effect.forkChild(Effect.all([edit, calls], { concurrency: 2 }))
         yield* until(sum, (now) => now === before + 1 + users.length)
         yield* stop
@@ -125,7 +125,7 @@ it("an edit whose reply was lost takes effect once, if its page returns only aft
       const use = yield* connect
       const edit = use(Effect.flatMap(Live.client, (live) => live.mutate(remote.edit({}))))
       yield* edit
-      link.swallowAnswers()
+      link.swallowResponses()
       const lost = yield* Effect.forkChild(edit)
       yield* until(Effect.provide(pointsOf("ada"), context), (now) => now === 2)
       yield* stop

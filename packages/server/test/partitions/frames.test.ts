@@ -69,10 +69,10 @@ it("a client gets no result of a partition that is down, and none from before a 
     () => {}
   )
   Object.assign(subscription, { query, watch })
-  const update = (version: number, until: number, hasAnswered = true) => {
+  const update = (version: number, until: number, hasResponded = true) => {
     const agreement: Agreement = {
       version,
-      partitions: new Map(hasAnswered ? [[watch, version]] : []),
+      partitions: new Map(hasResponded ? [[watch, version]] : []),
       results: new Map([[query, new Result(new ResultText(valuePrefix, until), until)]]),
       behind: until < version ? [query] : [],
       isOutdated: false

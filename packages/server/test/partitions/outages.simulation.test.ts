@@ -100,8 +100,8 @@ describe.each(faults)("a store that %s", (fault) => {
       const waiting = yield* start(burst(1, 19))
       yield* Effect.sleep(1000)
       // A call that hangs in the server keeps its place.
-      const places = fault === "hangs" ? 19 : 20
-      expect(yield* burst(2, places)).toEqual(Array(places).fill("ok"))
+      const slots = fault === "hangs" ? 19 : 20
+      expect(yield* burst(2, slots)).toEqual(Array(slots).fill("ok"))
       const last = yield* start(burst(1, 5))
       yield* Effect.sleep(1000)
       stores[1]!.start()

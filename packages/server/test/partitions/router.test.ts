@@ -73,16 +73,22 @@ const elsewhere = expect.stringContaining("run in one store")
 
 test("a mutation runs only in the set and by the key of the first function of the user", function* () {
   const call = yield* routerOf()
-  const places = yield* Effect.forEach(["deposit", "order", "tip", "visit", "pay"] as const, (name) => call(name))
-  expect(places).toEqual([inBank, elsewhere, elsewhere, elsewhere, expect.stringContaining("depends on its payload")])
+  const locations = yield* Effect.forEach(["deposit", "order", "tip", "visit", "pay"] as const, (name) => call(name))
+  expect(locations).toEqual([
+    inBank,
+    elsewhere,
+    elsewhere,
+    elsewhere,
+    expect.stringContaining("depends on its payload")
+  ])
 })
 
 test("other calls run where they belong, and so do mutations of a named store", function* () {
   const call = yield* routerOf()
-  const places = yield* Effect.forEach(["order", "tip", "pay", "visit"] as const, (name) =>
+  const locations = yield* Effect.forEach(["order", "tip", "pay", "visit"] as const, (name) =>
     call(name, { isMutation: false })
   )
-  expect([...places, yield* call("file")]).toEqual(['partition 0 of "Shop"', inBank, inBank, "Store", "Store"])
+  expect([...locations, yield* call("file")]).toEqual(['partition 0 of "Shop"', inBank, inBank, "Store", "Store"])
 })
 
 test("mutations run on Store without a function of the user, and for a visitor, but not after another error", function* () {

@@ -7,7 +7,7 @@ import { closed, commitUnknown, denied, invalidInput, overloaded, unavailable } 
 import type { StoreError } from "@weft/domain/StoreError"
 import { Sim } from "@weft/domain/testing/Sim"
 import { administrator, Caller, userNamed } from "../../src/auth/Caller.ts"
-import type { Place } from "../../src/collections/Kind.ts"
+import type { PartitionRef } from "../../src/collections/Kind.ts"
 import { LostStore, requireKnownPermissions } from "../../src/serve/outages/knownPermissions.ts"
 import { PartitionWatches } from "../../src/serve/outages/PartitionWatch.ts"
 import { presentOf } from "../../src/serve/outages/presentOf.ts"
@@ -27,10 +27,10 @@ const codeOf = (call: Effect.Effect<unknown, StoreError>) =>
 
 describe("the watch of a partition", () => {
   const setUp = Effect.gen(function* () {
-    const state = { answer: Effect.void as Effect.Effect<void, StoreError>, probes: 0, changes: 0 }
+    const state = { response: Effect.void as Effect.Effect<void, StoreError>, probes: 0, changes: 0 }
     const read = () => {
       state.probes++
-      return Effect.as(Effect.delay(state.answer, 1), { version: 1 })
+      return Effect.as(Effect.delay(state.response, 1), { version: 1 })
     }
     const store = storeOf({ capabilities: {}, read })
     const watches = new PartitionWatches(yield* Effect.context<Scope.Scope>(), timeoutsOf())
@@ -53,13 +53,13 @@ describe("the watch of a partition", () => {
     const slow = watch.call(Effect.sleep("3 seconds"))
     yield* Effect.all([slow, Effect.delay(slow, 100)], { concurrency: 2 })
     expect(state).toMatchObject({ probes: 1, changes: 0 })
-    state.answer = Effect.never
+    state.response = Effect.never
     yield* slow
     expect(watch.isDown).toBe(true)
   })
 
   test("starts no call and no read while it is down, and keeps one series of probes", function* ({ state, watch }) {
-    state.answer = gone
+    state.response = gone
     const failed = [gone, closed("Closed"), lostReply].map((error) => codeOf(watch.call(Effect.fail(error))))
     expect(yield* Effect.all(failed, { concurrency: 3 })).toEqual(["PartitionDown", "PartitionDown", "CommitUnknown"])
     for (const call of [watch.call(Effect.die("started")), watch.read(Effect.die("started"))])
@@ -67,19 +67,19 @@ describe("the watch of a partition", () => {
     watch.countQuery(1)
     yield* Effect.sleep(10_100)
     expect(state).toMatchObject({ probes: 21, changes: 1 })
-    state.answer = Effect.void
+    state.response = Effect.void
     yield* Effect.andThen(watch.untilUp, Effect.sleep(1))
     expect([yield* codeOf(watch.call(Effect.void)), state.changes]).toEqual(["ok", 2])
   })
 
   test("keeps the error of a call that has failed for its own reason in an outage", function* ({ state, watch }) {
-    state.answer = Effect.never
+    state.response = Effect.never
     expect(yield* codeOf(watch.call(Effect.delay(invalidInput("No"), "3 seconds")))).toBe("InvalidInput")
   })
 
   test("is up if it answers a probe with an error, and keeps the code of an error", function* ({ state, watch }) {
-    for (const answer of [busy, denied("No")]) {
-      state.answer = answer
+    for (const response of [busy, denied("No")]) {
+      state.response = response
       const errors = [gone, unavailable("Later", { code: "Restoring" }), lostReply]
       const codes = yield* Effect.forEach(errors, (error) => codeOf(watch.call(Effect.fail(error))))
       expect([codes, state.changes]).toEqual([["PartitionDown", "Restoring", "CommitUnknown"], 0])
@@ -87,17 +87,17 @@ describe("the watch of a partition", () => {
   })
 
   test("ends a read that hangs, and probes again after a probe that hangs", function* ({ state, watch }) {
-    state.answer = Effect.never
+    state.response = Effect.never
     expect(yield* codeOf(watch.read(Effect.sleep("2 seconds")))).toBe("PartitionDown")
     yield* Effect.sleep("20 seconds")
     expect(state.changes).toBe(1)
-    state.answer = Effect.void
+    state.response = Effect.void
     yield* Effect.sleep("6 seconds")
     expect(watch.isDown).toBe(false)
   })
 
   test("probes after a read that has failed", function* ({ state, watch }) {
-    state.answer = gone
+    state.response = gone
     yield* Effect.andThen(Effect.flip(watch.read(gone)), Effect.sleep(10))
     expect(watch.isDown).toBe(true)
   })
@@ -132,7 +132,8 @@ describe("the watch of a partition", () => {
       stores: { indexOf: () => own },
       servicesAt: () => Effect.never
     }))
-    const of = (partitions: unknown, index: number) => watches.of({ partitions, index, name: "" } as Place, store)
+    const of = (partitions: unknown, index: number) =>
+      watches.of({ partitions, index, name: "" } as PartitionRef, store)
     const all = [watch, of(bank, 0), of(bank, 1), of(bank, 1), of(shop, 0), of(shop, 1), of(bank, 1)]
     yield* Effect.void
     expect(all.map((each) => all.indexOf(each))).toEqual([0, 0, 2, 2, 4, 5, 2])

@@ -12,7 +12,7 @@ import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "../support/connection.ts"
 import { login, portOf } from "../support/endUsers.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 
 export const count = 4
 
@@ -176,7 +176,7 @@ export const world = Effect.fnUntraced(function* (
   const stores = Layer.provideMerge(own, Layer.provide(Bank.layer, Layer.succeed(Backends, backends)))
   const servers = yield* Effect.forEach([bank, { ...bank, ...changedOnSecond } as typeof bank], (api) =>
     Layer.build(
-      Layer.fresh(Layer.provideMerge(StoreServer.layerWith(api, { port: 0, ...patient, ...options }), stores))
+      Layer.fresh(Layer.provideMerge(StoreServer.layerWith(api, { port: 0, ...longQueueTime, ...options }), stores))
     )
   )
   const client = Effect.fnUntraced(function* (given: Client.Options = {}, protocol = "weft") {
@@ -185,7 +185,7 @@ export const world = Effect.fnUntraced(function* (
     const context = yield* Layer.build(Client.layer(bank, `${protocol}://127.0.0.1:${link.port}`, given))
     return {
       use: Effect.provideContext(context),
-      loseResponses: Effect.sync(link.swallowAnswers),
+      loseResponses: Effect.sync(link.swallowResponses),
       /** Breaks the connection. The next one goes to the other server. */
       failOver: Effect.sync(() => {
         target = portOf(servers[1]!)

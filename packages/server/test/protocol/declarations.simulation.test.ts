@@ -120,8 +120,8 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
     const what = `WEFT_SEED=${number}, ${part} of a ${way}, from ${formatPlan(writer.plan)} to ${formatPlan(reader.plan)}: ${exit}`
     expect(effects, what).toBe(isFunction && exit._tag === "Success" ? 1 : 0)
     if (outcome === "Outdated") {
-      const fitsReader = (isOldValue && !(isFunction && part === "success")) || (isOnlyFields && part !== "payload")
-      expect(own === server || (isCompatible && (writer === older || fitsReader)), what).toBe(false)
+      const suitsReader = (isOldValue && !(isFunction && part === "success")) || (isOnlyFields && part !== "payload")
+      expect(own === server || (isCompatible && (writer === older || suitsReader)), what).toBe(false)
       if (way !== "live query") yield* page.says("outdated")
       return "refused"
     }

@@ -98,7 +98,7 @@ it.for([
       const [own, port] = [taking({}), yield* serve(next)]
       const page = yield* openPage(own, yield* serve(own))
       yield* page.says("connected")
-      page.link.swallowAnswers()
+      page.link.swallowResponses()
       const call = yield* Effect.forkChild(page.on(outcome(Collections.remote(own).fn({}))))
       yield* until(local(runs.get), (count) => count === 1)
       yield* page.moveTo(port)
@@ -168,7 +168,7 @@ it("a signature that no Schema has is refused", () => {
     encoded: { t: "ref", depth: 3 }
   }
   for (const sent of ["", "null", `{"kind":"function"}`, JSON.stringify(cyclic), text + " ".repeat(10_000)])
-    expect(verdictOn(member, sent).fit).toBe("none")
+    expect(verdictOn(member, sent).compatibility).toBe("none")
 })
 
 const column = DRef.make("column", { value: String, initial: "todo" })
@@ -211,8 +211,8 @@ it("a new column leaves an old tab its last result, but a new error does not", (
       expect(yield* outcome(pull)).toBe("Outdated")
       yield* local(column.set("done"))
       yield* shows("done", true)
-      for (const unfit of [showing(Schema.StringFromHex), { other: own.query }, { runs }]) {
-        yield* page.moveTo(yield* serve(unfit))
+      for (const incompatible of [showing(Schema.StringFromHex), { other: own.query }, { runs }]) {
+        yield* page.moveTo(yield* serve(incompatible))
         yield* shows("done", false)
         yield* page.moveTo(newer)
         yield* shows("done", true)

@@ -36,7 +36,7 @@ const cases: ReadonlyArray<Case> = [
   ["another type", String, Int, 4, false]
 ]
 
-it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, fits) => {
+it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, isCompatible) => {
   const apiOf = (value: Schema.Codec<any>) => ({ notes: DMap.make("notes", { key: String, value }) })
   const [theirs, ours] = [apiOf(ofServer), apiOf(ofClient)]
   return run(
@@ -45,9 +45,9 @@ it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, fits) => {
       const { address } = Context.get(yield* Layer.build(served), SocketServer)
       const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       const set = Effect.provide(Collections.remote(ours).notes.set("k", value), Client.layer(ours, url))
-      expect(Exit.isSuccess(yield* Effect.exit(set))).toBe(fits)
+      expect(Exit.isSuccess(yield* Effect.exit(set))).toBe(isCompatible)
       const stored = yield* Effect.provide(Collections.remote(theirs).notes.get("k"), Client.layer(theirs, url))
-      expect(stored).toEqual(fits ? Option.some(value) : Option.none())
+      expect(stored).toEqual(isCompatible ? Option.some(value) : Option.none())
     })
   )
 })

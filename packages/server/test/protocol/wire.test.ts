@@ -25,10 +25,10 @@ const decode = (text: string) => Schema.decodeUnknownSync(json)(JSON.parse(text)
 
 const unread = { key: undefined, error: storeError(new Undecodable({ message: "newer", key: "m" })) }
 const snapshot: Followed<string, number> = { _tag: "Snapshot", version: 1, entries: [["a", 1]], unreadable: [unread] }
-const place = { version: 2, index: 0, origin: { client: "s", sequence: 1 }, isLocal: true, atMillis: 0 }
+const position = { version: 2, index: 0, origin: { client: "s", sequence: 1 }, isLocal: true, atMillis: 0 }
 
 it("clients hear of entries that the server's program cannot read", () => {
-  for (const sent of [snapshot, { _tag: "Unreadable", ...unread, ...place, isPresent: true } as const]) {
+  for (const sent of [snapshot, { _tag: "Unreadable", ...unread, ...position, isPresent: true } as const]) {
     expect(decode(JSON.stringify(Schema.encodeSync(json)(sent)))).toEqual(sent)
   }
 })

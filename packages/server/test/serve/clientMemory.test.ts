@@ -17,7 +17,7 @@ import { blog, fill, posts, remote, permissions } from "../support/blog.ts"
 import { blogPage } from "../support/blogPage.ts"
 import { portOf, reasonOf } from "../support/endUsers.ts"
 import { greeds, visitGreedily } from "../support/greedy.ts"
-import { patient } from "../support/patient.ts"
+import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
 
 const login = Login.make({ authenticate: () => Effect.undefined, permissions })
@@ -26,7 +26,7 @@ const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithColle
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
   const locally = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
   yield* locally(fill)
-  const server = StoreServer.layerWith(blog, { port: 0, login, failoverTimeout: 120_000, ...patient, ...options })
+  const server = StoreServer.layerWith(blog, { port: 0, login, failoverTimeout: 120_000, ...longQueueTime, ...options })
   return { port: portOf(yield* Layer.build(Layer.provide(server, Store.layer(backend)))), locally }
 })
 

@@ -100,7 +100,7 @@ describe("typed calls", () => {
           user === undefined ? administrator : userNamed(user)
         )
       // The handler needs no services.
-      return { write: send({}), renew: send({ isUpkeep: true }) } as Record<
+      return { write: send({}), renew: send({ isKeepAlive: true }) } as Record<
         "write" | "renew",
         (payload: unknown) => Effect.Effect<unknown, StoreError>
       >

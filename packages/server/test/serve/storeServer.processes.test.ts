@@ -7,7 +7,7 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { DRef, Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { freePort } from "../support/freePort.ts"
 import { run, version } from "../support/served.ts"
@@ -31,7 +31,7 @@ it("weft serve with a certificate but no key does not start without TLS", () => 
 })
 
 /** The stores of the servers that are killed. All servers of one list serve the same data. */
-const places = {
+const setups = {
   "one server of a file": Effect.map(directory, (directory) => [`file:${path.join(directory, "desk.weft")}`]),
   "three nodes of a Raft cluster, of which two have joined the first": Effect.gen(function* () {
     const logs = yield* directory
@@ -44,7 +44,7 @@ const places = {
 }
 
 describe("clients go on while servers are killed and started again, and each commit counts once", () => {
-  for (const [name, stores] of Object.entries(places)) {
+  for (const [name, stores] of Object.entries(setups)) {
     it(name, { timeout: 600_000 }, () =>
       run(
         Effect.gen(function* () {
@@ -54,7 +54,7 @@ describe("clients go on while servers are killed and started again, and each com
             Effect.sync(() => servers.forEach((server) => server.process.kill("SIGKILL")))
           )
           const url = `weft://${servers.map(({ port }) => `127.0.0.1:${port}`).join(",")}`
-          const backend = RemoteStore.layer({ url, timeout: patientMillis })
+          const backend = RemoteStore.layer({ url, timeout: generousMillis })
           let acknowledged = 0
           let isOver = false
           const increments = Effect.whileLoop({

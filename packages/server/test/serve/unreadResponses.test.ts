@@ -7,7 +7,7 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import { assert, it } from "@effect/vitest"
-import { answerWhenRead, chunksWhenRead, UntilRead, untilReadOf } from "../../src/serve/limits/backpressure.ts"
+import { respondWhenRead, chunksWhenRead, UntilRead, untilReadOf } from "../../src/serve/limits/backpressure.ts"
 
 it.effect.each([
   ["a read waits before it runs, and its result is not kept", true, [1, 3, 4]],
@@ -18,7 +18,7 @@ it.effect.each([
     const store = Latch.makeUnsafe()
     let runs = 0
     const call = Effect.suspend(() => Effect.as(store.await, ++runs))
-    const start = answerWhenRead(call, isRead).pipe(
+    const start = respondWhenRead(call, isRead).pipe(
       Effect.provideService(UntilRead, () => (room.isOpen() ? undefined : room.await)),
       Effect.forkChild({ startImmediately: true })
     )
@@ -38,7 +38,7 @@ it.effect.each([
 )
 
 it.effect.each([
-  ["calls", (result: Effect.Effect<string>) => answerWhenRead(result, false)],
+  ["calls", (result: Effect.Effect<string>) => respondWhenRead(result, false)],
   ["streams", (result: Effect.Effect<string>) => Stream.mkString(chunksWhenRead(Stream.fromEffect(result)))]
 ] as const)("%s that wake together keep only 16 MiB of results back, and the others are interrupted", ([, serve]) =>
   Effect.gen(function* () {

@@ -95,7 +95,7 @@ describe.each(Object.entries(clients))("over %s", (_, client) => {
         yield* Effect.gen(function* () {
           const taking = yield* Effect.forkChild(remote.letters.take)
           yield* remote.letters.size
-          line.swallowAnswers()
+          line.swallowResponses()
           expect(yield* remote.book({ account: "ada", amount: 1n })).toBe(1n)
           yield* remote.letters.offer("hello")
           expect(yield* Fiber.join(taking)).toBe("hello")

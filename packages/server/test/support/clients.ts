@@ -19,7 +19,7 @@ import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { run } from "./served.ts"
-import { patient } from "./patient.ts"
+import { longQueueTime } from "./longQueueTime.ts"
 
 export const desk = {
   note: DRef.make("note", { value: Schema.String, initial: "" }),
@@ -72,7 +72,7 @@ export const serveApi = (
   options: StoreServer.OptionsWithCollections = {}
 ) => {
   const store = Layer.isLayer(backend) ? (backend as Layer.Layer<Backend>) : layerOf(backend as Backend["Service"])
-  const server = StoreServer.layerWith(api as {}, { port: 0, rawStore: true, ...patient, ...options })
+  const server = StoreServer.layerWith(api as {}, { port: 0, rawStore: true, ...longQueueTime, ...options })
   return Effect.map(Layer.build(Layer.provide(server, Store.layer(store))), (context) => ({
     port: (Context.get(context, SocketServer).address as { port: number }).port
   }))

@@ -111,7 +111,7 @@ export interface Proxy {
   /** Cuts all connections; gives how many there were. What was on its way is lost. */
   readonly cut: () => number
   /** From now on what servers answer is dropped, until the next cut. */
-  readonly swallowAnswers: () => void
+  readonly swallowResponses: () => void
 }
 
 /** Then a round ends in peace. On a busy machine, every connection may be cut before it gets a response. */
@@ -123,7 +123,7 @@ const maxCutsPerRound = 50
  */
 export const throughCuts = <E, R>(
   round: Effect.Effect<unknown, E, R>,
-  { cut, swallowAnswers }: Pick<Proxy, "cut" | "swallowAnswers">,
+  { cut, swallowResponses }: Pick<Proxy, "cut" | "swallowResponses">,
   random: Prng.Prng,
   minCuts: number
 ): Effect.Effect<number, E, R> =>
@@ -133,7 +133,7 @@ export const throughCuts = <E, R>(
     // The last round may end while the proxy drops answers. Only the cut lets the answers to later calls through again.
     const cutOnce = Effect.uninterruptible(
       Effect.gen(function* () {
-        if (random.chance(0.5)) swallowAnswers()
+        if (random.chance(0.5)) swallowResponses()
         yield* Effect.sleep(random.between(1, 10))
         cuts += cut()
       })
@@ -189,7 +189,7 @@ export const proxy = (target: () => number) =>
           cut()
           server.close()
         }
-        resume(Effect.succeed({ port, cut, swallowAnswers: () => void (swallow = true), close }))
+        resume(Effect.succeed({ port, cut, swallowResponses: () => void (swallow = true), close }))
       })
     }),
     (made) => Effect.sync(made.close)

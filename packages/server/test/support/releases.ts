@@ -12,13 +12,13 @@ import * as Live from "../../src/Live.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "./connection.ts"
 import { portOf } from "./endUsers.ts"
-import { patient } from "./patient.ts"
+import { longQueueTime } from "./longQueueTime.ts"
 
 /** `serve` returns the port of a new server. */
 export const oneStore = Effect.fnUntraced(function* (layer: Layer.Layer<Backend> = MemoryBackend.layer()) {
   const backend = Layer.succeedContext(yield* Layer.build(layer))
   const serve = (api: {}, options: StoreServer.OptionsWithCollections = {}) => {
-    const server = StoreServer.layerWith(api, { port: 0, ...patient, ...options })
+    const server = StoreServer.layerWith(api, { port: 0, ...longQueueTime, ...options })
     return Effect.map(Layer.build(Layer.fresh(Layer.provide(server, Store.layer(backend)))), portOf)
   }
   return { serve, local: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }

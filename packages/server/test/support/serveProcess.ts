@@ -6,7 +6,7 @@ import * as os from "node:os"
 import * as path from "node:path"
 import * as Effect from "effect/Effect"
 import { freePort } from "./freePort.ts"
-import { patient } from "./patient.ts"
+import { longQueueTime } from "./longQueueTime.ts"
 
 /** Runs `weft serve` on a port, or on any free one, and waits until it listens. */
 export const weftServe = (store: string, port?: number, flags: ReadonlyArray<string> = []) =>
@@ -15,8 +15,8 @@ export const weftServe = (store: string, port?: number, flags: ReadonlyArray<str
 const serveAt = (store: string, port: number, flags: ReadonlyArray<string>) =>
   Effect.callback<{ readonly port: number; readonly process: ChildProcess }>((resume) => {
     const program = path.join(import.meta.dirname, "../../src/weft.ts")
-    const patience = ["--max-queue-time", `${patient.maxQueueTime}ms`]
-    const args = ["--no-warnings", program, "serve", "--port", `${port}`, "--json", ...patience, ...flags]
+    const queueTimeFlags = ["--max-queue-time", `${longQueueTime.maxQueueTime}ms`]
+    const args = ["--no-warnings", program, "serve", "--port", `${port}`, "--json", ...queueTimeFlags, ...flags]
     // So the password of a store is not in the list of processes.
     const child = spawn(process.execPath, args, { env: { ...process.env, WEFT_STORE: store } })
     let said = ""

@@ -10,12 +10,12 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { patient } from "./patient.ts"
+import { longQueueTime } from "./longQueueTime.ts"
 
 /** Serves a store until the scope ends; the port. */
 export const serve = (options: StoreServer.Options, backend: Layer.Layer<Backend> = MemoryBackend.layer()) =>
   Effect.map(
-    Layer.build(StoreServer.layer({ port: 0, ...patient, ...options }).pipe(Layer.provide(backend))),
+    Layer.build(StoreServer.layer({ port: 0, ...longQueueTime, ...options }).pipe(Layer.provide(backend))),
     (context) => {
       const { address } = Context.get(context, SocketServer)
       return "port" in address ? address.port : 0

@@ -9,7 +9,7 @@ import * as Sessions from "@weft/domain/Sessions"
 import * as Client from "../../src/Client.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "./connection.ts"
-import { patient } from "./patient.ts"
+import { longQueueTime } from "./longQueueTime.ts"
 
 export const twoServers = Effect.fnUntraced(function* (
   collections: object,
@@ -18,7 +18,7 @@ export const twoServers = Effect.fnUntraced(function* (
 ) {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer(store)))
   const start = Effect.gen(function* () {
-    const server = StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options })
+    const server = StoreServer.layerWith(collections as {}, { port: 0, ...longQueueTime, ...options })
     const { address } = Context.get(
       yield* Layer.build(Layer.fresh(Layer.provide(server, Store.layer(backend)))),
       SocketServer
@@ -43,7 +43,7 @@ export const twoServers = Effect.fnUntraced(function* (
     return {
       use: Effect.provideContext(context),
       /** From now on, responses are lost. */
-      loseResponses: Effect.sync(link.swallowAnswers),
+      loseResponses: Effect.sync(link.swallowResponses),
       /** Breaks the connection. The next one goes to the other server. */
       failOver: cutAndGoTo(ports[1]!),
       /** The client reaches no server any more, until `failOver`. */

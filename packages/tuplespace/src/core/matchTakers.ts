@@ -13,7 +13,7 @@ interface Stamped {
 /** Reads tickets and tuples from the store. Lazy, so that a plan reads only what it needs. */
 export interface SpaceReader<Ticket extends Stamped, Tuple extends Stamped> {
   /** Returns the tuples that match a ticket, oldest first. */
-  readonly fits: (ticket: Ticket) => Iterable<Tuple>
+  readonly matches: (ticket: Ticket) => Iterable<Tuple>
   /** Returns the first ticket that a tuple matches, without those in `except`. */
   readonly first: (tuple: Tuple, except: ReadonlySet<string>) => Ticket | undefined
 }
@@ -38,7 +38,7 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
   const settled = new Set<string>()
   const takenTuples = new Set<string>()
   const oldestMatch = (ticket: Ticket): Tuple | undefined => {
-    for (const tuple of reader.fits(ticket)) if (!takenTuples.has(tuple.stamp)) return tuple
+    for (const tuple of reader.matches(ticket)) if (!takenTuples.has(tuple.stamp)) return tuple
     return undefined
   }
   for (const requested of tickets) {
@@ -68,21 +68,21 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
  * taker may leave the older tuple to them after all.
  */
 export const oldestUpToAwaited = <Tuple>(
-  fits: Iterable<Tuple>,
+  matches: Iterable<Tuple>,
   isAwaited: (tuple: Tuple) => boolean,
   max: number
 ): ReadonlyArray<Tuple> => {
   const free: Array<Tuple> = []
-  for (const tuple of fits) if (isAwaited(tuple) || free.push(tuple) === max) break
+  for (const tuple of matches) if (isAwaited(tuple) || free.push(tuple) === max) break
   return free
 }
 
 /** [9] Returns the oldest match that no taker waits for, for a take that doesn't wait. */
 export const oldestUnawaited = <Tuple>(
-  fits: Iterable<Tuple>,
+  matches: Iterable<Tuple>,
   isAwaited: (tuple: Tuple) => boolean
 ): Tuple | undefined => {
-  for (const tuple of fits) if (!isAwaited(tuple)) return tuple
+  for (const tuple of matches) if (!isAwaited(tuple)) return tuple
   return undefined
 }
 

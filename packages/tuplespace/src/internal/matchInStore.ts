@@ -32,7 +32,7 @@ export const plan = <T extends ReadonlyArray<unknown>>(
   keys: ReadonlyArray<Key>
 ): ReadonlyArray<Pair<T>> => {
   const reader: matchTakers.SpaceReader<FoundTicket, Found<T>> = {
-    fits: (waiting) => matchesOf(tx, cells, templates, waiting),
+    matches: (waiting) => matchesOf(tx, cells, templates, waiting),
     first: ({ tuple }, except) => cells.firstWaiter(tx, tuple, templates, except)
   }
   const firstEntry = (ofClass: Key) => rangeOf(cells.keys.entries + ofClass, 1)

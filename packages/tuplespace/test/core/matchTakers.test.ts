@@ -17,7 +17,7 @@ const sceneOf = (
   tickets: ReadonlyArray<Ticket>,
   tuples: ReadonlyArray<Tuple>
 ): matchTakers.SpaceReader<Ticket, Tuple> => ({
-  fits: ({ takes }) => tuples.filter(({ kind }) => takes.includes(kind)),
+  matches: ({ takes }) => tuples.filter(({ kind }) => takes.includes(kind)),
   first: ({ kind }, except) => tickets.find(({ stamp, takes }) => takes.includes(kind) && !except.has(stamp))
 })
 
@@ -63,7 +63,7 @@ describe("a plan", () => {
 
   it("a ticket without a match does not delay the next one", () => {
     const scene = sceneOf(["1a", "2a"].map(ticket), [tuple("3a")])
-    const blind = { ...scene, fits: (asked: Ticket) => (asked.stamp === "1" ? [] : scene.fits(asked)) }
+    const blind = { ...scene, matches: (asked: Ticket) => (asked.stamp === "1" ? [] : scene.matches(asked)) }
     assert.strictEqual(shown(matchTakers.plan(blind, [ticket("2a")])), "2<3")
   })
 

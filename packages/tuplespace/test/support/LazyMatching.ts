@@ -115,7 +115,7 @@ class LazySpace {
     }
     const ticket = { stamp, takes: event.takes }
     const isAwaited = ({ kind }: Tuple): boolean => this.first(kind, new Set()) !== undefined
-    const [found] = matchTakers.oldestUpToAwaited(this.fits(ticket), isAwaited, 1)
+    const [found] = matchTakers.oldestUpToAwaited(this.matches(ticket), isAwaited, 1)
     if (found !== undefined) {
       this.recordPair(ticket, found)
       return
@@ -127,14 +127,14 @@ class LazySpace {
   match(chance: number): void {
     const chosen = this.tickets.filter(() => this.random.chance(chance))
     const reader = {
-      fits: (ticket: Ticket) => this.fits(ticket),
+      matches: (ticket: Ticket) => this.matches(ticket),
       first: ({ kind }: Tuple, except: ReadonlySet<string>) => this.first(kind, except)
     }
     for (const { ticket, tuple } of matchTakers.plan(reader, chosen))
       if (chosen.includes(ticket)) this.recordPair(ticket, tuple)
   }
 
-  private fits({ takes }: Ticket): ReadonlyArray<Tuple> {
+  private matches({ takes }: Ticket): ReadonlyArray<Tuple> {
     return this.tuples.filter(({ kind }) => takes.includes(kind))
   }
 

@@ -68,7 +68,7 @@ const maxInFlight = 64
  * After this many calls of a store in a row without a response, a new connection is made. The library can miss for minutes that an
  * osd was started again, if a monitor was started again shortly before.
  */
-const maxUnanswered = 2
+const maxTimeouts = 2
 
 /** A watcher that does not answer holds up a notification for this long, in milliseconds. */
 const notifyMillis = 1000
@@ -94,7 +94,7 @@ export class Cluster {
   /** Calls in flight. Notifications don't count, because a dead watcher holds them up. */
   private inFlight = 0
   /** Calls in a row without a response. */
-  private unanswered = 0
+  private timeouts = 0
   private readonly scratch = Buffer.alloc(32)
   /** Keeps the process alive while calls are in flight. */
   private readonly keepAlive = setInterval(() => {}, 2 ** 30).unref()
@@ -283,9 +283,9 @@ export class Cluster {
     const connection = this.isClosed ? undefined : client.connection
     const code = connection === undefined ? codes.closed : await connection.call(this.location, start)
     if (connection === client.connection && !this.isClosed) {
-      this.unanswered = code === codes.timedOut ? this.unanswered + 1 : 0
-      if (code === codes.shutDown || this.unanswered >= maxUnanswered) {
-        this.unanswered = 0
+      this.timeouts = code === codes.timedOut ? this.timeouts + 1 : 0
+      if (code === codes.shutDown || this.timeouts >= maxTimeouts) {
+        this.timeouts = 0
         void client.connect()
       }
     }

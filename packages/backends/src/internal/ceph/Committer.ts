@@ -37,7 +37,7 @@ export interface Options {
 }
 
 /** After this many conflicts with other processes, a commit takes the writer lease, and the others wait. */
-const lossesBeforeLease = 2
+const conflictsBeforeLease = 2
 
 /** Longest backoff while a commit waits for a flush, in milliseconds. Random, so that no process is always first. */
 const stallBackoffMillis = 50
@@ -222,8 +222,8 @@ export class Committer {
     // `isCurrent`: the log was read during this call. `unanswered` counts the writes without a response, and `losses`
     // those that another process has overtaken.
     let isCurrent = false
-    let unanswered = 0
-    let losses = 0
+    let unacknowledged = 0
+    let conflicts = 0
     try {
       for (;;) {
         if (this.ended !== undefined) throw this.ended
@@ -243,7 +243,7 @@ export class Committer {
           if (!isSafe) continue
           localState.recordOutcomes(delta.outcomes)
           this.dependencies.head.lease.endSoon()
-          return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible: () => {} }
+          return { replies: rejectForgotten(replies, unacknowledged > 0, storeLabel), makeVisible: () => {} }
         }
         const body = this.writer.encode([delta])
         if (body.length > maxWriteBytes || delta.cells.size > maxCells) throw new TooLarge(body.length)
@@ -253,18 +253,19 @@ export class Committer {
         }
         const { code, makeVisible } = await this.write(validated, body)
         const outcome = outcomeOf(code)
-        if (outcome === "done") return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible }
-        if (outcome === "unknown") unanswered++
+        if (outcome === "done")
+          return { replies: rejectForgotten(replies, unacknowledged > 0, storeLabel), makeVisible }
+        if (outcome === "unknown") unacknowledged++
         // A full pool shows only as a missing response. The monitors may be silent, too, so ask only first and last.
-        const asks = code === codes.timedOut && (unanswered === 1 || unanswered > retries)
+        const asks = code === codes.timedOut && (unacknowledged === 1 || unacknowledged > retries)
         if (asks && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
-        if (outcome === "refused" || unanswered > retries) throw toStoreError(storeLabel, code)
+        if (outcome === "refused" || unacknowledged > retries) throw toStoreError(storeLabel, code)
         await catchUp()
         isCurrent = true
-        if (outcome === "lost" && ++losses >= lossesBeforeLease) await this.dependencies.head.lease.take(catchUp)
+        if (outcome === "lost" && ++conflicts >= conflictsBeforeLease) await this.dependencies.head.lease.take(catchUp)
       }
     } catch (error) {
-      throw unanswered > 0 ? new OutcomeUnknown(error) : error
+      throw unacknowledged > 0 ? new OutcomeUnknown(error) : error
     }
   }
 

@@ -40,7 +40,7 @@ interface Watch extends Watcher {
 }
 
 /** Connecting may take this many times `responseTimeoutSeconds`, because several monitors may have to be tried. */
-const connectPatience = 3
+const connectTimeoutFactor = 3
 
 /**
  * By default, librados blocks its caller at 1,024 operations or 100 MiB in flight. The calls to one stuck pool would
@@ -85,7 +85,7 @@ export class Connection {
     let code: number = lib.create(out, "ceph", `client.${options.client}`, 0n)
     if (code < 0) return code
     const handle = out.readBigUInt64LE()
-    const connectSeconds = String(connectPatience * options.responseTimeoutSeconds)
+    const connectSeconds = String(connectTimeoutFactor * options.responseTimeoutSeconds)
     const settings = {
       mon_host: options.monitors,
       ...(options.key === undefined ? {} : { key: options.key }),

@@ -149,7 +149,7 @@ export class LocalState implements Apply.View {
   }
 
   /** Answers a read, or returns `undefined` if something is not in memory. */
-  answer({ at, keys, ranges }: ReadRequest): ReadReply | undefined {
+  tryRead({ at, keys, ranges }: ReadRequest): ReadReply | undefined {
     if (!keys.every((key) => this.has(key))) return undefined
     const found: Array<ReadonlyArray<Entry>> = []
     for (const range of ranges) {

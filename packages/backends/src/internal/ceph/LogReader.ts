@@ -171,9 +171,9 @@ export class LogReader {
       this.hasListeners ? announceMillis : announceAloneMillis
     ).unref()
     const ended = Promise.race([this.cluster.notify(notifiedObject), sleep(lostMillis, undefined, { ref: false })])
-    void ended.then((answers) => {
+    void ended.then((listeners) => {
       this.announcements--
-      this.hasListeners = answers !== 0
+      this.hasListeners = listeners !== 0
     })
   }
 

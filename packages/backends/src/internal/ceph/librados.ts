@@ -104,7 +104,7 @@ export const askMonitor = async (
     const outs = [out, out + 8n, out + 16n, out + 24n]
     const code = await inThread(lib.monCommand, cluster, [text], 1, "", 0, ...outs)
     lib.copy(copied, out, 32)
-    const [answer, status] = [0, 16].map((at) => {
+    const [response, status] = [0, 16].map((at) => {
       const part = Buffer.alloc(Number(copied.readBigUInt64LE(at + 8)))
       if (part.length === 0) return ""
       lib.copy(part, copied.readBigUInt64LE(at), part.length)
@@ -112,7 +112,7 @@ export const askMonitor = async (
       return part.toString()
     })
     if (code < 0) throw new Error(`${text}: error ${-code}, ${status}`, { cause: code })
-    return answer!
+    return response!
   } finally {
     lib.koffi.free(out)
   }

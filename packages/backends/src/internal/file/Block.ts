@@ -26,7 +26,7 @@ export interface Span {
 }
 
 /** Where the cell of a key is in a block, or would be. */
-interface Place {
+interface CellPosition {
   /** The offset of the first cell whose key is not below it. */
   readonly at: number
   readonly isFound: boolean
@@ -61,7 +61,7 @@ export class Block {
   /** The cell of a key in this block's range, with a copy of its value. Decodes no other cell. */
   find(key: Key): Cell | undefined {
     if (key >= this.emptyFrom) return undefined
-    const { at, isFound, versionBefore } = this.placeOf(key)
+    const { at, isFound, versionBefore } = this.positionOf(key)
     if (at === this.body.length) this.emptyFrom = key
     if (!isFound) return undefined
     const from = new ByteReader(this.body, at)
@@ -77,7 +77,7 @@ export class Block {
    */
   bodyWith(key: Key, cell: Cell): Buffer {
     const { body } = this
-    const { at, isFound, sharedAfter, sharedBefore, versionBefore } = this.placeOf(key)
+    const { at, isFound, sharedAfter, sharedBefore, versionBefore } = this.positionOf(key)
     const from = new ByteReader(body, at)
     let version = versionBefore
     const readHead = (): number => {
@@ -116,7 +116,7 @@ export class Block {
    * Scans the cells up to a key. Each stored key has only the bytes in which it differs from the one before. So the
    * scan tracks how many bytes of `key` have matched, and builds no key.
    */
-  private placeOf(key: Key): Place {
+  private positionOf(key: Key): CellPosition {
     const { body } = this
     const from = new ByteReader(body, this.cellsAt)
     // The key before the current cell, at first `start`, is never above `key`. These two share so many bytes.
@@ -150,8 +150,8 @@ export class Block {
 
   /** Decodes only the cells of a range, at most its first or its last `limit`. Returns them in key order. */
   entriesWithin({ end, limit = Infinity, reverse, start }: Range): Array<Entry> {
-    let first = start <= this.start ? this.cellsAt : this.placeOf(start).at
-    const last = end >= this.end ? this.body.length : this.placeOf(end).at
+    let first = start <= this.start ? this.cellsAt : this.positionOf(start).at
+    const last = end >= this.end ? this.body.length : this.positionOf(end).at
     if (reverse === true) {
       const offsets: Array<number> = []
       for (const from = new ByteReader(this.body, first); from.at < last; skipCell(from)) offsets.push(from.at)

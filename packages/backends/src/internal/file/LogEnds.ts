@@ -138,11 +138,11 @@ export class LogEnds {
     const bounds: Array<Version.Version> = []
     while (bounds.length <= 2 * maxPastEpochs) {
       const epoch = Version.epochOf(bounds[0] ?? this.last.version)
-      const ending = this.newest(({ version }) => Version.epochOf(version) < epoch)
-      if (ending === undefined) return [this.first.seq === 1 ? this.first.version : Version.none, ...bounds]
-      bounds.unshift(this.database.logRow(ending.seq).version, this.database.logRow(ending.seq + 1).version)
+      const lastOfEpoch = this.newest(({ version }) => Version.epochOf(version) < epoch)
+      if (lastOfEpoch === undefined) return [this.first.seq === 1 ? this.first.version : Version.none, ...bounds]
+      bounds.unshift(this.database.logRow(lastOfEpoch.seq).version, this.database.logRow(lastOfEpoch.seq + 1).version)
       // The search verifies no checksums. If the row, now verified, is not of an earlier epoch, the file is corrupted.
-      if (Version.epochOf(bounds[0]!) >= epoch) this.database.refuseLogRow(ending.seq)
+      if (Version.epochOf(bounds[0]!) >= epoch) this.database.refuseLogRow(lastOfEpoch.seq)
     }
     return bounds.slice(1)
   }

@@ -116,8 +116,8 @@ export class WriterQueue {
     this.queueUp()
     // This process takes the lease once entry 0 has been unchanged for this long. The holder and those ahead have then
     // had their chance, and may be dead.
-    const patience = (holder === 0 ? 0 : holderTimeoutMillis) + this.countAhead(this.entry) * waiterTimeoutMillis
-    const left = patience - (now - this.seenAt)
+    const timeoutMillis = (holder === 0 ? 0 : holderTimeoutMillis) + this.countAhead(this.entry) * waiterTimeoutMillis
+    const left = timeoutMillis - (now - this.seenAt)
     if (left > 0) return left
     this.skipAbsent()
     this.takeLease()

@@ -72,7 +72,7 @@ class Outbox implements Announcer {
   /** What the last statement behind a commit has announced. */
   private sentBehind: { readonly ids: ReadonlySet<string>; readonly version: Version } = { ids: new Set(), version: -1 }
   /** Closed while a statement that was sent behind a commit has no response yet. */
-  private readonly isAnswered = Latch.makeUnsafe(true)
+  private readonly isAcknowledged = Latch.makeUnsafe(true)
   private lastSentMillis = -Infinity
   private readonly server: Server
   private readonly schema: string
@@ -93,7 +93,7 @@ class Outbox implements Announcer {
   }
 
   readonly behind: Announcer["behind"] = (namespace, requests) => {
-    const { isAnswered, pending, schema } = this
+    const { isAcknowledged, pending, schema } = this
     if (pending.size > 0 || performance.now() - this.lastSentMillis < announceMillis) return undefined
     const count = requests.reduce((sum, { writes }) => sum + writes.length, 0)
     if (count === 0 || count > maxWritesAhead) return undefined
@@ -103,13 +103,13 @@ class Outbox implements Announcer {
     const names = tags.map((tag) => listenNameOf(schema, tag))
     const ids = new Set(channels.map((channel) => idOf(namespace, channel)))
     return (query) => {
-      isAnswered.closeUnsafe()
+      isAcknowledged.closeUnsafe()
       const sent = Effect.map(query(notifyBehindSql(schema), [namespace, names, tags]), ({ rows }) => {
         const version = Number(rows[0]!["version"] ?? -1)
         this.sentBehind = { ids, version }
         for (const id of ids) if ((pending.get(id)?.version ?? Infinity) <= version) pending.delete(id)
       })
-      return Effect.ensuring(Effect.ignore(sent), isAnswered.open)
+      return Effect.ensuring(Effect.ignore(sent), isAcknowledged.open)
     }
   }
 
@@ -149,7 +149,7 @@ class Outbox implements Announcer {
    */
   readonly sendSoon: Effect.Effect<void> = this.hasPending.await.pipe(
     Effect.flatMap(() =>
-      this.isAnswered.isOpen() ? Effect.void : Effect.timeoutOption(this.isAnswered.await, announceMillis)
+      this.isAcknowledged.isOpen() ? Effect.void : Effect.timeoutOption(this.isAcknowledged.await, announceMillis)
     ),
     Effect.flatMap(() =>
       this.pending.size === 0 ? this.sendPending : Effect.andThen(this.sendPending, Effect.sleep(announceMillis))

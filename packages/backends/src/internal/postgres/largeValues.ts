@@ -86,9 +86,9 @@ export const sizeOf = (stored: string): string => `case when ${stored} >= ${lowe
  * `c.value`. `otherwise` are expressions to try if the reference has no row.
  */
 export const valueOf = (schema: string, stored: string, ...otherwise: ReadonlyArray<string>): string => {
-  const places = [`(select value from ${schema}.cells where ${ownRow(stored)})`, ...otherwise]
+  const sources = [`(select value from ${schema}.cells where ${ownRow(stored)})`, ...otherwise]
   return `case when ${stored} >= ${lowestReference}
-      then coalesce(${places.join(", ")}, ${schema}.lost_value(${stored})) else ${stored} end`
+      then coalesce(${sources.join(", ")}, ${schema}.lost_value(${stored})) else ${stored} end`
 }
 
 /** Whether an array of stored values has a reference. */

@@ -18,7 +18,7 @@ import type { StoreMachine, PendingBatch } from "./StoreMachine.ts"
 /** Backoff before a batch without a response is proposed again, in milliseconds. */
 const resendMillis = 10
 
-type Answer = Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>
+type CommitEffect = Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>
 
 export interface CommitOptions {
   /** Whether to wait until every voter has applied the batch, not only a majority. */
@@ -34,7 +34,7 @@ export const commit = (
   machine: StoreMachine,
   { maxCommandBytes, maxResendMillis, waitForAll }: CommitOptions,
   requests: ReadonlyArray<CommitRequest>
-): Answer =>
+): CommitEffect =>
   Effect.suspend(() => {
     const { limits } = machine.machine
     const { length } = requests
@@ -111,7 +111,7 @@ const propose = (
   batch: PendingBatch,
   requests: ReadonlyArray<CommitRequest>,
   maxResendMillis: number
-): Answer => {
+): CommitEffect => {
   let isResent = false
   const attempt = Effect.catch(Effect.asVoid(node.propose(batch.command)), (error) => {
     // This node may have applied the command although the response was lost.
@@ -122,7 +122,7 @@ const propose = (
   const schedule = Schedule.spaced(resendMillis).pipe(Schedule.upTo({ duration: maxResendMillis }))
   return Effect.matchEffect(Effect.retry(attempt, { while: isUnknown, schedule }), {
     onFailure: (error) => Effect.fail(isResent ? unknownCommit(requests, error) : fromRaftError(error)),
-    onSuccess: (): Answer => {
+    onSuccess: (): CommitEffect => {
       const replies = batch.replies!
       // After a resend, `TooOld` does not prove that nothing was written. The first copy may have taken effect, and its
       // outcome may have been forgotten since. So the caller must ask for the outcomes.

@@ -16,7 +16,7 @@ export const pollMillis = 3000
 const maxStoresPerCall = 1000
 
 /** What a primary has told about itself in a poll. */
-export interface Answer {
+export interface PollResult {
   /** The name of the server, as the scripts tell it. */
   readonly serverId: string
   /** The time by its clock, in milliseconds since 1970. */
@@ -35,7 +35,7 @@ export interface Polled {
   /** Called if the store has another version, or if the poll can't tell. */
   readonly wake: () => void
   /** Called if the store still has that version. */
-  readonly confirm: (answer: Answer) => void
+  readonly confirm: (result: PollResult) => void
 }
 
 type Response = readonly [serverId: string, clockMillis: number, versions: ReadonlyArray<Version | null>]
@@ -45,8 +45,8 @@ const ask = async (primary: Primary, stores: ReadonlyArray<Polled>): Promise<voi
   const asked = primary.ask(["EVAL", versionsScriptText, "0", ...stores.map(({ key }) => key)]) as Promise<Response>
   // If the poll fails, the empty result wakes all stores. Each then reads by itself, and reports the error.
   const [serverId, clockMillis, versions] = await asked.catch((): Response => ["", 0, []])
-  const answer = { serverId, clockMillis, tookMillis: performance.now() - sentMillis }
-  stores.forEach((store, i) => (versions[i] === store.version() ? store.confirm(answer) : store.wake()))
+  const result = { serverId, clockMillis, tookMillis: performance.now() - sentMillis }
+  stores.forEach((store, i) => (versions[i] === store.version() ? store.confirm(result) : store.wake()))
 }
 
 export class Poll {

@@ -55,12 +55,12 @@ export class TurnReader {
       const number = ++this.tickets
       const pushed = Deferred.makeUnsafe<Reader>()
       this.waiting.set(number, pushed)
-      const answer = Effect.flatMap(Deferred.await(pushed), (message) => {
+      const received = Effect.flatMap(Deferred.await(pushed), (message) => {
         const response = this.options.server.readPushed(message)
         if (response === undefined) return this.readAfterWait(request, asked, true)
         return Effect.succeed({ ...readReply(response, request), hasTurn: true })
       })
-      return Effect.raceFirst(answer, this.queue(request, turn, asked, number)).pipe(
+      return Effect.raceFirst(received, this.queue(request, turn, asked, number)).pipe(
         Effect.ensuring(Effect.sync(() => this.waiting.delete(number)))
       )
     })

@@ -101,11 +101,11 @@ export const locate = Effect.fnUntraced(function* (location: Location) {
   const keyPrefix = location.keyPrefix ?? String((client && settingsOfOwn(client).keyPrefix) ?? "")
   const problem = problemOf(location, keyPrefix)
   if (problem !== undefined) return yield* Effect.fail(invalid(problem))
-  const place = url === undefined ? "the given client" : withoutPassword(url)
+  const server = url === undefined ? "the given client" : withoutPassword(url)
   const urls = nodeUrls(url ?? "") ?? []
   return {
     database: client === undefined ? Number(new URL(urls[0]!).pathname.slice(1)) : settingsOfOwn(client).database,
-    storeLabel: `namespace "${namespace}" on ${place}${sentinel === undefined ? "" : `?sentinel=${sentinel}`}`,
+    storeLabel: `namespace "${namespace}" on ${server}${sentinel === undefined ? "" : `?sentinel=${sentinel}`}`,
     keys: keysOf(namespace, keyPrefix),
     target: {
       urls,

@@ -72,7 +72,7 @@ export const isTransient = (failure: Failure): boolean => failure === "refused" 
 const unsent = new Set(["TimeoutError", "CommandTimeoutDuringMaintenanceError", "ClientOfflineError"])
 
 /** Names of client errors that contain a response of the server. */
-const answered = new Set(["ErrorReply", "SimpleError", "BlobError"])
+const responseErrors = new Set(["ErrorReply", "SimpleError", "BlobError"])
 
 const failuresByCode: ReadonlyArray<readonly [RegExp, Failure]> = [
   [/^(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|READONLY|NOREPLICAS|MASTERDOWN|MOVED|ASK|UNBLOCKED)\b/, "refused"],
@@ -101,13 +101,13 @@ export const failureOf = (error: unknown): Failure => {
   if ("code" in error && certificates.test(String(error.code))) return "untrusted"
   if (name === "ClientClosedError" || error instanceof ClosedError) return "closed"
   if (unsent.has(name)) return "refused"
-  if (!answered.has(name)) return "unknown"
+  if (!responseErrors.has(name)) return "unknown"
   // The client has no code on its errors. That of Redis is the first word of the message.
   return failuresByCode.find(([pattern]) => pattern.test(error.message))?.[1] ?? "fault"
 }
 
 /** Whether the error is a response of the server. */
-export const isResponse = (error: unknown): boolean => error instanceof Error && answered.has(classNameOf(error))
+export const isResponse = (error: unknown): boolean => error instanceof Error && responseErrors.has(classNameOf(error))
 
 /** A handler for errors that need no handling, because the calls of the store report the same failure. */
 export const ignore = (): void => {}

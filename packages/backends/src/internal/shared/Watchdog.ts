@@ -43,7 +43,7 @@ export interface Watched {
   readonly tag?: string
   readonly bytesRead: () => number
   /** The size of the calls that wait for a response. */
-  readonly unansweredBytes: () => number
+  readonly pendingBytes: () => number
   /** Sends a call that does nothing. Without it, an idle connection is checked only by its next call. */
   readonly ping?: (() => void) | undefined
   /** Closes the connection at once, and fails its calls. Their callers send them again. */
@@ -199,7 +199,7 @@ export class Watch {
       progressAt: dueAt,
       probeAt: dueAt + this.watchdog.checksUntilProbe,
       replaceAt: Infinity,
-      bytesToSend: this.connection.unansweredBytes()
+      bytesToSend: this.connection.pendingBytes()
     }
   }
 

@@ -83,8 +83,8 @@ describeUnless(withoutStrace(), "power cuts", () => {
               const durable = journal === "wal" ? acks.findLastIndex((_, n) => !isRelaxed(n)) + 1 : acknowledged
               const version = Math.max(0, ...acks.map((line) => Number(line.split(" ")[2])))
               const begun = told(operations.slice(0, count), "begin").length
-              const isUpkeep = journal === "wal" && begun === acknowledged && isStep(operations[count - 1]!)
-              if ((count - 1) % stride !== 0 && !isBeforeAck && !isUpkeep) continue
+              const isMaintenance = journal === "wal" && begun === acknowledged && isStep(operations[count - 1]!)
+              if ((count - 1) % stride !== 0 && !isBeforeAck && !isMaintenance) continue
               for (const loss of losses) {
                 fs.rmSync(work, { recursive: true, force: true })
                 fs.mkdirSync(work)

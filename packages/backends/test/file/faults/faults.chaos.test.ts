@@ -18,7 +18,7 @@ import { withoutStrace } from "../../services/kit.ts"
 
 const seed = Number(process.env["WEFT_SEED"] ?? 5)
 const commits = isFullScale ? 40 : 14
-const placesPerKind = isFullScale ? 25 : 1
+const pointsPerKind = isFullScale ? 25 : 1
 const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 /** The calls to fail: `placesPerKind` of each kind, spread over a run. */
@@ -30,10 +30,10 @@ const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prn
       // Once and for ever; the short form takes each of the two with half of the errors.
       const short = [(calls.indexOf(call) + (error === "EIO" ? 0 : 1)) % 2 === 0 ? "" : "+"]
       for (const forEver of isFullScale ? ["", "+"] : short) {
-        const places = new Set<number>()
-        const wanted = Math.min(placesPerKind, counts[call])
-        while (places.size < wanted) places.add(prng.between(1, counts[call]))
-        for (const place of places) faults.push({ call, injection: `error=${error}`, when: `${place}${forEver}` })
+        const points = new Set<number>()
+        const wanted = Math.min(pointsPerKind, counts[call])
+        while (points.size < wanted) points.add(prng.between(1, counts[call]))
+        for (const point of points) faults.push({ call, injection: `error=${error}`, when: `${point}${forEver}` })
       }
     }
   }

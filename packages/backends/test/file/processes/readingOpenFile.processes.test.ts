@@ -16,19 +16,19 @@ import type { Order } from "./visitor.ts"
 
 const visitorFile = path.join(import.meta.dirname, "visitor.ts")
 
-const answer = (child: ChildProcess) => new Promise<unknown>((go) => void child.once("message", go))
+const nextMessage = (child: ChildProcess) => new Promise<unknown>((go) => void child.once("message", go))
 
 /** Other processes that open and close the store on request. */
 const visitors: Array<ChildProcess> = []
 beforeAll(async () => {
   visitors.push(fork(visitorFile), fork(visitorFile))
-  await Promise.all(visitors.map(answer))
+  await Promise.all(visitors.map(nextMessage))
 })
 afterAll(() => visitors.forEach((child) => child.kill("SIGKILL")))
 
 const tell = (visitor: number, order: Order) =>
   Effect.promise(() => {
-    const told = answer(visitors[visitor]!)
+    const told = nextMessage(visitors[visitor]!)
     visitors[visitor]!.send(order)
     return told
   })

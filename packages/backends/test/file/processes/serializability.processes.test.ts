@@ -52,9 +52,9 @@ class Worker {
 
   /** What it answers. */
   ask(message: Job | "go"): Promise<Told> {
-    const answer = new Promise<Told>((go) => this.child.once("message", (told) => go(told as Told)))
+    const response = new Promise<Told>((go) => this.child.once("message", (told) => go(told as Told)))
     this.child.send(message)
-    return Promise.race([answer, this.failed])
+    return Promise.race([response, this.failed])
   }
 
   end(): void {
@@ -73,10 +73,10 @@ const run = async (workers: ReadonlyArray<Worker>, dir: string, workload: Name, 
     out: out(index)
   })
   await Promise.all(workers.map((worker, index) => worker.ask(job(index))))
-  const answers = await Promise.all(workers.map((worker) => worker.ask("go")))
+  const responses = await Promise.all(workers.map((worker) => worker.ask("go")))
   return {
     history: History.merge(workers.map((_, index) => History.fromLines(fs.readFileSync(out(index), "utf8")))),
-    problems: answers.flatMap(({ problems }) => problems ?? [])
+    problems: responses.flatMap(({ problems }) => problems ?? [])
   }
 }
 

@@ -5,7 +5,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
 import * as Cells from "@weft/domain/testing/internal/Cells"
-import { hangMillis } from "@weft/domain/test/patience"
+import { hangMillis } from "@weft/domain/test/timeouts"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { memoryDirectory } from "../support.ts"
 

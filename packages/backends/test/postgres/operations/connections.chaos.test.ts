@@ -121,13 +121,13 @@ withPostgres("cut connections to PostgreSQL", () => {
   it.live("with SERIALIZABLE as the default of the database, concurrent commits all succeed", () =>
     Effect.gen(function* () {
       const server = yield* serverOf({ default_transaction_isolation: "serializable" })
-      yield* commitAtOnce(server.url)
+      yield* commitConcurrently(server.url)
     })
   )
 })
 
 /** Four processes create the schema at the same time, and commit at the same time. */
-const commitAtOnce = Effect.fnUntraced(function* (url: string) {
+const commitConcurrently = Effect.fnUntraced(function* (url: string) {
   const unbounded = { concurrency: "unbounded" } as const
   const clients = yield* Effect.replicateEffect(open(url), 4, unbounded)
   const before = yield* clients[0]!.version
@@ -171,7 +171,7 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
     Effect.gen(function* () {
       const server = yield* serverOf()
       const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 2 }))
-      yield* commitAtOnce(pooler.url)
+      yield* commitConcurrently(pooler.url)
       assert.isEmpty(yield* ask(server, "select from pg_locks where locktype = 'advisory'"))
       const session = yield* sessionOf(pooler.url)
       assert.isEmpty((yield* session("select from pg_prepared_statements")).rows)

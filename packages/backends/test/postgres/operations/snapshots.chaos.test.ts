@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Queue, Schema, type Scope } from "effect"
 import { DCounter, DJobs, DMap, type Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { apart, serverOf, sessionOf } from "./support.ts"
@@ -61,7 +61,7 @@ withPostgres(`after ${operations} operations under an open snapshot`, () => {
           })
           // A new connection reads many pages of the catalog.
           const backend = PostgresBackend.layer(apart(server.url, { maxConnections: 1 }))
-          yield* Effect.provide(Effect.scoped(measure), patientStore(backend))
+          yield* Effect.provide(Effect.scoped(measure), longLeaseStore(backend))
         }),
       900_000
     )

@@ -11,13 +11,13 @@ import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { ask, untilRow } from "../operations/support.ts"
-import { clientLayer, makeTable, names, placeAt, startProxy, untilAllEnded } from "./support.ts"
+import { clientLayer, makeTable, names, locationAt, startProxy, untilAllEnded } from "./support.ts"
 
 onPostgres("PostgresTx with faults", (on) => {
   const setUp = Effect.fnUntraced(function* (commitGracePeriod: number) {
-    const place = placeAt(on.url())
-    const proxy = yield* startProxy(place.url)
-    const real = yield* PostgresBackend.make(place)
+    const location = locationAt(on.url())
+    const proxy = yield* startProxy(location.url)
+    const real = yield* PostgresBackend.make(location)
     const seen = { runs: 0, hooks: 0, tellsOutcomes: true }
     const down = storeError(new StoreError.Unavailable({ message: "down" }))
     const backend = Layer.succeed(Backend, {
@@ -25,7 +25,7 @@ onPostgres("PostgresTx with faults", (on) => {
       outcome: (id) => Effect.suspend(() => (seen.tellsOutcomes ? real.outcome(id) : Effect.fail(down)))
     })
     const context = yield* Layer.build(Layer.merge(Store.layer(backend, { commitGracePeriod }), clientLayer(proxy.url)))
-    const table = yield* Effect.provide(makeTable(place), context)
+    const table = yield* Effect.provide(makeTable(location), context)
     // It reads what it writes, so its own commit makes its reads stale.
     const body = Effect.gen(function* () {
       seen.runs++

@@ -7,7 +7,7 @@ import { Tx } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
-import { clientLayer, placeAt, storeLayer } from "./support.ts"
+import { clientLayer, locationAt, storeLayer } from "./support.ts"
 
 const Order = Workflow.make("Order", { payload: {}, idempotencyKey: () => "a", error: Schema.String })
 
@@ -24,7 +24,7 @@ onPostgres("a step with PostgresTx inside a transactional step", (on) => {
     const pay = Effect.catch(debit, () => step("invoice", PostgresTx.transact, book("invoice")))
     const layer = Order.toLayer(() => step("pay", outer, pay)).pipe(
       Layer.provideMerge(WeftWorkflow.layer()),
-      Layer.provideMerge([storeLayer(placeAt(on.url())), clientLayer(on.url())]),
+      Layer.provideMerge([storeLayer(locationAt(on.url())), clientLayer(on.url())]),
       Layer.provide(Logger.layer([]))
     )
     return Effect.gen(function* () {

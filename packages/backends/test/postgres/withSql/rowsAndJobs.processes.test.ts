@@ -6,7 +6,7 @@ import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { type Fate, jobs, type Load } from "./rowsAndJobsWorker.ts"
-import { bothLayers, makeTable, placeAt, untilAllEnded } from "./support.ts"
+import { bothLayers, makeTable, locationAt, untilAllEnded } from "./support.ts"
 
 const count = isFullScale ? 2_000 : 80
 const processes = 2
@@ -35,7 +35,7 @@ const runAll = async ({ place, transactions }: Load): Promise<Map<string, string
 onPostgres("rows and jobs", (on) => {
   const seed = Prng.chooseSeed()
   it.live(`match after ${count} transactions, half of them with a fault (seed ${seed})`, () => {
-    const place = placeAt(on.url())
+    const place = locationAt(on.url())
     const random = Prng.make(seed)
     const fateOf = (i: number): Fate => {
       if (i % killEvery === 25) return Math.floor(i / killEvery) % 2 === 0 ? "killed" : "killedInCommit"

@@ -6,12 +6,12 @@ import { writeSync } from "node:fs"
 import { Effect, Exit, Layer, Schema } from "effect"
 import * as DJobs from "@weft/domain/DJobs"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
-import { clientLayer, type Fault, makeTable, type Place, startProxy, storeLayer } from "./support.ts"
+import { clientLayer, type Fault, makeTable, type StoreLocation, startProxy, storeLayer } from "./support.ts"
 
 export type Fate = "commit" | "rollback" | "savepoint" | "terminated" | "killed" | "killedInCommit" | Fault
 
 export interface Load {
-  readonly place: Place
+  readonly place: StoreLocation
   readonly transactions: ReadonlyArray<readonly [name: string, fate: Fate]>
 }
 

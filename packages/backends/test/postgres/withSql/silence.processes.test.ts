@@ -9,10 +9,10 @@ import type { JointConnection } from "../../../src/internal/postgres/withSql/Joi
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
-import { clientLayer, makeTable, placeAt, startProxy, storeLayer } from "./support.ts"
+import { clientLayer, makeTable, locationAt, startProxy, storeLayer } from "./support.ts"
 
 /** On a busy machine, a call that does get its response may take longer, so those of the test are retried. */
-const impatient = { responseTimeout: 1500, outageTimeout: 1500 }
+const shortTimeouts = { responseTimeout: 1500, outageTimeout: 1500 }
 const again = { times: 20 }
 
 /** Starts a stream that keeps its connection until `end` runs. */
@@ -26,16 +26,16 @@ const forkStream = Effect.fnUntraced(function* <E>(rows: Stream.Stream<unknown, 
 
 onPostgres("PostgresTx on a connection that falls silent", (on) => {
   const setUp = Effect.gen(function* () {
-    const place = placeAt(on.url())
-    const proxy = yield* startProxy(place.url)
+    const location = locationAt(on.url())
+    const proxy = yield* startProxy(location.url)
     const store = yield* Effect.retry(
-      Layer.build(storeLayer({ ...place, ...impatient }, { commitGracePeriod: 60_000 })),
+      Layer.build(storeLayer({ ...location, ...shortTimeouts }, { commitGracePeriod: 60_000 })),
       again
     )
     const context = yield* Layer.build(
       Layer.merge(Layer.succeedContext(store), clientLayer(proxy.url, { prepare: false }))
     )
-    const table = yield* Effect.provide(makeTable(place), context)
+    const table = yield* Effect.provide(makeTable(location), context)
     const run = <A, E>(body: Effect.Effect<A, E, Layer.Success<ReturnType<typeof storeLayer>>>) =>
       Effect.provide(PostgresTx.transact(body), context)
     return { ...table, proxy, run, written: Effect.retry(Effect.provide(table.written, context), again) }
@@ -43,14 +43,16 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
 
   /** Here the time limit has a clock of its own. `pastLimit` starts an effect, and then moves that clock past the limit. */
   const setUpWithClock = Effect.gen(function* () {
-    const place = placeAt(on.url())
+    const location = locationAt(on.url())
     const clock = yield* TestClock.make()
-    const backend = Effect.map(PostgresBackend.make(place), (store) => ({
+    const backend = Effect.map(PostgresBackend.make(location), (store) => ({
       ...store,
       external: { ...store.external!, inTime: inTime(1000, clock) }
     }))
-    const context = yield* Layer.build(Layer.merge(Store.layer(Layer.effect(Backend, backend)), clientLayer(place.url)))
-    const table = yield* Effect.provide(makeTable(place), context)
+    const context = yield* Layer.build(
+      Layer.merge(Store.layer(Layer.effect(Backend, backend)), clientLayer(location.url))
+    )
+    const table = yield* Effect.provide(makeTable(location), context)
     const run = <A, E>(body: Effect.Effect<A, E, Store>) => Effect.provide(PostgresTx.transact(body), context)
     const pastLimit = <A, E, R>(self: Effect.Effect<A, E, R>) =>
       Effect.tap(Effect.forkChild(self, { startImmediately: true }), clock.adjust(1001))
@@ -75,11 +77,11 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
   ] as const)
     it.live(`keeps its timeout at ${statement}, however patient the store is`, () =>
       Effect.gen(function* () {
-        const place = placeAt(on.url())
-        const proxy = yield* startProxy(place.url)
-        const store = storeLayer({ ...place, outageTimeout: 3_600_000 }, { commitGracePeriod: 20 })
+        const location = locationAt(on.url())
+        const proxy = yield* startProxy(location.url)
+        const store = storeLayer({ ...location, outageTimeout: 3_600_000 }, { commitGracePeriod: 20 })
         const context = yield* Layer.build(Layer.merge(store, clientLayer(proxy.url, { prepare: false })))
-        const { write } = yield* Effect.provide(makeTable(place), context)
+        const { write } = yield* Effect.provide(makeTable(location), context)
         proxy.silenceAt(statement)
         const limited = PostgresTx.transact(Tx.transact(write("late")), { timeout: 500 })
         // On a busy machine, the time may be over before the statement.

@@ -7,28 +7,28 @@ import { SqlClient } from "effect/sql/SqlClient"
 import * as DMap from "@weft/domain/DMap"
 import type { Store, StoreOptions } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
-import { patientStore } from "@weft/domain/test/patience"
+import { longLeaseStore } from "@weft/domain/test/timeouts"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import type { PostgresServer } from "../../services/postgres.ts"
 
-export interface Place {
+export interface StoreLocation {
   readonly url: string
   readonly namespace: string
 }
 
-let places = 0
+let locationCount = 0
 
 /** An empty store. All share one schema, which takes long to create. */
-export const placeAt = (url: string): Place => ({ url, namespace: `test${++places}` })
+export const locationAt = (url: string): StoreLocation => ({ url, namespace: `test${++locationCount}` })
 
-export const storeLayer = (place: PostgresBackend.Options, options?: StoreOptions) =>
-  patientStore(PostgresBackend.layer(place), options)
+export const storeLayer = (location: PostgresBackend.Options, options?: StoreOptions) =>
+  longLeaseStore(PostgresBackend.layer(location), options)
 
 export const clientLayer = (url: string, config: PgClient.PgPoolConfig = {}) =>
   PgClient.layer({ url: Redacted.make(url), ...config })
 
-export const bothLayers = (place: Place, config?: PgClient.PgPoolConfig, options?: StoreOptions) =>
-  Layer.merge(storeLayer(place, options), clientLayer(place.url, config))
+export const bothLayers = (location: StoreLocation, config?: PgClient.PgPoolConfig, options?: StoreOptions) =>
+  Layer.merge(storeLayer(location, options), clientLayer(location.url, config))
 
 /** Returns the message of the `InvalidInput` with which an effect fails. */
 export const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) =>
@@ -38,13 +38,13 @@ export const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   })
 
 /** Runs an effect as another process would: with a store of its own, and outside all transactions. */
-export const elsewhere = <A, E>(place: Place, self: Effect.Effect<A, E, Store>) =>
-  Effect.promise(() => Effect.runPromise(Effect.provide(self, storeLayer(place))))
+export const elsewhere = <A, E>(location: StoreLocation, self: Effect.Effect<A, E, Store>) =>
+  Effect.promise(() => Effect.runPromise(Effect.provide(self, storeLayer(location))))
 
 export const names = DMap.make("names", { key: Schema.String, value: Schema.Int })
 
 /** Makes an empty table. It has no key, so a statement that ran twice shows. */
-export const makeTable = Effect.fnUntraced(function* ({ namespace }: Place) {
+export const makeTable = Effect.fnUntraced(function* ({ namespace }: StoreLocation) {
   const sql = yield* SqlClient
   const table = sql(`rows_of_${namespace}`)
   yield* sql`create table if not exists ${table} (name text not null)`

@@ -31,13 +31,13 @@ import {
   elsewhere,
   makeTable,
   names,
-  type Place,
-  placeAt,
+  type StoreLocation,
+  locationAt,
   refusal,
   storeLayer
 } from "./support.ts"
 
-type Table = Effect.Success<ReturnType<typeof makeTable>> & { readonly place: Place }
+type Table = Effect.Success<ReturnType<typeof makeTable>> & { readonly location: StoreLocation }
 type Services = Store | SqlClient | PgClient.PgClient | Scope.Scope
 
 const testOn =
@@ -48,10 +48,10 @@ const testOn =
     config: PgClient.PgPoolConfig = {}
   ) =>
     it.live(name, () => {
-      const place = placeAt(url())
-      return Effect.flatMap(makeTable(place), (table) => Effect.gen(() => body({ ...table, place }))).pipe(
+      const location = locationAt(url())
+      return Effect.flatMap(makeTable(location), (table) => Effect.gen(() => body({ ...table, location }))).pipe(
         Effect.scoped,
-        Effect.provide(bothLayers(place, { ...shared, ...config }))
+        Effect.provide(bothLayers(location, { ...shared, ...config }))
       )
     })
 
@@ -60,9 +60,9 @@ const both = (...expected: Array<string>) => [expected, expected]
 const basics = (test: ReturnType<typeof testOn>): void => {
   const sell = names.update("hot", (n) => n + 1)
   /** Two other processes sell without a pause. Returns a wait for some more of their sales. */
-  const startSellers = Effect.fnUntraced(function* ({ place }: Table) {
+  const startSellers = Effect.fnUntraced(function* ({ location }: Table) {
     yield* names.set("hot", 0)
-    const seller = Effect.provide(Effect.forever(sell), storeLayer(place), { local: true })
+    const seller = Effect.provide(Effect.forever(sell), storeLayer(location), { local: true })
     yield* Effect.replicateEffect(Effect.forkScoped(seller), 2)
     const sold = Effect.map(names.get("hot"), Option.getOrThrow)
     return Effect.flatMap(sold, (before) => Effect.repeat(Effect.delay(sold, 10), { until: (n) => n > before + 20 }))
@@ -91,7 +91,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     const body = Effect.gen(function* () {
       yield* sell
       // Until its first turn, each attempt loses.
-      if (engine.stats.turns === 0) return yield* Effect.asVoid(elsewhere(t.place, sell))
+      if (engine.stats.turns === 0) return yield* Effect.asVoid(elsewhere(t.location, sell))
       return yield* Effect.asVoid(Effect.andThen(Deferred.succeed(isMember, undefined), update))
     })
     const order = yield* Effect.forkChild(PostgresTx.transact(body))
@@ -137,7 +137,9 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   test("a worker of another process is woken, and completes its job together with a row", function* (t) {
     const jobs = DJobs.make("jobs", { value: Schema.String })
     const handle = (name: string, run: DJobs.Run) => PostgresTx.transact(Effect.andThen(t.insert(name), run.complete()))
-    const worker = yield* Effect.forkChild(Effect.provide(jobs.process(handle), storeLayer(t.place), { local: true }))
+    const worker = yield* Effect.forkChild(
+      Effect.provide(jobs.process(handle), storeLayer(t.location), { local: true })
+    )
     yield* PostgresTx.transact(Effect.andThen(t.insert("added"), jobs.add("done")))
     yield* Fiber.join(worker)
     assert.deepStrictEqual(yield* t.rows, ["added", "done"])
@@ -155,7 +157,7 @@ onPostgres("PostgresTx", (on) => {
     const body = Effect.gen(function* () {
       const found = yield* names.has("flag")
       yield* t.insert(String(found))
-      if (!found) yield* elsewhere(t.place, names.set("flag", 1))
+      if (!found) yield* elsewhere(t.location, names.set("flag", 1))
     })
     yield* PostgresTx.transact(body)
     assert.deepStrictEqual(yield* t.rows, ["true"])
@@ -164,7 +166,7 @@ onPostgres("PostgresTx", (on) => {
   test("readOnly refuses writes to the store, and its reads are still of one version and checked", function* (t) {
     const body = Effect.gen(function* () {
       const first = yield* names.has("first")
-      if (!first) yield* elsewhere(t.place, Tx.transact(Effect.all([names.set("first", 1), names.set("second", 1)])))
+      if (!first) yield* elsewhere(t.location, Tx.transact(Effect.all([names.set("first", 1), names.set("second", 1)])))
       yield* t.insert(`${first} ${yield* names.has("second")}`)
     })
     yield* names.set("opened", 1)
@@ -174,7 +176,7 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test("the retry policy gets the conflict, and can give up", function* (t) {
-    const body = Effect.all([names.get("a"), t.write("b"), elsewhere(t.place, names.set("a", 1))])
+    const body = Effect.all([names.get("a"), t.write("b"), elsewhere(t.location, names.set("a", 1))])
     const error = yield* Effect.flip(PostgresTx.transact(body, { retry: Schedule.recurs(1) }))
     assert.strictEqual(error._tag, "RetriesExhausted")
     assert.match(error.message, /after 2 conflicts .*"names".*"a"/)
@@ -219,17 +221,17 @@ onPostgres("PostgresTx", (on) => {
     const isSlow = yield* Deferred.make<void>()
     const body = Effect.gen(function* () {
       yield* Effect.andThen(names.get("hot"), t.write("slow"))
-      if ((yield* Tx.attempt).number < 3) return yield* elsewhere(t.place, names.set("hot", 0))
+      if ((yield* Tx.attempt).number < 3) return yield* elsewhere(t.location, names.set("hot", 0))
       return yield* Effect.andThen(Deferred.succeed(isSlow, undefined), Effect.never)
     })
-    const patient = storeLayer(t.place, { keyHoldTime: 3_600_000, maxPriorityTime: 3_600_000 })
+    const longHolds = storeLayer(t.location, { keyHoldTime: 3_600_000, maxPriorityTime: 3_600_000 })
     yield* Effect.gen(function* () {
       const slow = yield* Effect.forkChild(PostgresTx.transact(body))
       yield* Deferred.await(isSlow)
       yield* Tx.transact(Effect.andThen(names.get("hot"), names.set("hot", 1)))
       yield* PostgresTx.transact(t.write("hot"))
       yield* Fiber.interrupt(slow)
-    }).pipe(Effect.provide(patient, { local: true }))
+    }).pipe(Effect.provide(longHolds, { local: true }))
     assert.deepStrictEqual(yield* t.written, both("hot"))
   })
 
@@ -240,10 +242,10 @@ onPostgres("PostgresTx", (on) => {
       const mayEnd = yield* Deferred.make<void>()
       const starving = Effect.gen(function* () {
         yield* Effect.andThen(names.get("hot"), t.write("first"))
-        if (!(yield* Store).engine.localPriority.isInUse) return yield* elsewhere(t.place, names.set("hot", 0))
+        if (!(yield* Store).engine.localPriority.isInUse) return yield* elsewhere(t.location, names.set("hot", 0))
         yield* Effect.andThen(Deferred.succeed(hasPriority, undefined), Deferred.await(mayEnd))
       })
-      const patient = storeLayer(t.place, { maxPriorityTime: 3_600_000, priorityLease: 3_600_000 })
+      const longHolds = storeLayer(t.location, { maxPriorityTime: 3_600_000, priorityLease: 3_600_000 })
       yield* Effect.gen(function* () {
         const first = yield* Effect.forkChild(PostgresTx.transact(starving, { escalate: true }))
         yield* Deferred.await(hasPriority)
@@ -254,7 +256,7 @@ onPostgres("PostgresTx", (on) => {
         assert.deepStrictEqual(yield* t.rows, [])
         yield* Deferred.succeed(mayEnd, undefined)
         yield* Fiber.joinAll([first, second])
-      }).pipe(Effect.provide(patient, { local: true }))
+      }).pipe(Effect.provide(longHolds, { local: true }))
       assert.deepStrictEqual(yield* t.written, both("first", "hot"))
     },
     { maxConnections: 2 }
@@ -308,7 +310,7 @@ onPostgres("PostgresTx", (on) => {
       yield* Effect.ignore(withTransaction(Effect.andThen(withTransaction(write("x6")), Effect.fail("no"))))
       yield* Tx.orElse(withTransaction(Effect.andThen(write("x7"), Tx.retry)), () => write("c"))
       const { queryTextValues } = yield* PgClient.PgClient
-      const direct = queryTextValues(`insert into rows_of_${t.place.namespace} values ('x8')`)
+      const direct = queryTextValues(`insert into rows_of_${t.location.namespace} values ('x8')`)
       yield* Effect.ignore(Tx.transact(Effect.andThen(direct, Effect.fail("no"))))
       assert.deepStrictEqual(yield* t.written, both("a", "b", "c"))
       yield* Effect.ignore(Tx.transact(dropped("x9")))
@@ -376,7 +378,7 @@ onPostgres("PostgresTx", (on) => {
 
   test("only a transaction that uses the store, also through a fence, waits for its lock", function* (t) {
     const admin = yield* sessionOf(on.url())
-    const lock = `('weft.stores'::regclass::int, hashtext('${t.place.namespace}'))`
+    const lock = `('weft.stores'::regclass::int, hashtext('${t.location.namespace}'))`
     const waitsForLock = Effect.fnUntraced(function* (body: Effect.Effect<unknown, unknown, Store>) {
       yield* admin(`select pg_advisory_lock${lock}`)
       const fiber = yield* Effect.forkChild(PostgresTx.transact(body))
@@ -419,7 +421,7 @@ onPostgres("PostgresTx", (on) => {
     assert.include(yield* refusal(t.sql.withTransaction(write)), "inside sql.withTransaction")
 
     yield* Effect.promise(() => on.server().ask("create database other owner weft"))
-    const other = { ...t.place, url: t.place.url.replace(/\/weft$/, "/other") }
+    const other = { ...t.location, url: t.location.url.replace(/\/weft$/, "/other") }
     const inOther = Effect.gen(function* () {
       const { insert, rows, write: writeThere } = yield* makeTable(other)
       assert.include(yield* refusal(PostgresTx.transact(writeThere("a"))), "another database")
@@ -435,7 +437,7 @@ onPostgres("PostgresTx", (on) => {
 
   test("says what to grant to a client whose role lacks the store's rights", function* (t) {
     yield* Effect.promise(() => on.server().ask("create role guest login"))
-    const guest = clientLayer(t.place.url.replace("//weft@", "//guest@"))
+    const guest = clientLayer(t.location.url.replace("//weft@", "//guest@"))
     const error = yield* Effect.flip(Effect.provide(PostgresTx.transact(names.set("a", 1)), guest))
     assert.strictEqual(error.reason._tag, "Denied")
     assert.include(error.message, "weft postgres-sql --role")
@@ -462,7 +464,7 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test("commits to the store of its namespace", function* (t) {
-    const tenant = storeLayer({ ...t.place, namespace: "tenant" })
+    const tenant = storeLayer({ ...t.location, namespace: "tenant" })
     const keys = yield* Effect.provide(Effect.andThen(PostgresTx.transact(t.write("a")), names.keys()), tenant)
     assert.deepStrictEqual([keys, yield* t.written], [["a"], [["a"], []]])
   })
@@ -483,7 +485,10 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test("so is a write in a bare transaction of a second client, inside or around PostgresTx.transact", function* (t) {
-    const second = yield* Effect.provide(makeTable(t.place), yield* Layer.build(Layer.fresh(clientLayer(t.place.url))))
+    const second = yield* Effect.provide(
+      makeTable(t.location),
+      yield* Layer.build(Layer.fresh(clientLayer(t.location.url)))
+    )
     const { withTransaction } = second.sql
     assert.include(yield* refusal(PostgresTx.transact(withTransaction(second.write("a")))), "survive a rollback")
     assert.include(yield* refusal(withTransaction(PostgresTx.transact(t.write("a")))), "inside sql.withTransaction")
@@ -494,7 +499,7 @@ onPostgres("PostgresTx", (on) => {
     // A later version of Effect could rename the key in this way.
     const { key } = CurrentSqlTransaction
     const rename = (to: string) => Effect.sync(() => Object.assign(CurrentSqlTransaction, { key: to }))
-    const open = Effect.andThen(rename("renamed"), Layer.build(Layer.fresh(storeLayer(t.place))))
+    const open = Effect.andThen(rename("renamed"), Layer.build(Layer.fresh(storeLayer(t.location))))
     assert.include((yield* Effect.flip(Effect.ensuring(open, rename(key)))).message, "UnsupportedEffect")
   })
 

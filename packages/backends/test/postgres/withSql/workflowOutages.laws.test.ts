@@ -12,7 +12,7 @@ import { onPostgres, type OnPostgres } from "../../services/onPostgres.ts"
 import { type PgBouncer, startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
 import { connect, query as ask } from "../../services/postgres.ts"
 import { type ClientName, clientNames, openClient, send } from "./drivers/clients.ts"
-import { clientLayer, placeAt, startProxy, storeLayer } from "./support.ts"
+import { clientLayer, locationAt, startProxy, storeLayer } from "./support.ts"
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Store | Scope.Scope>
 
@@ -91,7 +91,7 @@ const runOrders = (on: OnPostgres, steps: ReadonlyMap<string, Try>) => {
     const end = refunded.has(id) ? "refunded" : Exit.isSuccess(exit) && stalled.has(id) ? "stalled" : "neither"
     return { end, text: `${id}: ${end}, ${String(exit)}` }
   })
-  const layer = worker.pipe(Layer.provideMerge(WeftWorkflow.layer()), Layer.provide(storeLayer(placeAt(on.url()))))
+  const layer = worker.pipe(Layer.provideMerge(WeftWorkflow.layer()), Layer.provide(storeLayer(locationAt(on.url()))))
   return Effect.forEach(steps.keys(), run, { concurrency: "unbounded" }).pipe(
     Effect.provide(Layer.provide(layer, Logger.layer([])))
   )

@@ -14,7 +14,7 @@ export interface ClusterOptions {
 }
 
 /** How long a healthy cluster may take to answer. Long, because the machine may be busy. */
-const patienceMillis = 60_000
+const timeoutMillis = 60_000
 
 export const pause = (millis: number): Promise<void> => new Promise((go) => setTimeout(go, millis))
 
@@ -63,9 +63,9 @@ export class Cluster {
 
   /** Waits until something has happened. After a minute without it, that is an error. */
   async until(what: string, hasHappened: () => boolean | Promise<boolean>): Promise<void> {
-    const end = performance.now() + patienceMillis
+    const end = performance.now() + timeoutMillis
     while (!(await hasHappened())) {
-      if (performance.now() > end) return void this.errors.push(`after ${patienceMillis} ms, not yet: ${what}`)
+      if (performance.now() > end) return void this.errors.push(`after ${timeoutMillis} ms, not yet: ${what}`)
       await pause(10)
     }
   }
@@ -89,8 +89,8 @@ export class Cluster {
     let isDone = false
     const commit = async (member: Member): Promise<void> => {
       while (!isDone) {
-        const answer = await member.ask({ kind: "counter", name: "probe", input: { op: "add", amount: 1 } })
-        if (answer._tag === "Done") isDone = true
+        const response = await member.ask({ kind: "counter", name: "probe", input: { op: "add", amount: 1 } })
+        if (response._tag === "Done") isDone = true
         else await pause(5)
       }
     }

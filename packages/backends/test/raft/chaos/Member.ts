@@ -3,7 +3,7 @@ import { type ChildProcess, execFileSync, fork } from "node:child_process"
 import * as os from "node:os"
 import * as path from "node:path"
 import type { Network } from "./network.ts"
-import type { Answer, End, Request, Status, Told } from "./nodeWorker.ts"
+import type { Response, End, Request, Status, Told } from "./nodeWorker.ts"
 
 export interface MemberOptions {
   readonly id: string
@@ -34,7 +34,7 @@ export class Member {
   private readonly options: MemberOptions
   private child: ChildProcess | undefined
   private spare: ChildProcess | undefined
-  private readonly waiting = new Map<number, (answer: Answer) => void>()
+  private readonly waiting = new Map<number, (response: Response) => void>()
   private lastRequest = 0
 
   constructor(options: MemberOptions) {
@@ -77,24 +77,24 @@ export class Member {
           this.spare = this.load().once("message", () => (this.isLoading = false))
         }
       } else if (told._tag === "Ends") last = told
-      else if (told._tag === "Answered") this.answered(told.id, told.answer)
+      else if (told._tag === "Answered") this.handleResponse(told.id, told.answer)
     })
     child.once("close", (code, signal) => {
       this.isReady = false
-      for (const request of this.waiting.keys()) this.answered(request, { _tag: "Unknown" })
+      for (const request of this.waiting.keys()) this.handleResponse(request, { _tag: "Unknown" })
       if (signal === "SIGKILL") return
       ended(last?.because ?? "Crashed", last?.message ?? `${code ?? signal}: ${stderr}`)
       this.start()
     })
   }
 
-  private answered(request: number, answer: Answer): void {
-    this.waiting.get(request)?.(answer)
+  private handleResponse(request: number, response: Response): void {
+    this.waiting.get(request)?.(response)
     this.waiting.delete(request)
   }
 
   /** Sends a request. If the process ends before it answers, the outcome is unknown. */
-  ask(body: Request["body"]): Promise<Answer> {
+  ask(body: Request["body"]): Promise<Response> {
     if (!this.isReady) return Promise.resolve({ _tag: "Refused", message: "not running" })
     return new Promise((go) => {
       const id = ++this.lastRequest
@@ -106,8 +106,8 @@ export class Member {
   /** Returns nothing if the node does not answer soon. */
   async status(): Promise<Status | undefined> {
     const late = new Promise<undefined>((go) => setTimeout(go, 1000, undefined))
-    const answer = await Promise.race([this.ask("status"), late])
-    return answer?._tag === "Status" ? answer.status : undefined
+    const response = await Promise.race([this.ask("status"), late])
+    return response?._tag === "Status" ? response.status : undefined
   }
 
   /** Kills the process permanently. */

@@ -7,7 +7,7 @@ import type { Prng } from "@weft/domain/testing/Prng"
 import * as Serializability from "@weft/domain/testing/Serializability"
 import * as Linearizability from "@weft/raft/testing/Linearizability"
 import type { Member } from "./Member.ts"
-import type { Answer } from "./nodeWorker.ts"
+import type { Response } from "./nodeWorker.ts"
 import type { ListStep, Operation } from "./operations.ts"
 import { Timeline } from "./Timeline.ts"
 
@@ -15,14 +15,14 @@ import { Timeline } from "./Timeline.ts"
 const operationsPerObject = 200
 const appendsPerList = 40
 /** Objects of each kind at the same time. */
-const objectsAtOnce = 4
+const concurrentObjects = 4
 
 /** An object and the history of its operations. */
 interface Subject {
   /** Runs a random operation. */
-  readonly step: (member: Member) => Promise<Answer>
+  readonly step: (member: Member) => Promise<Response>
   /** Reads the object at the end. Takes all that is left in a queue. */
-  readonly finish: (member: Member) => Promise<Answer>
+  readonly finish: (member: Member) => Promise<Response>
   readonly verdict: () => Linearizability.Verdict<unknown, unknown>
 }
 
@@ -34,13 +34,13 @@ const recorded = <S, I, O>(
 ) => {
   const recorder = new Linearizability.HistoryRecorder<I, O>()
   return {
-    run: async (member: Member, input: I): Promise<Answer> => {
+    run: async (member: Member, input: I): Promise<Response> => {
       const call = recorder.call(member.id, input)
-      const answer = await member.ask(request(input))
-      if (answer._tag === "Done") recorder.ok(call, output(answer.output))
-      else if (answer._tag === "Refused") recorder.failed(call)
+      const response = await member.ask(request(input))
+      if (response._tag === "Done") recorder.ok(call, output(response.output))
+      else if (response._tag === "Refused") recorder.failed(call)
       else recorder.unknown(call)
-      return answer
+      return response
     },
     verdict: () => Linearizability.check(model, recorder.history())
   }
@@ -55,12 +55,12 @@ const makeRegister: Make = (name, prng, newValue) => {
     (value) => value
   )
   let seen: Linearizability.Value = null
-  const read = async (member: Member): Promise<Answer> => {
-    const answer = await run(member, { op: "read" })
-    if (answer._tag === "Done") seen = answer.output
-    return answer
+  const read = async (member: Member): Promise<Response> => {
+    const response = await run(member, { op: "read" })
+    if (response._tag === "Done") seen = response.output
+    return response
   }
-  const step = (member: Member): Promise<Answer> => {
+  const step = (member: Member): Promise<Response> => {
     const kind = prng.below(4)
     if (kind < 2) return read(member)
     return run(member, kind === 2 ? { op: "write", value: newValue() } : { op: "cas", from: seen, to: newValue() })
@@ -93,8 +93,8 @@ const makeQueue: Make = (name, prng, newValue) => {
     step: (member) => (prng.chance(0.5) ? poll(member) : run(member, { op: "offer", value: newValue() })),
     finish: async (member) => {
       for (;;) {
-        const answer = await poll(member)
-        if (answer._tag !== "Done" || answer.output === null) return answer
+        const response = await poll(member)
+        if (response._tag !== "Done" || response.output === null) return response
       }
     },
     verdict
@@ -145,19 +145,19 @@ export class Load {
     return this.count(kind, member, this.subject(kind).finish(member))
   }
 
-  private async count(kind: Kind, member: Member, operation: Promise<Answer>): Promise<void> {
+  private async count(kind: Kind, member: Member, operation: Promise<Response>): Promise<void> {
     const started = performance.now()
-    const answer = await operation
-    const isDone = answer._tag === "Done" || answer._tag === "Lists"
+    const response = await operation
+    const isDone = response._tag === "Done" || response._tag === "Lists"
     this.timeline.operation(performance.now() - started, isDone)
     if (isDone) this.counts.acknowledged[kind]++
-    else if (answer._tag === "Refused") this.counts.refused++
+    else if (response._tag === "Refused") this.counts.refused++
     else this.counts.unknown++
-    if (answer._tag === "Wrong") this.errors.push(`${kind} on ${member.id}: ${answer.message}`)
+    if (response._tag === "Wrong") this.errors.push(`${kind} on ${member.id}: ${response.message}`)
   }
 
   private subject(kind: keyof typeof makers): Subject {
-    const key = `${kind}${this.prng.below(objectsAtOnce)}`
+    const key = `${kind}${this.prng.below(concurrentObjects)}`
     const known = this.current.get(key)
     if (known !== undefined && known.operations++ < operationsPerObject) return known.subject
     const subject = makers[kind](`${kind}${this.subjects.length}`, this.prng, () => this.transactions.value())
@@ -166,9 +166,9 @@ export class Load {
     return subject
   }
 
-  private transaction(member: Member): Promise<Answer> {
+  private transaction(member: Member): Promise<Response> {
     const steps = Array.from({ length: this.prng.between(1, 4) }, (): ListStep => {
-      const key = `list${this.prng.below(objectsAtOnce) + objectsAtOnce * Math.floor(this.appends / appendsPerList)}`
+      const key = `list${this.prng.below(concurrentObjects) + concurrentObjects * Math.floor(this.appends / appendsPerList)}`
       if (this.prng.chance(0.5)) return { f: "list", key }
       this.appends++
       return { f: "append", key, value: this.transactions.value() }
@@ -176,29 +176,29 @@ export class Load {
     return this.runSteps(member, steps)
   }
 
-  private async runSteps(member: Member, steps: ReadonlyArray<ListStep>): Promise<Answer> {
+  private async runSteps(member: Member, steps: ReadonlyArray<ListStep>): Promise<Response> {
     // A new name each time: a client whose response was lost goes on before its transaction has ended.
     const { end, ops } = this.transactions.begin(`t${this.transactions.value()}`)
-    const answer = await member.ask({ kind: "transaction", steps })
-    const lists = answer._tag === "Lists" ? answer.lists.values() : undefined
+    const response = await member.ask({ kind: "transaction", steps })
+    const lists = response._tag === "Lists" ? response.lists.values() : undefined
     for (const step of steps) {
       if (step.f === "append") ops.push(step)
       else if (lists !== undefined) ops.push({ ...step, value: lists.next().value ?? [] })
     }
-    end(lists !== undefined ? "ok" : answer._tag === "Refused" ? "failed" : "unknown")
-    return answer
+    end(lists !== undefined ? "ok" : response._tag === "Refused" ? "failed" : "unknown")
+    return response
   }
 
   /** Reads everything once more, so that a lost write is noticed. All nodes must be running. */
   async readAll(member: Member): Promise<void> {
     const lists = new Set(this.transactions.history().flatMap(({ ops }) => ops.map(({ key }) => key)))
-    const answers = await Promise.all([
+    const responses = await Promise.all([
       ...this.subjects.map((subject) => subject.finish(member)),
       ...Array.from(lists, (key) => this.runSteps(member, [{ f: "list", key }]))
     ])
-    for (const answer of answers) {
-      if (answer._tag !== "Done" && answer._tag !== "Lists") {
-        this.errors.push(`a read after the end of all faults: ${JSON.stringify(answer)}`)
+    for (const response of responses) {
+      if (response._tag !== "Done" && response._tag !== "Lists") {
+        this.errors.push(`a read after the end of all faults: ${JSON.stringify(response)}`)
       }
     }
   }

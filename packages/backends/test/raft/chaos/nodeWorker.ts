@@ -24,7 +24,7 @@ export interface Status {
   readonly isWhole: boolean
 }
 
-export type Answer =
+export type Response =
   | Done
   | { readonly _tag: "Status"; readonly status: Status }
   /** The operation had no effect. */
@@ -40,7 +40,7 @@ export type Told =
   | { readonly _tag: "Loaded" }
   | { readonly _tag: "Listens"; readonly port: number }
   | { readonly _tag: "Ready"; readonly serverPort: number | undefined }
-  | { readonly _tag: "Answered"; readonly id: number; readonly answer: Answer }
+  | { readonly _tag: "Answered"; readonly id: number; readonly answer: Response }
   | { readonly _tag: "Ends"; readonly because: End; readonly message: string }
 
 /** Serves the store of a node to clients. Returns the port. */
@@ -63,7 +63,7 @@ const end =
       Effect.sync(() => process.exit(1))
     )
 
-const failed = ({ message, reason }: StoreError): Answer => {
+const failed = ({ message, reason }: StoreError): Response => {
   if (reason._tag === "Unavailable" || reason._tag === "Closed") return { _tag: "Refused", message }
   return reason._tag === "CommitUnknown" ? { _tag: "Unknown" } : { _tag: "Wrong", message }
 }
@@ -97,20 +97,20 @@ const main = Effect.gen(function* () {
   )
   const { node } = Context.get(backend, RaftBackend.Replica)
   const store = yield* Layer.build(Store.layer(Layer.succeedContext(backend)))
-  const status = Effect.map(node.status, ({ corrupted, recoverTo, role, term }): Answer => ({
+  const status = Effect.map(node.status, ({ corrupted, recoverTo, role, term }): Response => ({
     _tag: "Status",
     status: { isLeader: role === "leader", term, isWhole: corrupted.length + recoverTo === 0 }
   }))
-  const answer = (body: Request["body"]): Effect.Effect<Answer, never, Store> =>
+  const respond = (body: Request["body"]): Effect.Effect<Response, never, Store> =>
     body === "status"
       ? status
       : perform(body).pipe(
-          Effect.map((done): Answer => done),
+          Effect.map((done): Response => done),
           Effect.catch((error) => Effect.succeed(failed(error))),
-          Effect.catchCause((cause) => Effect.succeed<Answer>({ _tag: "Wrong", message: Cause.pretty(cause) }))
+          Effect.catchCause((cause) => Effect.succeed<Response>({ _tag: "Wrong", message: Cause.pretty(cause) }))
         )
   process.on("message", ({ body, id }: Request) =>
-    Effect.runForkWith(store)(Effect.flatMap(answer(body), (answer) => tell({ _tag: "Answered", id, answer })))
+    Effect.runForkWith(store)(Effect.flatMap(respond(body), (answer) => tell({ _tag: "Answered", id, answer })))
   )
   const serverPort = serve === undefined ? undefined : yield* Effect.provideContext(serve, backend)
   yield* tell({ _tag: "Ready", serverPort })

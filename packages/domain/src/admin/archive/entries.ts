@@ -8,7 +8,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection, codecOf } from "../../data/collections/base/Collection.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { fits } from "../../core/values/ShapeOrder.ts"
+import { isCompatible } from "../../core/values/ShapeOrder.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -64,7 +64,7 @@ const schemasOf = (stored: SchemaCells.StoredSchemas): ReadonlyArray<StoredSchem
   })
   const current = all.at(-1)
   const needsMigration = (value: Shape) =>
-    !fits(value, current!.value!) || migrations.some(({ from }) => fits(value, from))
+    !isCompatible(value, current!.value!) || migrations.some(({ from }) => isCompatible(value, from))
   return all.map((schema) => ({
     ...schema,
     isRetired: retired.includes(schema.number),

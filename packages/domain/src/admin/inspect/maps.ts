@@ -13,7 +13,7 @@ import type { Page, PageOptions } from "../../data/collections/map/MapTypes.ts"
 import { planPage } from "../../data/collections/map/pages.ts"
 import { cellPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
 import type { Shape } from "../../core/values/Shape.ts"
-import { fits } from "../../core/values/ShapeOrder.ts"
+import { isCompatible } from "../../core/values/ShapeOrder.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { mismatchOf } from "../../data/schema/Comparison.ts"
 import { KeyOf } from "../../data/schema/Key.ts"
@@ -145,7 +145,7 @@ export const needsMigration = (map: object, key: unknown): Effect.Effect<boolean
     const text = registered.find(({ number }) => number === schemaNumberOf(stored.bytes))?.text
     if (text === base.registration.text) return false
     const shape = text && (JSON.parse(text) as SchemaCells.Description).value
-    if (!shape || !fits(shape, base.registration.description.value!)) return true
-    return history.migrations.some(({ from }) => fits(shape, from))
+    if (!shape || !isCompatible(shape, base.registration.description.value!)) return true
+    return history.migrations.some(({ from }) => isCompatible(shape, from))
   })
 }

@@ -49,7 +49,7 @@ const digestOf = ({ collection, collections, found }: Inspected, extent: unknown
   const otherSchemas = found.map(({ comparison: { inUse, own } }) =>
     inUse.filter(({ number }) => number !== own?.number).map(({ shape }) => shape)
   )
-  const indexes = Description.of(collection)?.indexUpkeep?.declarations
+  const indexes = Description.of(collection)?.indexMaintenance?.declarations
   const declarations = collections.map((each) => declarationOf(each, context))
   return murmur3(JSON.stringify([declarations, indexes, otherSchemas, extent]))
 }

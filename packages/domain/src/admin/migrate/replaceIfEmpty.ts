@@ -23,7 +23,9 @@ const maxOtherCells = 10_000
 const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean => {
   // The elements of a set are only keys, so they have no schema number. An empty set has only its size.
   const isData = (item: Item) =>
-    registration.description.value === undefined ? toCounter(item.value) !== 0 : registration.places.tagIn(item) !== 0
+    registration.description.value === undefined
+      ? toCounter(item.value) !== 0
+      : registration.locations.tagIn(item) !== 0
   const { end, start: first } = keysOf(name)
   // The first pages are small, because a collection with values has one early, and they may be large.
   for (

@@ -26,7 +26,7 @@ import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Opening } from "../../stm/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
-import { despiteOutages } from "../../stm/context/patiently.ts"
+import { despiteOutages } from "../../stm/context/retryingInOutages.ts"
 import { examineAll, pagesOf, rewriteChosen, spansOf } from "./storedValues.ts"
 
 type Work<A> = Effect.Effect<A, StoreError, any>
@@ -58,7 +58,7 @@ export class Retirement {
     return Effect.gen({ self: this }, function* () {
       yield* this.withoutOpening((tx) => this.forgetReaders(tx))
       for (const each of yield* this.withoutOpening((tx) => registration.retirable(tx)))
-        this.unneeded.set(registration.places.tagOf(each.schema), each)
+        this.unneeded.set(registration.locations.tagOf(each.schema), each)
       if (this.unneeded.size === 0) return 0
       yield* this.opening.open
       const forEachPage = (step: (items: ReadonlyArray<Item>) => Work<void>) =>
@@ -91,13 +91,13 @@ export class Retirement {
     const own = registration.description.value
     if (own === undefined || registration.isAdopted) return
     const readThrough = history.readThrough.filter(
-      ({ from, to }) => !ShapeOrder.isSame(from, own) || ShapeOrder.fits(from, to)
+      ({ from, to }) => !ShapeOrder.isSame(from, own) || ShapeOrder.isCompatible(from, to)
     )
     if (readThrough.length < history.readThrough.length) registration.writeHistory(tx, { ...history, readThrough })
   }
 
   private tagIn(item: Item): number {
-    return this.base.registration.places.tagIn(item)
+    return this.base.registration.locations.tagIn(item)
   }
 
   /** The values of the schemas that may still be retired. */
@@ -174,7 +174,7 @@ export class Retirement {
   private get keepThoseWithValues(): Work<void> {
     return Effect.gen({ self: this }, function* () {
       const { engine }: StoreShape = yield* this.base.store
-      const options = { name: "Migrations.migrate", backend: engine.patient, past: engine.past }
+      const options = { name: "Migrations.migrate", backend: engine.retryingReads, past: engine.past }
       yield* Stream.runForEach(scan(yield* spansOf(this.base), options), ({ entries }) => {
         for (const { cell, key } of entries) this.unneeded.delete(this.tagIn({ key, value: cell.value }))
         return Effect.yieldNow

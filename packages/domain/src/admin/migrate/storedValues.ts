@@ -10,15 +10,15 @@ import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { Collection, Examiner } from "../../data/collections/base/Collection.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { readPage, type ValuePlaces } from "../../data/schema/valueCells.ts"
+import { readPage, type ValueLocations } from "../../data/schema/valueCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { evictAtEnd } from "../../stm/operations/evictAtEnd.ts"
 
 /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
-export const spansOf = ({ items, registration }: Collection<any>): ValuePlaces["spans"] =>
+export const spansOf = ({ items, registration }: Collection<any>): ValueLocations["spans"] =>
   ["DMap", "DSet", "DCounterByKey"].includes(registration.kind)
     ? Effect.succeed([{ start: items, end: prefixEnd(items) }])
-    : registration.places.spans
+    : registration.locations.spans
 
 /** The cells of these ranges, page by page. Each page has a version of its own. */
 export const pagesOf = (base: Collection<any>): Stream.Stream<ReadonlyArray<Item>, StoreError, any> =>
@@ -44,7 +44,7 @@ export const examineAll = (
   return base.values.convertAll(items, (item) => {
     try {
       checkKey?.(tx, item.key)
-      return Result.succeed(base.registration.places.tagIn(item) === 0 ? undefined : examine(item))
+      return Result.succeed(base.registration.locations.tagIn(item) === 0 ? undefined : examine(item))
     } catch (error) {
       if (StoreError.is(error) && valueErrors.includes(error.reason._tag)) return Result.fail(error)
       throw error

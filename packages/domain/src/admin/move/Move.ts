@@ -21,7 +21,7 @@ import { DirectWriter, withRetries } from "../../backend/DirectWriter.ts"
 import { howToOpen } from "../../stm/store/moves/Whereabouts.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
-import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refusals.ts"
+import { awaitRollCall, refuseIfObjected, refuseUnsuitable, sizeCheck } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
 
@@ -157,7 +157,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   if (source.fence !== undefined) yield* source.takeOver(name)
   const onChecked = yield* begin("check")
   yield* target.refuseIfInUse(source)
-  yield* refuseUnfit(source.backend, target.backend, force, onChecked)
+  yield* refuseUnsuitable(source.backend, target.backend, force, onChecked)
   // A first mover writes its fence only now, so a move that these checks refuse leaves no trace in the store.
   if (source.fence === undefined) yield* Effect.andThen(source.confirm, source.takeOver(name))
   // Checks again, because the checks above may have taken long. `claim` also relies on what this call has read.

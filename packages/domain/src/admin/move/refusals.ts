@@ -81,7 +81,12 @@ export const sizeCheck = (from: Service, to: Service, force: boolean) => {
 }
 
 /** Fails if the target can't take the place of the source. */
-export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Service, force: boolean, onCells: OnCells) {
+export const refuseUnsuitable = Effect.fnUntraced(function* (
+  from: Service,
+  to: Service,
+  force: boolean,
+  onCells: OnCells
+) {
   for (const backend of [from, to]) {
     const store = `The store "${backend.capabilities.name}"`
     if (isInMemory(backend)) return yield* refusal(`${store} is in memory`, "Use a backup and a restore")
@@ -132,8 +137,8 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
  */
 export const awaitRollCall = ({ backend, fenceVersion }: Source): Effect.Effect<unknown, StoreError> => {
   const read = backend.read({ keys: [], ranges: [SessionCells.rangeOf(SessionCells.prefixes.heartbeat, undefined)] })
-  const answered = poll(read, ({ ranges }) => ranges[0]!.every(({ cell }) => cell.version > fenceVersion))
-  return Effect.delay(answered, minRollCallMillis)
+  const allResponded = poll(read, ({ ranges }) => ranges[0]!.every(({ cell }) => cell.version > fenceVersion))
+  return Effect.delay(allResponded, minRollCallMillis)
 }
 
 /**

@@ -46,8 +46,8 @@ export class Footprint {
    */
   isTurn = false
 
-  static ofTurn(spots: Iterable<KeySpan>): Footprint {
-    return Object.assign(new Footprint(), { isTurn: true, ranges: [...spots].slice(0, maxFootprintKeys) })
+  static ofTurn(ranges: Iterable<KeySpan>): Footprint {
+    return Object.assign(new Footprint(), { isTurn: true, ranges: [...ranges].slice(0, maxFootprintKeys) })
   }
 
   /** Returns a range in which one of the writes changes a single key. */

@@ -39,7 +39,7 @@ const modeEnds = modeParts.map(prefixEnd)
  * Where a request has its ticket at one node, and where the conflicting tickets are. One ticket in any of these ranges
  * blocks the request.
  */
-interface TicketPlace {
+interface TicketRanges {
   readonly tree: Key
   readonly prefix: Key
   readonly conflictRanges: ReadonlyArray<Range>
@@ -49,12 +49,12 @@ interface TicketPlace {
  * Caches the results of `placeOf`, by mode and node. A lock needs each result three times, and most locks have the same
  * ancestors as the locks just before them.
  */
-const recentPlaces = modes.map(() => new Map<Key, TicketPlace>())
-const maxRecentPlaces = 128
+const recentRanges = modes.map(() => new Map<Key, TicketRanges>())
+const maxRecentRanges = 128
 const maxRecentBytes = 512
 
-export const placeOf = (tree: Key, { mode, node }: NodeMode): TicketPlace => {
-  const recent = recentPlaces[mode]!
+export const ticketRangesOf = (tree: Key, { mode, node }: NodeMode): TicketRanges => {
+  const recent = recentRanges[mode]!
   const known = recent.get(node)
   if (known?.tree === tree) return known
   const at = tree + encodePart(node)
@@ -63,10 +63,10 @@ export const placeOf = (tree: Key, { mode, node }: NodeMode): TicketPlace => {
     end: at + modeEnds[run[1]]!,
     limit: 1
   }))
-  const place = { tree, prefix: at + modeParts[mode]!, conflictRanges }
-  if (recent.size >= maxRecentPlaces) recent.clear()
-  if (at.length <= maxRecentBytes) recent.set(node, place)
-  return place
+  const ticketRanges = { tree, prefix: at + modeParts[mode]!, conflictRanges }
+  if (recent.size >= maxRecentRanges) recent.clear()
+  if (at.length <= maxRecentBytes) recent.set(node, ticketRanges)
+  return ticketRanges
 }
 
 /** As `ticketPrefix`, for many look-ups. Encodes each node once. */
@@ -106,6 +106,6 @@ export const ticketPrefixesOf = (tree: Key, nodes: ReadonlyArray<NodeMode>): Rea
 
 /** Returns the keys of a request's tickets. */
 export const ticketKeys = (tree: Key, nodes: ReadonlyArray<NodeMode>, stamp: Key): ReadonlyArray<Key> =>
-  nodes.map((each) => placeOf(tree, each).prefix + stamp)
+  nodes.map((each) => ticketRangesOf(tree, each).prefix + stamp)
 
 export type { Unlock }

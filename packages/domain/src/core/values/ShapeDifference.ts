@@ -62,7 +62,7 @@ export const jsonDifferences = (written: Shape, read: Shape, path: string): Read
 }
 
 /** Whether `next` could read all values of `old`, apart from their optional fields and their `storedVersion`. */
-export const fitsInRequiredFields = (old: Shape, next: Shape): boolean => {
+export const isCompatibleInRequiredFields = (old: Shape, next: Shape): boolean => {
   const comparison = new Comparison(old, next, { skipsOptional: true })
   comparison.compareRoots(old, next, "value")
   return comparison.found.size === 0
@@ -334,10 +334,10 @@ class Comparison {
         .map((each) => this.tagsText(each))
         .join()
     const successors: Array<Shape | undefined> = old.map((member) => next.find((each) => equal(each, member)))
-    const assign = (fits: (member: Shape, each: Shape) => boolean) =>
+    const assign = (matches: (member: Shape, each: Shape) => boolean) =>
       old.forEach((member, i) => {
         const isFree = (each: Shape) => each.t !== "literal" && (member.t === "literal" || !successors.includes(each))
-        successors[i] ??= next.find((each) => isFree(each) && kinds(each) === kinds(member) && fits(member, each))
+        successors[i] ??= next.find((each) => isFree(each) && kinds(each) === kinds(member) && matches(member, each))
       })
     assign((member, each) => name(member) === name(each))
     assign(() => true)

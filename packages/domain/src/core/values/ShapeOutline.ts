@@ -24,7 +24,7 @@ interface Outline {
 }
 
 /** A path, and the shapes that a value may have there. */
-type Place = readonly [path: string, shapes: ReadonlyArray<Shape>]
+type PathShapes = readonly [path: string, shapes: ReadonlyArray<Shape>]
 
 /** The paths of a recursive Schema have no end. So an outline ends before the level that would exceed a limit. */
 const maxLevels = 8
@@ -38,10 +38,10 @@ const outlineOf = (shape: Shape): Outline => {
   const layouts = new Layouts(shape)
   const levels: Array<Level> = []
   let hash = versionOf(shape)
-  let places: ReadonlyArray<Place> = [["", [shape]]]
-  while (places.length > 0 && places.length <= maxPathsPerLevel && levels.length < maxLevels) {
+  let paths: ReadonlyArray<PathShapes> = [["", [shape]]]
+  while (paths.length > 0 && paths.length <= maxPathsPerLevel && levels.length < maxLevels) {
     const level: Level = { facts: new Map(), required: new Map() }
-    places = places.flatMap((place) => addFacts(level, layouts, place))
+    paths = paths.flatMap((each) => addFacts(level, layouts, each))
     levels.push(level)
     // A literal adds no value to a union that has its type.
     level.facts.forEach((wider, fact) => {
@@ -56,7 +56,7 @@ const outlineOf = (shape: Shape): Outline => {
  * Adds the facts about one path, and returns the places of its fields. Only a field extends a path. So the members of a
  * union, or the elements of an array, share the path of their parent.
  */
-const addFacts = (level: Level, layouts: Layouts, [path, shapes]: Place): ReadonlyArray<Place> => {
+const addFacts = (level: Level, layouts: Layouts, [path, shapes]: PathShapes): ReadonlyArray<PathShapes> => {
   const add = (fact: string, wider = fact) => level.facts.set(fact, wider)
   const nodes = new Set(shapes.map((shape) => layouts.resolve(shape)))
   for (const node of nodes) {
@@ -89,7 +89,7 @@ const isWithin = (old: Level, next: Level): boolean => {
 }
 
 /** Returns false only if `differences` would find one. */
-export const mayFit = (old: Shape, next: Shape): boolean => {
+export const mayBeCompatible = (old: Shape, next: Shape): boolean => {
   if (versionOf(next) < versionOf(old)) return false
   const { levels } = outlineOf(next)
   return outlineOf(old).levels.every((level, i) => i >= levels.length || isWithin(level, levels[i]!))

@@ -124,11 +124,11 @@ export const continuePass = (tx: TxView, base: Collection<unknown>, limit: numbe
   if (stored !== undefined) tx.delete(key)
   // The next pass waits one minute for each step that this one took. So on average, passes cost about one step a
   // minute, however large the collection is.
-  const restedMillis = tx.nowMillis() + steps * graceMillis
+  const earliestMillis = tx.nowMillis() + steps * graceMillis
   // While a pass of several steps ran, a writer may have added an item at a position that it had already passed. The
   // reminder of that item may have been used up for a step of this pass. So plan another pass.
-  if (stored !== undefined && pass.hasRemoved) return restedMillis
+  if (stored !== undefined && pass.hasRemoved) return earliestMillis
   const requested = requests.filter((each) => !tx.hasWritten(each.key)).map(({ millis }) => millis)
   const nextMillis = Math.min(pass.nextMillis, ...requested)
-  return nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(nextMillis, restedMillis)
+  return nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(nextMillis, earliestMillis)
 }

@@ -5,10 +5,10 @@
 import { engineIn } from "../../stm/engine/Engine.ts"
 import { asAttempt } from "../../stm/kernel/Attempt.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
-import type { Chore, EvictionCause } from "../../stm/client/DueWork.ts"
+import type { CleanupTask, EvictionCause } from "../../stm/client/DueWork.ts"
 
 /** The chore that removes the expired values of a collection. */
-export interface ExpiringCollection extends Chore {
+export interface ExpiringCollection extends CleanupTask {
   /** Records in the store that a value expires at this time, in case this process does not live that long. */
   readonly remind?: (tx: TxView, millis: number) => void
   /** Has this process sweep the collection, now and whenever more is due, because it has met what another one has left. */

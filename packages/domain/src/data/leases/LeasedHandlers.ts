@@ -29,11 +29,11 @@ import { refuseInWorkflow } from "../../stm/context/inWorkflow.ts"
 import { refuseInTransaction, takeInstead } from "../../stm/context/onlyOutside.ts"
 import { beginHandler, countedHandler } from "../../stm/operations/counted.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
-import { despiteOutages, patiently } from "../../stm/context/patiently.ts"
+import { despiteOutages, retryingInOutages } from "../../stm/context/retryingInOutages.ts"
 import { saysRemoved } from "../../stm/store/restoreMarker.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import { GroupTakes, type Source } from "../collections/queue/GroupTake.ts"
-import type { QueueAllotments } from "../collections/queue/QueueAllotments.ts"
+import type { QueueTwoPhaseTakes } from "../collections/queue/QueueTwoPhaseTakes.ts"
 import {
   exitWithinGrace,
   failIfInterruptedByItself,
@@ -93,14 +93,14 @@ export interface ItemProvider<H extends LeasedItem> {
   /** Waits (`retry`) as long as `take` would, but takes nothing. `sid` is the taker's last session, if known. */
   readonly awaitItem: (tx: TxView, sid: string, reader?: number) => void
   /**
-   * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the
+   * Only for collections that take by allotments when processes compete (`QueueTwoPhaseTakes.ts`). `collect` does for the
    * allotted items what `take` does for the items that it reads.
    */
-  readonly allotting?: {
-    readonly allotments: QueueAllotments
+  readonly twoPhase?: {
+    readonly twoPhaseTakes: QueueTwoPhaseTakes
     readonly collect: (
       tx: TxView,
-      allotted: ReadonlyArray<Item>,
+      reserved: ReadonlyArray<Item>,
       session: Sessions.Session
     ) => ReadonlyArray<H | Unreadable>
   }
@@ -156,12 +156,12 @@ interface SessionEnded {
   readonly ended: Sessions.Session
 }
 
-type TakeAnswer<H> = H | Unreadable | Prepared | SessionEnded
+type TakeResult<H> = H | Unreadable | Prepared | SessionEnded
 
-const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
+const isHeld = <H extends LeasedItem>(taken: TakeResult<H>): taken is H => "session" in taken
 
 /** Waits without a session until there may be an item. Meanwhile, this process still takes over from dead ones. */
-export const restUntilItem = (
+export const idleUntilItem = (
   { awaitItem, base }: Pick<ItemProvider<any>, "awaitItem" | "base">,
   sid = "",
   reader?: number
@@ -176,33 +176,33 @@ const sourceOf = <H extends LeasedItem>({
   awaitItem,
   base,
   cancel,
-  allotting,
+  twoPhase,
   keys,
   take
-}: ItemProvider<H>): Source<TakeAnswer<H>> => {
-  const requeue = (all: ReadonlyArray<TakeAnswer<H>>) =>
+}: ItemProvider<H>): Source<TakeResult<H>> => {
+  const requeue = (all: ReadonlyArray<TakeResult<H>>) =>
     base.operation("process.cancel", (tx) => {
       for (const held of all) if (isHeld(held)) cancel(tx, held)
     })
   // Without this wait, an idle taker would open a new session whenever its last one has closed.
-  const restIfEnded = (answers: ReadonlyArray<TakeAnswer<H>>) => {
-    const [first] = answers
-    if (first === undefined || !("ended" in first)) return Effect.succeed(answers)
-    return Effect.as(restUntilItem({ awaitItem, base }, first.ended.id), answers)
+  const idleIfEnded = (results: ReadonlyArray<TakeResult<H>>) => {
+    const [first] = results
+    if (first === undefined || !("ended" in first)) return Effect.succeed(results)
+    return Effect.as(idleUntilItem({ awaitItem, base }, first.ended.id), results)
   }
   return {
     take: (wanted, reportCount) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
         // The items of the latest attempt. If the take fails or is interrupted, its commit may still have taken these
         // items, so `guard` requeues them. Earlier attempts have committed nothing.
-        let taken: ReadonlyArray<TakeAnswer<H>> = []
-        const underSession = (tx: TxView, run: () => ReadonlyArray<TakeAnswer<H>>): ReadonlyArray<TakeAnswer<H>> => {
+        let taken: ReadonlyArray<TakeResult<H>> = []
+        const underSession = (tx: TxView, run: () => ReadonlyArray<TakeResult<H>>): ReadonlyArray<TakeResult<H>> => {
           taken = []
           if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
           // A session that was lost in an outage stays in the store until another process removes it.
           return Sessions.exists(tx, session) && !session.isLost() ? (taken = run()) : [{ ended: session }]
         }
-        const guard = (taking: Effect.Effect<ReadonlyArray<TakeAnswer<H>>, StoreError, any>) =>
+        const guard = (taking: Effect.Effect<ReadonlyArray<TakeResult<H>>, StoreError, any>) =>
           Effect.onExitPrimitive(withoutYield(taking), (exit) =>
             Exit.isSuccess(exit) || !taken.some(isHeld)
               ? undefined
@@ -210,18 +210,18 @@ const sourceOf = <H extends LeasedItem>({
           )
         const label = "process.take"
         const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
-        if (allotting === undefined) {
+        if (twoPhase === undefined) {
           const takeItems = base.operation(label, (tx) => {
-            const answers = byRead(tx, wanted(tx))
+            const results = byRead(tx, wanted(tx))
             reportCount(taken.length)
-            return answers
+            return results
           })
-          return Effect.flatMap(guard(takeItems), restIfEnded)
+          return Effect.flatMap(guard(takeItems), idleIfEnded)
         }
-        const collect = (tx: TxView, allotted: ReadonlyArray<Item>) =>
-          underSession(tx, () => allotting.collect(tx, allotted, session))
+        const collect = (tx: TxView, reserved: ReadonlyArray<Item>) =>
+          underSession(tx, () => twoPhase.collect(tx, reserved, session))
         const request = { label, wanted, found: reportCount, byRead, collect, guard, requeue }
-        return Effect.flatMap(guard(allotting.allotments.take(request)), restIfEnded)
+        return Effect.flatMap(guard(twoPhase.twoPhaseTakes.take(request)), idleIfEnded)
       }),
     requeue
   }
@@ -233,8 +233,9 @@ export const takeFrom = <H extends LeasedItem>(
   handlers: LeasedHandlers<H>
 ): Effect.Effect<H, StoreError, any> => {
   const { takeOne } = new GroupTakes(provider.base, sourceOf(provider))
-  const take: Effect.Effect<H, StoreError, any> = Effect.flatMap(patiently(provider.base.store, takeOne), (taken) =>
-    isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(handlers.handleMissing(taken), take)
+  const take: Effect.Effect<H, StoreError, any> = Effect.flatMap(
+    retryingInOutages(provider.base.store, takeOne),
+    (taken) => (isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(handlers.handleMissing(taken), take))
   )
   return take
 }
@@ -386,7 +387,7 @@ export class LeasedHandlers<H extends LeasedItem> {
       })
       // Like any acknowledgement, it passes the fence of a migration. A transaction around it does not.
       const release = Effect.catchIf(
-        patiently(base.store, Effect.provideService(removal, IsReleasing, true)),
+        retryingInOutages(base.store, Effect.provideService(removal, IsReleasing, true)),
         isDropped,
         // After a drop, nothing is left that could refuse a second call. So a transaction must not commit its work.
         (error) => Effect.withFiber(({ context }) => (isInTransaction(context) ? Effect.fail(error) : noteDone))
@@ -427,8 +428,8 @@ export class LeasedHandlers<H extends LeasedItem> {
     if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))
       return Effect.as(this.warnOfLostItem(held), false)
     let isOurs = true
-    const ending = Effect.map(end(held, exit), (belongsToUs) => void (isOurs = belongsToUs))
-    return Effect.flatMap(releaseInBackground(this.provider.base.store, ending), () =>
+    const endDelivery = Effect.map(end(held, exit), (belongsToUs) => void (isOurs = belongsToUs))
+    return Effect.flatMap(releaseInBackground(this.provider.base.store, endDelivery), () =>
       isOurs
         ? Effect.succeed(true)
         : Effect.map(

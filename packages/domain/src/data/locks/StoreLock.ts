@@ -34,7 +34,7 @@ import type { TxView } from "../../stm/kernel/TxView.ts"
 import { assume, assumeEmpty } from "../../stm/reads/guesses.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
-import { patiently } from "../../stm/context/patiently.ts"
+import { retryingInOutages } from "../../stm/context/retryingInOutages.ts"
 import { mapClaims } from "./internal/claims.ts"
 import { countedLock } from "./internal/countedLock.ts"
 import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
@@ -277,7 +277,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
             return Effect.succeed(held)
           }
           const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
-          const granted = patiently(store, held.awaitGrant(this.maxWaiters))
+          const granted = retryingInOutages(store, held.awaitGrant(this.maxWaiters))
           return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
         }
       )
@@ -363,7 +363,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
  */
 const localQueuesOf = ({ client, engine }: Requester, { nodes, tree }: Unlock): ReadonlyArray<Key> =>
   client === undefined && isNear(engine)
-    ? nodes.filter(({ mode }) => mode === Rules.X).map((node) => Cells.placeOf(tree, node).prefix)
+    ? nodes.filter(({ mode }) => mode === Rules.X).map((node) => Cells.ticketRangesOf(tree, node).prefix)
     : []
 
 /** Makes the lock of a request that has been queued in the store. */

@@ -115,7 +115,7 @@ export const schemaKey = (name: string, number: number, subSchema?: string): Key
  */
 export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
-const placeOf = (root: Key, name: string) => keysBelow(root + encodePart(name))
+const rangeOf = (root: Key, name: string) => keysBelow(root + encodePart(name))
 
 /**
  * Reads the schema cells below a key, and groups them by the name of their collection. Ignores cells with malformed
@@ -180,14 +180,14 @@ const noSchemas: StoredSchemas = { registered: [], history: noHistory }
 /** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
 export const readStored = (tx: TxView, name: string, subSchema?: string): StoredSchemas => {
   prefetchStored(tx, name, [])
-  const inUse = readUnlessRestoring(tx, placeOf(schemasPrefix, name))
-  const stored = storedOf(inUse.length > 0 ? inUse : tx.range(placeOf(freedPrefix, name)), name)
+  const inUse = readUnlessRestoring(tx, rangeOf(schemasPrefix, name))
+  const stored = storedOf(inUse.length > 0 ? inUse : tx.range(rangeOf(freedPrefix, name)), name)
   return subSchema === undefined ? stored : (stored.subSchemas?.get(subSchema) ?? noSchemas)
 }
 
 /** Fetches what `readStored` reads, together with other keys. */
 export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<Key>): void =>
-  tx.prefetch([SystemKeys.restoreMarker, ...others], [placeOf(schemasPrefix, name), placeOf(freedPrefix, name)])
+  tx.prefetch([SystemKeys.restoreMarker, ...others], [rangeOf(schemasPrefix, name), rangeOf(freedPrefix, name)])
 
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
@@ -231,7 +231,7 @@ const rankOf = (schema: RegisteredSchema, { migrations, retired }: History): num
 }
 
 const move = (tx: TxView, name: string, from: Key, to: Key): void => {
-  for (const { key, value } of tx.range(placeOf(from, name))) {
+  for (const { key, value } of tx.range(rangeOf(from, name))) {
     tx.delete(key)
     tx.set(to + key.slice(from.length), value)
   }
@@ -241,7 +241,7 @@ const move = (tx: TxView, name: string, from: Key, to: Key): void => {
 export const setAside = (tx: TxView, name: string): void => move(tx, name, schemasPrefix, freedPrefix)
 
 const write = (tx: TxView, name: string, key: Key, value: Value): void => {
-  if (tx.range(placeOf(schemasPrefix, name)).length === 0) move(tx, name, freedPrefix, schemasPrefix)
+  if (tx.range(rangeOf(schemasPrefix, name)).length === 0) move(tx, name, freedPrefix, schemasPrefix)
   tx.set(key, value)
 }
 

@@ -10,7 +10,7 @@ import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { atKey, formatEntry } from "../../core/keys/KeyDecode.ts"
-import { fits, type Numbered, withoutNewFields } from "../../core/values/ShapeOrder.ts"
+import { isCompatible, type Numbered, withoutNewFields } from "../../core/values/ShapeOrder.ts"
 import { equal, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
@@ -46,9 +46,9 @@ export const newerReading = (
   const reading: NewerReading = { how: "newer", shape: stored.shape, read }
   const known = withoutNewFields(stored.shape, own)
   // The new fields must not change how the known fields are laid out in the bytes. If they do, no value can be read.
-  if (!fits(known, stored.shape)) return undefined
-  if (fits(known, own)) return reading
-  if (!fits(own, known)) return undefined
+  if (!isCompatible(known, stored.shape)) return undefined
+  if (isCompatible(known, own)) return reading
+  if (!isCompatible(own, known)) return undefined
   // A known field has become wider in the newer schema, and the codec may silently drop what it does not expect there.
   // So each value is tested: without its new fields, the codec must see all of it.
   const withoutNew = equal(known, stored.shape) ? undefined : transcoderOf(known, stored.number)

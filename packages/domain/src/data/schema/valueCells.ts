@@ -28,7 +28,7 @@ export const keysOf = (name: string): KeySpan => ({
  * Says where the values of one Schema are stored. Most are cells of their collection. Those of a sub-schema lie within
  * other cells, such as the results of a job queue.
  */
-export interface ValuePlaces {
+export interface ValueLocations {
   /** The ranges that may have values. */
   readonly spans: Effect.Effect<readonly [KeySpan, ...ReadonlyArray<KeySpan>], StoreError, any>
   /** Returns the tag that names the schema of a cell's value, or 0 if the cell has no value. */
@@ -37,7 +37,7 @@ export interface ValuePlaces {
 }
 
 /** The places of values that are cells. Their tag is their schema number. */
-export const cellsOf = (name: string): ValuePlaces => ({
+export const cellsOf = (name: string): ValueLocations => ({
   spans: Effect.sync(() => [keysOf(name)]),
   tagIn: ({ value }) => schemaNumberOf(value.bytes),
   tagOf: ({ number }) => number
@@ -60,14 +60,14 @@ export const readPage = (
 /** Whether a value of a schema is stored. Reads the places until it finds such a value. */
 export const hasValueOf = Effect.fnUntraced(function* (
   store: StoreKey<any>,
-  places: ValuePlaces,
+  locations: ValueLocations,
   schema: RegisteredSchema
 ) {
-  const tag = places.tagOf(schema)
-  for (const { end, start: first } of yield* places.spans) {
+  const tag = locations.tagOf(schema)
+  for (const { end, start: first } of yield* locations.spans) {
     for (let start: Key | undefined = first; start !== undefined;) {
       const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(store, { start, end })
-      if (page.entries.some(({ cell, key }) => places.tagIn({ key, value: cell.value }) === tag)) return true
+      if (page.entries.some(({ cell, key }) => locations.tagIn({ key, value: cell.value }) === tag)) return true
       start = page.next
     }
   }

@@ -29,7 +29,7 @@ export class Renewals implements Heartbeats {
   private readonly periodMillis: number
   /** When the last acknowledged heartbeat was sent. `unanswered` has the times at which the later ones were sent. */
   private acknowledgedMillis: number
-  private unanswered: Array<number> = []
+  private unacknowledged: Array<number> = []
   /** When `run` should run next. If it runs later, the event loop was blocked. */
   private wakeMillis: number
   private blockedMillis = 0
@@ -64,7 +64,7 @@ export class Renewals implements Heartbeats {
   private endMillis(): number {
     const end = this.acknowledgedMillis + this.options.leaseMillis
     if (!this.options.asksAfterPause) return end
-    return Math.max(end, (this.unanswered[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
+    return Math.max(end, (this.unacknowledged[0] ?? Number.POSITIVE_INFINITY) + this.periodMillis)
   }
 
   /**
@@ -82,7 +82,7 @@ export class Renewals implements Heartbeats {
           Effect.map(heartbeat, (isAcknowledged) => {
             if (!isAcknowledged) return
             this.acknowledgedMillis = Math.max(this.acknowledgedMillis, sentMillis)
-            this.unanswered = this.unanswered.filter((millis) => millis > sentMillis)
+            this.unacknowledged = this.unacknowledged.filter((millis) => millis > sentMillis)
             slices?.noteHeartbeat()
           })
         return Effect.acquireUseRelease(
@@ -109,7 +109,7 @@ export class Renewals implements Heartbeats {
         if (reached >= this.endMillis()) return
         if (reached < nextMillis) continue
         nextMillis = now + this.periodMillis
-        this.unanswered.push(now)
+        this.unacknowledged.push(now)
         yield* Effect.forkChild(Effect.timeoutOption(send(now), this.options.leaseMillis), { startImmediately: true })
       }
     })

@@ -32,7 +32,7 @@ import * as Scope from "effect/Scope"
 import { untraced, untracedContext } from "../../backend/untraced.ts"
 import { sharedByCopies, otherVersion, weftVersion } from "../../backend/copies.ts"
 import { unavailable } from "../../backend/errors.ts"
-import { IsPatient } from "../../backend/Outages.ts"
+import { RetriesInOutages } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "../../backend/time/timers.ts"
 import type { Cell } from "../../core/commits/Commit.ts"
@@ -141,7 +141,7 @@ class OpenSession extends SessionEnd implements Session {
   }
 
   /** Opens when a worker begins to rest. */
-  readonly shiftEnded = Latch.makeUnsafe()
+  readonly activePeriodEnded = Latch.makeUnsafe()
 
   noteUseBy(isWorker: boolean): this {
     this.noteUse()
@@ -335,10 +335,10 @@ export const ofWorker = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreE
   Effect.withFiber(({ context }) => currentIn(context, store, true))
 
 /** Closes the shared session in the background, if only workers have used it and it holds nothing. */
-export const closeAfterShift = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
+export const closeAfterActivePeriod = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
   Effect.map(store, ({ engine }: StoreShape) => {
     const session = shared.get(engine)?.session
-    if (session?.isOnlyOfWorkers === true) session.shiftEnded.openUnsafe()
+    if (session?.isOnlyOfWorkers === true) session.activePeriodEnded.openUnsafe()
   })
 
 /** Returns the lease that the shared session has, or would get now. */
@@ -495,8 +495,8 @@ const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   const tryClose = Effect.ignore(
     Effect.suspend(() => closing(sharedSession, session, 0, closeAlone, () => session.stop()))
   )
-  const unused = Effect.raceFirst(session.untilUnused(session.leaseMillis), session.shiftEnded.await)
-  const untilClosed = Effect.forever(Effect.all([unused, session.shiftEnded.close, tryClose]))
+  const unused = Effect.raceFirst(session.untilUnused(session.leaseMillis), session.activePeriodEnded.await)
+  const untilClosed = Effect.forever(Effect.all([unused, session.activePeriodEnded.close, tryClose]))
   yield* Effect.ignore(session.guard(untilClosed))
   watchOf(engine, store).disown(session.id, yield* Clock.Clock, session.isRemoved && session.isOnlyOfWorkers)
   if (session.isRemoved || session.isRetired) engine.fork(Scope.close(scope, Exit.void))
@@ -526,7 +526,7 @@ const openShared = <Id>(
     // The first caller may hold locks. The session outlives them, so its heartbeats must not check these locks.
     Effect.provideService(Fences, []),
     Effect.provideService(HolderSessions, []),
-    Effect.provideService(IsPatient, false),
+    Effect.provideService(RetriesInOutages, false),
     // After `CommitUnknown` the session may exist, but it holds nothing, and will expire. The caller's own work has not
     // begun, so it gets `Unavailable` instead.
     Effect.mapError((cause) =>

@@ -18,8 +18,8 @@ interface Take {
 }
 
 /** Whether the attempt is over, or the branch runs again. A branch that has returned or failed keeps its takes. */
-const isDropped = ({ active, ending, parent }: Attempt): boolean =>
-  parent === undefined ? !active : (!active && ending !== undefined) || isDropped(parent)
+const isDropped = ({ active, abortReason, parent }: Attempt): boolean =>
+  parent === undefined ? !active : (!active && abortReason !== undefined) || isDropped(parent)
 
 export class TakenTokens {
   private readonly takes = new WeakMap<RunningTransaction, Set<Take>>()
@@ -28,7 +28,7 @@ export class TakenTokens {
    * Runs `take`, unless an earlier run of the caller's transaction has made the same request. A failure or a refusal has
    * taken nothing, so the next run asks again.
    */
-  once<A, E>(request: unknown, take: Effect.Effect<A, E>, isRefusal: (answer: A) => boolean): Effect.Effect<A, E> {
+  once<A, E>(request: unknown, take: Effect.Effect<A, E>, isRefusal: (result: A) => boolean): Effect.Effect<A, E> {
     return Effect.withFiber((caller) => {
       const owner = attemptOf(caller)
       // A fiber that has outlived its transaction would inherit its own take again and again.

@@ -19,7 +19,7 @@ import { StoreError } from "../../backend/StoreError.ts"
 import { AfterCommit, checkAfterCommit, clockEntity } from "../../stm/interop/cluster.ts"
 import { independently } from "../../stm/interop/strayWrites.ts"
 import { Store } from "../../stm/store/Store.ts"
-import type { Ending } from "../../stm/kernel/Ending.ts"
+import type { AbortReason } from "../../stm/kernel/AbortReason.ts"
 import { isBailout } from "../../stm/kernel/bailouts.ts"
 import { transact } from "../../stm/run/runTransaction.ts"
 import * as Tx from "../../stm/Tx.ts"
@@ -101,7 +101,7 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
  * An interruption of the wait becomes a defect. After a plain interruption, Effect would store the bailout that began
  * the wait as the response. After a defect, it leaves the request for the next run of the entity.
  */
-const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: Ending) =>
+const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: AbortReason) =>
   _tag !== "Wait"
     ? wait
     : Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>

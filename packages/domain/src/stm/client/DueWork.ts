@@ -16,7 +16,7 @@ import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import { type Alarm, Alarms } from "./Alarms.ts"
 
-export interface Chore {
+export interface CleanupTask {
   /** Identifies the chore within its store. That of a collection begins with the collection's name. */
   readonly key: Key
   /** The `StoreKey` of the store. Naming that type here would be circular. */
@@ -27,7 +27,7 @@ export interface Chore {
    */
   readonly step: Effect.Effect<number | undefined, StoreError, any>
   /** Makes the same chore without a reference to the collection's handle. */
-  readonly withoutHandle?: (() => Chore) | undefined
+  readonly withoutHandle?: (() => CleanupTask) | undefined
 }
 
 /** Whether this process or another one wrote the value that expires. */
@@ -69,7 +69,7 @@ interface Entry {
    * The chore as the most recently used handle has made it. After a drop or a `migrate` of the collection, an earlier
    * handle may no longer write.
    */
-  chore: Chore
+  task: CleanupTask
   dueMillis: number
   delayMillis: number
   /** Whether a step should run now, or is running. */
@@ -101,11 +101,11 @@ export class DueWork {
    * Records that a chore is due at a time of the store. Processes that have ended may have left work for it. So a chore
    * that is new to this process also runs at once.
    */
-  schedule(chore: Chore, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
-    const entry = this.entries.get(chore.key) ?? this.add(chore, clock)
+  schedule(task: CleanupTask, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
+    const entry = this.entries.get(task.key) ?? this.add(task, clock)
     // If the chore has its handle again, the alarm must be set anew, so that it lets go of that handle in time.
-    const regainsHandle = entry.chore.withoutHandle === undefined && chore.withoutHandle !== undefined
-    entry.chore = chore
+    const regainsHandle = entry.task.withoutHandle === undefined && task.withoutHandle !== undefined
+    entry.task = task
     if (cause === "ownWrite") {
       entry.delayMillis = 0
       this.ownWrites++
@@ -124,27 +124,27 @@ export class DueWork {
     }
   }
 
-  private add(chore: Chore, clock: Clock.Clock): Entry {
+  private add(task: CleanupTask, clock: Clock.Clock): Entry {
     const alarms = this.alarms.get(clock) ?? new Alarms(this.engine, clock, this.onTime)
     this.alarms.set(clock, alarms)
     const entry = {
-      chore,
+      task,
       dueMillis: never,
       delayMillis: foreignDelayMillis,
       isPending: true,
       alarms,
       alarm: undefined
     }
-    this.entries.set(chore.key, entry)
+    this.entries.set(task.key, entry)
     alarms.fork(Effect.delay(this.run(entry), intervalMillis))
     return entry
   }
 
   /** Sets the alarm of a chore, or forgets the chore if it is never due again. */
   private wait(entry: Entry, nowMillis: number): void {
-    const { alarm, alarms, chore, delayMillis, dueMillis } = entry
-    if (dueMillis === never) return void this.entries.delete(chore.key)
-    const letGoMillis = chore.withoutHandle === undefined ? never : nowMillis + keepHandleMillis
+    const { alarm, alarms, task, delayMillis, dueMillis } = entry
+    if (dueMillis === never) return void this.entries.delete(task.key)
+    const letGoMillis = task.withoutHandle === undefined ? never : nowMillis + keepHandleMillis
     entry.alarm = alarms.set(entry, Math.min(dueMillis + delayMillis, letGoMillis))
     if (alarm !== undefined) alarms.cancel(alarm)
   }
@@ -153,7 +153,7 @@ export class DueWork {
     entry.alarm = undefined
     // The chore is not due yet, so this alarm is the one for letting go of the handle (`keepHandleMillis`).
     if (nowMillis < entry.dueMillis) {
-      entry.chore = entry.chore.withoutHandle?.() ?? entry.chore
+      entry.task = entry.task.withoutHandle?.() ?? entry.task
       return this.wait(entry, nowMillis)
     }
     entry.dueMillis = never
@@ -163,7 +163,7 @@ export class DueWork {
 
   private run(entry: Entry): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      const isWanted = () => !this.engine.isClosing && this.entries.get(entry.chore.key) === entry
+      const isWanted = () => !this.engine.isClosing && this.entries.get(entry.task.key) === entry
       // On a store in memory, the steps would block all other fibers without the yield.
       while (isWanted() && (yield* this.step(entry))) yield* Effect.yieldNow
       if (entry.dueMillis < never) yield* Effect.sleep(intervalMillis)
@@ -179,7 +179,7 @@ export class DueWork {
       const shape = { capabilities: backend.capabilities, engine: this.engine }
       const now = yield* storeNow(backend)
       // The cast is right: a step needs no service but the store.
-      const step = Effect.provideService(entry.chore.step, entry.chore.store, shape) as Effect.Effect<
+      const step = Effect.provideService(entry.task.step, entry.task.store, shape) as Effect.Effect<
         number | undefined,
         StoreError
       >

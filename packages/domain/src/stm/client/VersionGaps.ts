@@ -15,14 +15,14 @@ export class VersionGaps {
    * Notes a commit at `version`, where `last` was the newest so far. `unanswered` further commits are in flight, up to
    * `position`.
    */
-  committed(version: Version, last: Version, unanswered: number, position: number): void {
+  committed(version: Version, last: Version, inFlight: number, position: number): void {
     this.open.delete(version)
-    if (version - last - 1 > unanswered) this.foreign = version - 1
+    if (version - last - 1 > inFlight) this.foreign = version - 1
     else for (let skipped = last + 1; skipped < version; skipped++) this.open.set(skipped, position)
   }
 
   /** Called when all commits up to `position` have their outcomes. */
-  answered(position: number): void {
+  resolvedUpTo(position: number): void {
     for (const [version, lastPosition] of this.open) {
       if (lastPosition > position) return
       this.open.delete(version)
@@ -31,10 +31,10 @@ export class VersionGaps {
   }
 
   /** Whether `unanswered` commits of this engine can account for all gaps after `base`. */
-  mayBeOwn(base: Version, unanswered: number): boolean {
+  mayBeOwn(base: Version, inFlight: number): boolean {
     if (this.foreign > base) return false
     let count = 0
     for (const version of this.open.keys()) if (version > base) count++
-    return count <= unanswered
+    return count <= inFlight
   }
 }

@@ -32,7 +32,7 @@ const maxResendMillis = 250
 const maxSharingBytes = 1024 * 1024
 
 /** What has become of one commit: the store's reply, or what the engine has concluded without one. */
-export type Answer = Reply | Resolution
+export type CommitResponse = Reply | Resolution
 
 export class Batch {
   readonly commits: ReadonlyArray<PendingCommit>
@@ -43,7 +43,7 @@ export class Batch {
   /**
    * The answers, one for each commit, once they have arrived. They are kept here until all earlier batches have theirs.
    */
-  answers: ReadonlyArray<Answer> | undefined = undefined
+  responses: ReadonlyArray<CommitResponse> | undefined = undefined
   private footprintIfMade: BatchFootprint | undefined
 
   constructor(commits: ReadonlyArray<PendingCommit>, knownVersion: Version, footprint?: BatchFootprint) {
@@ -66,20 +66,20 @@ export class Batch {
    * Whether the batch has certainly changed a cell, or has failed in an outage. `undefined`: neither. A full store may
    * commit a request that changes nothing.
    */
-  hasWritten(answers: ReadonlyArray<Answer>): boolean | undefined {
-    for (let i = 0; i < answers.length; i++) {
-      const answer = answers[i]!
-      if (answer._tag === "Committed" && (this.commits[i]!.takesVersion || hasMoved(answer.taken))) return true
+  hasWritten(responses: ReadonlyArray<CommitResponse>): boolean | undefined {
+    for (let i = 0; i < responses.length; i++) {
+      const response = responses[i]!
+      if (response._tag === "Committed" && (this.commits[i]!.takesVersion || hasMoved(response.taken))) return true
     }
-    return answers.some((answer) => answer._tag === "Failed" && answer.error.isOutage) ? false : undefined
+    return responses.some((response) => response._tag === "Failed" && response.error.isOutage) ? false : undefined
   }
 
   /** Sends the batch again after its reply was lost, until every outcome is known or `commitGracePeriod` is over. */
-  resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Answer>> {
+  resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<CommitResponse>> {
     const { backend, clock, options } = engine
     const sinceNanos = clock.monotonicTimeNanosUnsafe()
     const isInTime = () => Number(clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6 < options.commitGraceMillis
-    const sendAfter = (backoffMillis: number): Effect.Effect<ReadonlyArray<Answer>> =>
+    const sendAfter = (backoffMillis: number): Effect.Effect<ReadonlyArray<CommitResponse>> =>
       Effect.flatMap(Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(backend.commit(requests))), (exit) => {
         if (Exit.isSuccess(exit) && exit.value.length === requests.length)
           return this.confirmed(engine, exit.value, isInTime)
@@ -105,17 +105,17 @@ export class Batch {
     engine: StoreClient,
     replies: ReadonlyArray<Reply>,
     isInTime: () => boolean
-  ): Effect.Effect<ReadonlyArray<Answer>> {
-    const ask = (pending: PendingCommit, reply: Reply, backoffMillis: number): Effect.Effect<Answer> => {
+  ): Effect.Effect<ReadonlyArray<CommitResponse>> {
+    const ask = (pending: PendingCommit, reply: Reply, backoffMillis: number): Effect.Effect<CommitResponse> => {
       const asked = engine.askOutcome({ client: engine.clientId, sequence: pending.sequence })
-      return Effect.flatMap(Effect.exit(asked), (exit): Effect.Effect<Answer> => {
+      return Effect.flatMap(Effect.exit(asked), (exit): Effect.Effect<CommitResponse> => {
         if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return Effect.succeed(exit.value)
         if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return Effect.succeed(reply)
         if (Exit.isSuccess(exit) || !isInTime()) return Effect.succeed(unknownOutcome(engine, pending, exit))
         return Effect.flatMap(Effect.sleep(backoffMillis), () => ask(pending, reply, longer(backoffMillis)))
       })
     }
-    return Effect.forEach(this.commits, (pending, i): Effect.Effect<Answer> => {
+    return Effect.forEach(this.commits, (pending, i): Effect.Effect<CommitResponse> => {
       const reply = replies[i]!
       return rejectsOnlyThisCopy(reply) && pending.sequence >= 0
         ? ask(pending, reply, firstResendMillis)

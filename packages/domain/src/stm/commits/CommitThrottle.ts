@@ -6,7 +6,7 @@
  * fails the late commits without sending them.
  */
 import { BatchThrottle } from "../../backend/BatchThrottle.ts"
-import { isHeartbeat, isUpkeepCommit } from "../../core/sessions/upkeep.ts"
+import { isHeartbeat, isKeepAliveCommit } from "../../core/sessions/keepAliveCalls.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
 /**
@@ -32,7 +32,7 @@ export class CommitThrottle extends BatchThrottle {
 
   /**
    * Removes the commits that have waited too long from the queue, and returns them. Commits that keep sessions alive or
-   * release something stay (`core/sessions/upkeep.ts`).
+   * release something stay (`core/sessions/keepAliveCalls.ts`).
    */
   takeLate(queue: Array<PendingCommit>): ReadonlyArray<PendingCommit> {
     const now = this.now()
@@ -41,7 +41,7 @@ export class CommitThrottle extends BatchThrottle {
     let kept = 0
     for (let i = 0; i < queue.length && queue[i]!.queuedMillis < latest; i++) {
       const pending = queue[i]!
-      if (isUpkeepCommit(pending.writes)) queue[kept++] = pending
+      if (isKeepAliveCommit(pending.writes)) queue[kept++] = pending
       else late.push(pending)
     }
     if (late.length > 0) queue.splice(kept, late.length)

@@ -29,8 +29,8 @@ import { invariant } from "../../core/invariant.ts"
 import { removeFirst } from "../../core/removeFirst.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { type Abort, conflictOn, newEpoch, tooOld } from "../kernel/Ending.ts"
-import { type Answer, Batch, unknownOutcome } from "./Batch.ts"
+import { type Abort, conflictOn, newEpoch, tooOld } from "../kernel/AbortReason.ts"
+import { type CommitResponse, Batch, unknownOutcome } from "./Batch.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
 import { CommitThrottle } from "./CommitThrottle.ts"
 import {
@@ -234,8 +234,8 @@ export class GroupCommit {
     // Other engines may share the log, and must not wait for these responses.
     if (inFlight.length > 0) this.engine.outages.owner.log.isWriting = false
     const closed = Exit.fail(this.engine.closedError())
-    for (const { answers, commits } of inFlight)
-      this.recordOutcomes(commits, answers ?? commits.map((pending) => unknownOutcome(this.engine, pending, closed)))
+    for (const { responses, commits } of inFlight)
+      this.recordOutcomes(commits, responses ?? commits.map((pending) => unknownOutcome(this.engine, pending, closed)))
     for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: this.engine.closedError() })
     this.notifyAll([...inFlight.flatMap(({ commits }) => commits), ...queue])
   }
@@ -462,34 +462,34 @@ export class GroupCommit {
     for (const pending of batch.commits) pending.sentMillis = sentMillis
     const isWrite = batch.commits.some(hasId)
     if (isWrite) engine.outages.owner.log.isWriting = true
-    const answered = (answers: ReadonlyArray<Answer>): void => {
+    const recordResponses = (responses: ReadonlyArray<CommitResponse>): void => {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
       engine.metrics.batch(length, millis)
-      if (isWrite && answers[0]!._tag !== "Failed") engine.grace.noteResponse()
-      if (isWrite) engine.outages.owner.log.noteWrite(batch.hasWritten(answers))
-      this.recordInOrder(batch, answers)
+      if (isWrite && responses[0]!._tag !== "Failed") engine.grace.noteResponse()
+      if (isWrite) engine.outages.owner.log.noteWrite(batch.hasWritten(responses))
+      this.recordInOrder(batch, responses)
     }
-    const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {
+    const handle = (exit: Exit.Exit<ReadonlyArray<CommitResponse>, StoreError>): void => {
       // The store has answered synchronously, before the caller has begun to wait. If the caller were interrupted now,
       // the items that its commit has taken could be lost. So the answer is handled after a yield.
       if (this.isCallerSending) return this.fork(Effect.map(Effect.yieldNow, () => handle(exit)))
       // The engine has stopped or closes, which gives each commit an outcome.
       if (batch.last.isResolved || (engine.isClosed && Exit.hasInterrupts(exit))) return
       if (Exit.isSuccess(exit) && exit.value.length === length) {
-        throttle?.answered(length, sentMillis, this.queue[0]?.queuedMillis, sentCount)
-        return answered(exit.value)
+        throttle?.recordResponse(length, sentMillis, this.queue[0]?.queuedMillis, sentCount)
+        return recordResponses(exit.value)
       }
       batch.blocksQueue = true
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
       if (error === undefined || error.reason._tag === "CommitUnknown")
-        return this.fork(Effect.map(batch.resend(engine, requests), answered))
+        return this.fork(Effect.map(batch.resend(engine, requests), recordResponses))
       if (length > 1 && isBatchRefused(error)) return this.fork(this.sendSeparately(batch, requests))
       if (error.reason._tag === "Overloaded") {
         throttle?.refused(this.queue[0]?.queuedMillis)
         this.mustBackOff = true
       }
-      return answered(requests.map(() => ({ _tag: "Failed", error })))
+      return recordResponses(requests.map(() => ({ _tag: "Failed", error })))
     }
     this.calls.start(engine.backend.commit(requests)).addObserver((exit) => this.stopAtDefect(() => handle(exit)))
   }
@@ -599,16 +599,16 @@ export class GroupCommit {
   // Outcomes ---------------------------------------------------------------------------------------------------------
 
   /** Keeps the answers of a batch. Then records those of the oldest batches, and notifies their transactions. */
-  private recordInOrder(answered: Batch, answers: ReadonlyArray<Answer>): void {
-    answered.answers = answers
+  private recordInOrder(completed: Batch, responses: ReadonlyArray<CommitResponse>): void {
+    completed.responses = responses
     // A notified fiber runs at once, and may get here again. The loop below then finds its answers.
     if (this.isRecording) return
     this.isRecording = true
-    for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
+    for (let batch = this.inFlight[0]; batch?.responses !== undefined; batch = this.inFlight[0]) {
       this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length
-      this.recordOutcomes(batch.commits, batch.answers)
-      this.engine.gaps.answered(batch.last.position)
+      this.recordOutcomes(batch.commits, batch.responses)
+      this.engine.gaps.resolvedUpTo(batch.last.position)
       removeFirst(this.inFlight)
       this.onResponse?.()
       this.notifyAll(batch.commits)
@@ -618,9 +618,9 @@ export class GroupCommit {
     this.wakeIfDue()
   }
 
-  private recordOutcomes(commits: ReadonlyArray<PendingCommit>, answers: ReadonlyArray<Answer>): void {
+  private recordOutcomes(commits: ReadonlyArray<PendingCommit>, responses: ReadonlyArray<CommitResponse>): void {
     for (let i = 0; i < commits.length; i++)
-      this.recordOutcome(commits[i]!, this.resolutionOf(commits[i]!, answers[i]!))
+      this.recordOutcome(commits[i]!, this.resolutionOf(commits[i]!, responses[i]!))
   }
 
   /** Rejects the queued commits that have read from a failed commit. Then notifies the transactions of all. */
@@ -641,7 +641,7 @@ export class GroupCommit {
     return rejected
   }
 
-  private resolutionOf(pending: PendingCommit, reply: Answer): Resolution {
+  private resolutionOf(pending: PendingCommit, reply: CommitResponse): Resolution {
     switch (reply._tag) {
       case "Committed":
       case "Stale":
@@ -651,7 +651,7 @@ export class GroupCommit {
         return reply
       case "Conflict":
         if (reply.takenKey !== undefined)
-          return { _tag: "Stale", stale: { _tag: "LineUp", spots: [rangeOf(reply.takenKey)] } }
+          return { _tag: "Stale", stale: { _tag: "LineUp", hotRanges: [rangeOf(reply.takenKey)] } }
         return {
           _tag: "Stale",
           stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))
@@ -669,8 +669,8 @@ export class GroupCommit {
    * Whether only this engine has committed between two versions, as far as it knows. `unanswered` of its
    * commits may be among them.
    */
-  isLocalSince(base: Version, now: Version, unanswered = this.sentCount): boolean {
-    return this.engine.gaps.mayBeOwn(base, unanswered) && now <= this.engine.lastVersion + unanswered
+  isLocalSince(base: Version, now: Version, inFlight = this.sentCount): boolean {
+    return this.engine.gaps.mayBeOwn(base, inFlight) && now <= this.engine.lastVersion + inFlight
   }
 
   private recordOutcome(pending: PendingCommit, resolution: Resolution): void {

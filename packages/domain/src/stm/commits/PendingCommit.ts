@@ -23,7 +23,7 @@ import { commitUnknown, overloaded, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { typeId } from "../../core/typeId.ts"
 import { invariant } from "../../core/invariant.ts"
-import { type Abort, conflictOn, type OutdatedRead } from "../kernel/Ending.ts"
+import { type Abort, conflictOn, type OutdatedRead } from "../kernel/AbortReason.ts"
 
 /**
  * A series of commits of this process without a foreign or failed commit in between. Transactions in one lineage can

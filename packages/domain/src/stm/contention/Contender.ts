@@ -1,7 +1,7 @@
 /**
  * Holds all that one transaction does to get its commit through when it keeps conflicting with others. It gathers the
  * facts, and lets `nextMove.ts` decide. Then it queues for keys within this process (`KeyQueues.ts`), waits in line for
- * a turn (`Line.ts`), or takes priority (`HeldPriority.ts`).
+ * a turn (`TurnQueue.ts`), or takes priority (`HeldPriority.ts`).
  *
  * An attempt *loses* if it has a conflict, or has made a *wrong guess*: it has used a cached or assumed cell that was
  * outdated. An *external* transaction is one that commits with the user's SQL. A *priority cell* is the cell by which a
@@ -30,22 +30,22 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { IsOutside } from "../interop/sharedWork.ts"
 import { IsYielding } from "../client/Policy.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
-import type { LineUp, OutdatedRead } from "../kernel/Ending.ts"
+import type { LineUp, OutdatedRead } from "../kernel/AbortReason.ts"
 import type * as Kernel from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { HeldPriority } from "./HeldPriority.ts"
-import { averageWindow, type Spot } from "./HotSpots.ts"
+import { averageWindow, type HotRange } from "./HotRanges.ts"
 import { awaitedBy, donorsOf } from "./inheritance.ts"
 import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
-import type { Line } from "./Line.ts"
+import type { TurnQueue } from "./TurnQueue.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
-import { backoffMillis, fewLosses, type History, mayLineUp, nextMove, type Standing } from "./nextMove.ts"
+import { backoffMillis, fewConflicts, type History, mayLineUp, nextMove, type Standing } from "./nextMove.ts"
 import { askPolicies } from "./policies.ts"
 import { needsSnapshot, readsMoreThan } from "./readers.ts"
 import { slowMillisOf } from "./SharedPriority.ts"
-import { maxBodyMillis, type MemberCommit, noticeAfterTurn, type Place, type Turn, type TurnEngine } from "./Turn.ts"
+import { maxBodyMillis, type MemberCommit, noticeAfterTurn, type Ticket, type Turn, type TurnEngine } from "./Turn.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
 /** What an attempt has shown about the reads of its transaction. A turn fetches these reads ahead for its members. */
@@ -59,7 +59,7 @@ export interface TrialRun {
 /** The engine, as contenders use it. */
 export interface ContendedEngine extends TurnEngine {
   readonly keyQueues: KeyQueues
-  readonly line: Line
+  readonly turnQueue: TurnQueue
   contenderOf(transaction: RunningTransaction): Contender
   trialRunOf(attempt: Attempt): TrialRun
   /** Called after each real conflict, and after each wait in line. */
@@ -76,7 +76,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * The keys that the transaction holds in `KeyQueues`. `place` is its entry in the line, and `priority` its priority.
    */
   readonly heldKeys: Array<Key> = []
-  private place: Place | undefined = undefined
+  private ticket: Ticket | undefined = undefined
   priority: HeldPriority | undefined = undefined
   /** The attempt that has called `pausePriority`. */
   private pausedIn: Attempt | undefined = undefined
@@ -90,7 +90,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** The keys that the transaction queues for: each key on which it has lost, and the bounds of each such range. */
   private lostKeys: Set<Key> | undefined = undefined
   /** The names of the spots on which it has lost to other processes since the last wait. Set at the first such loss. */
-  lostSpots: Set<Key> | undefined = undefined
+  lostHotRanges: Set<Key> | undefined = undefined
   /** The time of the first conflict. */
   private startMillis: number | undefined = undefined
   /**
@@ -130,8 +130,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   /** The turn in which the body runs. */
   get turn(): Turn | undefined {
-    const { place } = this
-    return place?.turn?.members.has(place) === true ? place.turn : undefined
+    const { ticket } = this
+    return ticket?.turn?.members.has(ticket) === true ? ticket.turn : undefined
   }
 
   /**
@@ -150,10 +150,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   get history(): History {
     const { engine, foreign, limit, local, lostTurns } = this
-    const isImpatient = this.policyStep !== undefined || this.escalate === true || engine.sync !== undefined
-    const isUrgent = isImpatient || this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
-    const fitsNoTurn = this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
-    return { fitsNoTurn, foreign, isUrgent, limit, local, lostTurns }
+    const escalatesEarly = this.policyStep !== undefined || this.escalate === true || engine.sync !== undefined
+    const isUrgent = escalatesEarly || this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
+    const exceedsTurn = this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
+    return { exceedsTurn, foreign, isUrgent, limit, local, lostTurns }
   }
 
   private get now(): number {
@@ -184,15 +184,17 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * Called if the first read includes hot `spots`, or if its `key` has a queue. Returns what the read must wait for, or
    * `undefined` if the attempt goes on at once.
    */
-  beforeFirstRead(key: Key, spots: ReadonlyArray<Spot>, reads: Reads): Effect.Effect<void> | undefined {
+  beforeFirstRead(key: Key, hotRanges: ReadonlyArray<HotRange>, reads: Reads): Effect.Effect<void> | undefined {
     const { label, number, options } = this.transaction
-    this.standing = spots.length === 0 ? "queued" : "optimistic"
-    if (spots.length === 0) return this.engine.keyQueues.take(key, this)
+    this.standing = hotRanges.length === 0 ? "queued" : "optimistic"
+    if (hotRanges.length === 0) return this.engine.keyQueues.take(key, this)
     this.beforeBody()
     // A trial run goes on without waiting, to find out what the transaction reads. Only a first attempt of a
     // transaction whose label needs no trial run waits in line right away.
-    const isTrial = number > 1 || options.readOnly === true || this.engine.line.needsTrialRun(label)
-    return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : this.waitInLine(spots, reads)
+    const isTrial = number > 1 || options.readOnly === true || this.engine.turnQueue.needsTrialRun(label)
+    return isTrial || !hotRanges.some(({ isWorthTurns }) => isWorthTurns)
+      ? undefined
+      : this.waitInLine(hotRanges, reads)
   }
 
   /**
@@ -200,10 +202,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * the transaction's priority protects.
    */
   willRead(read: Key | Range): void {
-    const { place, priority, turn } = this
+    const { ticket, priority, turn } = this
     const name = typeof read === "string" ? read : read.start
     if (this.readMillis?.has(name) === false) this.readMillis.set(name, this.now - (this.bodyStartMillis ?? Infinity))
-    const held = turn !== undefined && place!.spots.some(({ start }) => start === name) ? turn.hold(place!) : undefined
+    const held =
+      turn !== undefined && ticket!.hotRanges.some(({ start }) => start === name) ? turn.hold(ticket!) : undefined
     if (held !== undefined) this.transaction.attempt!.suspend(Effect.map(held, () => this.beforeBody()))
     if (priority?.isHeld !== true) return
     // The timer that counts towards `maxPriorityTime` may have been stopped after the last attempt. It runs again
@@ -215,9 +218,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   /** Decides what follows a loss. The effect ends when the next attempt may begin, or fails if there must be none. */
   afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown> {
-    const lost = loss.local ? [] : this.spotsOf(attempt, loss)
-    const repeated = lost.filter(({ start }) => this.lostSpots?.has(start))
-    if (!loss.local) this.lostSpots = new Set([...(this.lostSpots ?? []), ...lost.map(({ start }) => start)])
+    const lost = loss.local ? [] : this.conflictRangesOf(attempt, loss)
+    const repeated = lost.filter(({ start }) => this.lostHotRanges?.has(start))
+    if (!loss.local) this.lostHotRanges = new Set([...(this.lostHotRanges ?? []), ...lost.map(({ start }) => start)])
     // A transaction that only reads may stop competing. Its next attempt then holds its snapshot instead.
     if (needsSnapshot(this.engine, attempt, loss)) {
       if (loss._tag === "Conflict") this.count(loss)
@@ -274,7 +277,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     { lost, repeated }: Record<"lost" | "repeated", ReadonlyArray<Range>>,
     backsOff: boolean
   ): Effect.Effect<void, StoreError> {
-    const { engine, place, transaction, turn } = this
+    const { engine, ticket, transaction, turn } = this
     const { contested, reads } = (this.footprints ??= { reads: new Footprint(), contested: new Footprint() })
     // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has
     // lost on a key that no earlier attempt has read. In these cases the cell covers the whole collections in which the
@@ -286,28 +289,28 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     addAttempt(reads, contested, attempt, loss)
     // Whether the transaction was in line, and another process has still changed one of the spots that it was in line
     // for.
-    const isBeaten = place?.spots.some((spot) => lost.some(({ start }) => start === spot.start)) === true
+    const isBeaten = ticket?.hotRanges.some((range) => lost.some(({ start }) => start === range.start)) === true
     // Whether another attempt within the same turn can win. It can after a conflict within this process. It also can if
     // it was beaten and the turn has a priority cell, because the other process has learned of that cell from the reply
     // to its commit. It can't after a loss on other data, because a turn protects only its spots.
     const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.loseTurn()
-    const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
+    const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesLine(attempt, range))]
     const mayWait = this.isWriter && obeysTurns(engine, transaction)
-    if (mayWait) for (const range of heated) engine.line.heat(range)
-    const spots = mayWait ? this.hotSpotsOf(attempt, heated) : []
+    if (mayWait) for (const range of heated) engine.turnQueue.heat(range)
+    const hotRanges = mayWait ? this.hotRangesOf(attempt, heated) : []
     const keysBefore = this.lostKeys?.size
     const move = nextMove(this.standing, {
       ...this.history,
       isSlow: this.isSlow,
       canWinInTurn,
       isWrongGuess: loss._tag === "WrongGuess",
-      isHot: spots.some((spot) => spot.isWorthTurns || heated.length > 0),
+      isHot: hotRanges.some((range) => range.isWorthTurns || heated.length > 0),
       needsTrialRun: !attempt.hasBodyEnded && transaction.number === 1,
       lostKeys: this.addLostKeys(loss)
     })
     if (move === "stay") return Effect.void
-    if (move === "inLine") return this.waitInLine(spots, engine.trialRunOf(attempt).reads, isBeaten)
+    if (move === "inLine") return this.waitInLine(hotRanges, engine.trialRunOf(attempt).reads, isBeaten)
     this.standing = move
     return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
       if (move === "queued") return this.queueForKeys(keysBefore)
@@ -317,9 +320,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.priority ??= new HeldPriority(engine)
       if (move === "localPriority") return this.priority.acquireLocal(reads, contested)
       for (const channel of unsure) reads.widen(channel)
-      const { fitsNoTurn } = this.history
-      const noticeMillis = fitsNoTurn ? noticeAfterTurn(engine, this.bodyMillis) : this.bodyMillis
-      return this.priority.acquireShared(reads, contested, noticeMillis, fitsNoTurn || this.lostTurns > 0)
+      const { exceedsTurn } = this.history
+      const noticeMillis = exceedsTurn ? noticeAfterTurn(engine, this.bodyMillis) : this.bodyMillis
+      return this.priority.acquireShared(reads, contested, noticeMillis, exceedsTurn || this.lostTurns > 0)
     })
   }
 
@@ -340,12 +343,14 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * Returns the spots on which an attempt has lost. For a range, the conflict names only the part that the read has
    * returned. The spot is the whole range that the body has asked for.
    */
-  private spotsOf(attempt: Attempt, { keys, ranges }: OutdatedRead): ReadonlyArray<Range> {
+  private conflictRangesOf(attempt: Attempt, { keys, ranges }: OutdatedRead): ReadonlyArray<Range> {
     const { engine } = this
     if (engine.sync !== undefined) return []
     const asked = ranges.length === 0 ? [] : engine.trialRunOf(attempt).reads.ranges
     const lost = asked.filter((range) => ranges.some(({ end, start }) => range.start <= start && end <= range.end))
-    return [...lost, ...keys.map(({ key }) => rangeOf(key))].filter(({ start }) => engine.line.hotSpots.mayBeHot(start))
+    return [...lost, ...keys.map(({ key }) => rangeOf(key))].filter(({ start }) =>
+      engine.turnQueue.hotRanges.mayBeHot(start)
+    )
   }
 
   /**
@@ -355,37 +360,37 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * needlessly keep it apart from other readers. And on a store with a writer lease, most retries win anyway once their
    * process has the lease.
    */
-  private deservesLine(attempt: Attempt, spot: Range): boolean {
+  private deservesLine(attempt: Attempt, range: Range): boolean {
     const { capabilities, hasWriterLease } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
     // A body that reads a range, and then fetches the keys that it found there, mostly loses at that fetch. It has not
     // come to its write then, so it is assumed to change the range.
-    const mayChange = changes(attempt, spot) || (!attempt.hasBodyEnded && spot.end !== successor(spot.start))
-    return this.foreign > fewLosses || (hasWriterLease === undefined && mayChange)
+    const mayChange = changes(attempt, range) || (!attempt.hasBodyEnded && range.end !== successor(range.start))
+    return this.foreign > fewConflicts || (hasWriterLease === undefined && mayChange)
   }
 
-  private hotSpotsOf(attempt: Attempt, first: ReadonlyArray<Range>): ReadonlyArray<Spot> {
-    const { line } = this.engine
-    if (line.hotSpots.isEmpty) return []
-    return line.spotsAmong(concat({ keys: [], ranges: first }, this.engine.trialRunOf(attempt).reads))
+  private hotRangesOf(attempt: Attempt, first: ReadonlyArray<Range>): ReadonlyArray<HotRange> {
+    const { turnQueue } = this.engine
+    if (turnQueue.hotRanges.isEmpty) return []
+    return turnQueue.hotRangesAmong(concat({ keys: [], ranges: first }, this.engine.trialRunOf(attempt).reads))
   }
 
   /** Waits in line after an attempt that was not allowed to commit, because it needs a turn on hot spots. */
-  lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
-    const { engine, place, transaction } = this
+  lineUp(attempt: Attempt, { hotRanges }: LineUp): Effect.Effect<void> {
+    const { engine, ticket, transaction } = this
     // The transaction has skipped its trial run and waited in line, but now needs further spots. A trial run would have
     // shown that. Noting a high cost makes later transactions with this label do one.
-    if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, averageWindow)
+    if (ticket !== undefined && transaction.number === 1) engine.turnQueue.noteCost(transaction.label, averageWindow)
     else this.loseTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
     // The spots are heated only if some are not hot yet. If lining up always kept a spot hot, a busy process would go
     // on taking turns long after the other processes have left.
-    if (engine.line.spotsAmong({ keys: [], ranges: spots }).length < spots.length)
-      for (const range of spots) engine.line.heat(range)
-    return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
+    if (engine.turnQueue.hotRangesAmong({ keys: [], ranges: hotRanges }).length < hotRanges.length)
+      for (const range of hotRanges) engine.turnQueue.heat(range)
+    return this.waitInLine(this.hotRangesOf(attempt, hotRanges), engine.trialRunOf(attempt).reads)
   }
 
-  private waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
+  private waitInLine(hotRanges: ReadonlyArray<HotRange>, reads: Reads, isBeaten = false): Effect.Effect<void> {
     const { engine, transaction } = this
     const attempt = transaction.attempt!
     this.releaseAll()
@@ -401,11 +406,13 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const onExpiry = (isExcused: boolean) => {
       this.hasOutlastedTurn = !isExcused && !engine.trialRunOf(transaction.attempt!).isFetching
     }
-    const changed = attempt.active ? undefined : spots.filter((spot) => !attempt.hasBodyEnded || changes(attempt, spot))
-    const holdMillis = transaction.options.external && this.holdMillisOf(spots)
-    this.place = {
+    const changed = attempt.active
+      ? undefined
+      : hotRanges.filter((range) => !attempt.hasBodyEnded || changes(attempt, range))
+    const holdMillis = transaction.options.external && this.holdMillisOf(hotRanges)
+    this.ticket = {
       transaction,
-      spots,
+      hotRanges,
       changed,
       reads,
       holdMillis,
@@ -413,7 +420,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       resume,
       onExpiry
     }
-    engine.line.join(this.place)
+    engine.turnQueue.join(this.ticket)
     return (this.wait = Deferred.await(resumed))
   }
 
@@ -422,8 +429,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * may start, and their bodies overlap. That risks a conflict. So the estimate is doubled, and is used only if the
    * body runs longer than that before it first reads a spot. Otherwise the result is `Infinity`.
    */
-  private holdMillisOf(spots: ReadonlyArray<Spot>): number {
-    const leadMillis = Math.min(...spots.map(({ start }) => this.readMillis?.get(start) ?? 0))
+  private holdMillisOf(hotRanges: ReadonlyArray<HotRange>): number {
+    const leadMillis = Math.min(...hotRanges.map(({ start }) => this.readMillis?.get(start) ?? 0))
     const millis = 2 * Math.max(this.bodyMillis - leadMillis, this.engine.options.keyHoldMillis)
     return millis < leadMillis ? millis : Infinity
   }
@@ -433,13 +440,13 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
    */
   private loseTurn(): void {
-    if (this.place?.wasOldest === true) this.lostTurns++
+    if (this.ticket?.wasOldest === true) this.lostTurns++
     this.leaveLine()
-    this.place = undefined
+    this.ticket = undefined
   }
 
   leaveLine(commit?: MemberCommit): void {
-    if (this.place !== undefined) this.engine.line.leave(this.place, commit)
+    if (this.ticket !== undefined) this.engine.turnQueue.leave(this.ticket, commit)
   }
 
   /**
@@ -449,7 +456,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   stepAside(): void {
     this.releaseKeys()
     this.leaveLine()
-    this.place = undefined
+    this.ticket = undefined
   }
 
   // Queues -----------------------------------------------------------------------------------------------------------
@@ -525,7 +532,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     this.standing = "optimistic"
     this.local = this.foreign = this.lostTurns = 0
     this.hasOutlastedTurn = false
-    this.policyStep = this.footprints = this.priority = this.place = this.lostSpots = undefined
+    this.policyStep = this.footprints = this.priority = this.ticket = this.lostHotRanges = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()
   }
 }
@@ -554,7 +561,7 @@ export const contenderIn = ({ contender }: RunningTransaction) => contender as C
 /** Whether a transaction lines up for hot data. Any other commits without regard to turns. */
 export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): boolean => {
   // A member may be waiting for this transaction in its body, and the next turn waits for that member.
-  if (engine.isClosing || (engine.line.hasMembers && Context.get(transaction.context, IsOutside))) return false
+  if (engine.isClosing || (engine.turnQueue.hasMembers && Context.get(transaction.context, IsOutside))) return false
   const contender = contenderIn(transaction)
   return contender === undefined
     ? !Context.get(transaction.context, IsYielding)
@@ -566,4 +573,4 @@ export const turnOf = (tx: TxView): Turn | undefined => contenderIn(asAttempt(tx
 
 /** Whether an earlier attempt has lost to another process since the last wait. */
 export const hasLostToOtherProcess = (tx: TxView): boolean =>
-  contenderIn(asAttempt(tx).transaction)?.lostSpots !== undefined
+  contenderIn(asAttempt(tx).transaction)?.lostHotRanges !== undefined

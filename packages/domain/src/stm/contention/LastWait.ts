@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { typeId } from "../../core/typeId.ts"
-import type { Ending } from "../kernel/Ending.ts"
+import type { AbortReason } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 
@@ -30,7 +30,7 @@ export class LastWait implements Participant {
     return transaction.find(LastWait.is) ?? transaction.join(new LastWait(transaction))
   }
 
-  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: Ending): Effect.Effect<void, unknown> {
+  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: AbortReason): Effect.Effect<void, unknown> {
     if (_tag !== "Wait") return wait
     this.endMillis = Infinity
     return Effect.onExitPrimitive(wait, () => void (this.endMillis = this.now()))

@@ -15,7 +15,7 @@ import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Footprint } from "../../core/commits/Footprint.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { isHeartbeat } from "../../core/sessions/upkeep.ts"
+import { isHeartbeat } from "../../core/sessions/keepAliveCalls.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 
 /** The priority of one transaction. */

@@ -18,7 +18,7 @@ import { inMillis } from "../../backend/input/durations.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { typeId } from "../../core/typeId.ts"
 import { asOwnSide } from "../interop/ownRaces.ts"
-import type { Ending } from "../kernel/Ending.ts"
+import type { AbortReason } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { isWithoutResult } from "../kernel/bailouts.ts"
@@ -103,8 +103,8 @@ export class NestedLimits implements Participant {
    * After `Tx.retry`, a call that has returned already is not what the transaction waits for. So its limit does not
    * apply to that wait, and its time begins anew in the next attempt.
    */
-  aroundWait<E>(wait: Effect.Effect<void, E>, ending: Ending): Effect.Effect<void, E> {
-    const isOver = (call: NestedCall) => ending._tag === "Wait" && call.hasReturned
+  aroundWait<E>(wait: Effect.Effect<void, E>, abortReason: AbortReason): Effect.Effect<void, E> {
+    const isOver = (call: NestedCall) => abortReason._tag === "Wait" && call.hasReturned
     for (const [id, call] of this.calls) if (isOver(call)) this.calls.delete(id)
     const timed = this.open.filter((call) => call.deadlineMillis < Infinity && !isOver(call))
     if (timed.length === 0) return wait

@@ -183,7 +183,7 @@ export class SharedPriority {
   }
 
   /** Returns a spot that has one of the writes, and on which another process has or wants a turn by a cell. */
-  takenSpotOf(writes: ReadonlyArray<Write>): Range | undefined {
+  takenRangeOf(writes: ReadonlyArray<Write>): Range | undefined {
     if (this.foreignTurns.length === 0) return undefined
     return this.foreignTurns.find((turn) => turn.rangeWith(writes))?.rangeWith(writes)
   }

@@ -7,7 +7,7 @@
  * hold a spot together if they only read it. So members that would conflict run one after the other, and each sees the
  * writes of the one before. All other members run concurrently.
  *
- * `Line.ts` creates a turn and calls `run`. The turn is acquired, starts its members, and ends when their commits have
+ * `TurnQueue.ts` creates a turn and calls `run`. The turn is acquired, starts its members, and ends when their commits have
  * an outcome. docs/internals/TURNS.md has the whole picture.
  */
 import * as Deferred from "effect/Deferred"
@@ -23,7 +23,7 @@ import { channelOf } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { PrioritizingEngine } from "./HeldPriority.ts"
-import type { Spot } from "./HotSpots.ts"
+import type { HotRange } from "./HotRanges.ts"
 
 /**
  * Members may begin only within this many milliseconds after the start of the turn. Transactions that have not begun by
@@ -48,11 +48,11 @@ const maxReads = 4096
 const maxRowsAhead = 1024
 
 /** A transaction in line. */
-export interface Place {
+export interface Ticket {
   readonly transaction: RunningTransaction
-  readonly spots: ReadonlyArray<Spot>
+  readonly hotRanges: ReadonlyArray<HotRange>
   /** The spots that the transaction's trial run has changed. `undefined` if the transaction has made no trial run. */
-  readonly changed: ReadonlyArray<Spot> | undefined
+  readonly changed: ReadonlyArray<HotRange> | undefined
   /** What it will probably read. */
   readonly reads: Reads
   /**
@@ -96,14 +96,14 @@ export interface TurnEngine extends PrioritizingEngine {
 }
 
 export class Turn {
-  readonly spots: ReadonlySet<Spot>
+  readonly hotRanges: ReadonlySet<HotRange>
   /** Tells this turn from the other turns that this process has at the same time. */
   readonly turnNumber: number
   /**
    * The waiters that this turn may still start. `members` has those that it has started, and whose bodies still run.
    */
-  private admitted: ReadonlyArray<Place> = []
-  readonly members = new Set<Place>()
+  private admitted: ReadonlyArray<Ticket> = []
+  readonly members = new Set<Ticket>()
   /** What later members will read. The next fetch of any member brings it along (`reads/Fetcher.ts`). */
   expected: Reads = noReads
   /** The names of the ranges in which a member has read ahead. */
@@ -116,10 +116,10 @@ export class Turn {
    */
   isInStore = false
   private readonly engine: TurnEngine
-  private readonly waiters: Set<Place>
+  private readonly waiters: Set<Ticket>
   /** The members that hold their spots, and those that wait for them in the middle of their bodies. */
-  private readonly holders = new Set<Place>()
-  private readonly blocked = new Map<Place, Deferred.Deferred<void>>()
+  private readonly holders = new Set<Ticket>()
+  private readonly blocked = new Map<Ticket, Deferred.Deferred<void>>()
   private readonly commits: Array<MemberCommit> = []
   /** Completed when the last member has left. */
   private readonly served = Deferred.makeUnsafe<void>()
@@ -127,10 +127,10 @@ export class Turn {
   private startMillis = Infinity
   private isStarting = false
 
-  constructor(engine: TurnEngine, waiters: Set<Place>, spots: ReadonlySet<Spot>, turnNumber: number) {
+  constructor(engine: TurnEngine, waiters: Set<Ticket>, hotRanges: ReadonlySet<HotRange>, turnNumber: number) {
     this.engine = engine
     this.waiters = waiters
-    this.spots = spots
+    this.hotRanges = hotRanges
     this.turnNumber = turnNumber
     this.askedMillis = this.now
   }
@@ -154,7 +154,7 @@ export class Turn {
       if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
         dismissWaiters()
       if (last !== undefined) yield* Effect.callback<void>((resume) => last.observe(() => resume(Effect.void)))
-      for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
+      for (const range of this.hotRanges) range.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
       // If no commit has ended the turn in the store, a separate call must end it.
       if (this.isInStore && !hasEnded)
@@ -170,45 +170,45 @@ export class Turn {
     const { askedMillis, engine, now, startMillis } = this
     const millis = slowCommits * engine.groupCommit!.batchMillis
     if (now - startMillis > millis || now - askedMillis > slowCommits * millis)
-      for (const spot of this.spots) spot.slowUntilMillis = now + turnLeaseMillis
+      for (const range of this.hotRanges) range.slowUntilMillis = now + turnLeaseMillis
   }
 
   private acquire(): Effect.Effect<void, unknown> {
     return Effect.gen({ self: this }, function* () {
       const { backend, groupCommit, sharedPriority } = this.engine
-      const places = this.coveredWaiters()
-      if (places[0] !== undefined) places[0].wasOldest = true
-      const reads = backend.readCache === undefined ? noReads : readsOf(places)
+      const tickets = this.coveredWaiters()
+      if (tickets[0] !== undefined) tickets[0].wasOldest = true
+      const reads = backend.readCache === undefined ? noReads : readsOf(tickets)
       backend.readCache?.expectTurn?.(reads)
-      const footprint = Footprint.ofTurn(this.spots)
+      const footprint = Footprint.ofTurn(this.hotRanges)
       if (backend.capabilities.hasKeyTurns === true) {
         this.isInStore = true
         // The grant brings the priority cells. Otherwise the members could defeat a priority that began during the wait.
-        const reply = yield* inTime(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.spots]) }))
+        const reply = yield* inTime(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.hotRanges]) }))
         this.isInStore = reply.hasTurn === true
         groupCommit!.noticeVersion(reply.version)
       }
-      if (!this.isInStore || places.some(({ needsCell }) => needsCell) || (yield* sharedPriority.isWanted(footprint)))
+      if (!this.isInStore || tickets.some(({ needsCell }) => needsCell) || (yield* sharedPriority.isWanted(footprint)))
         yield* sharedPriority.acquire(this, footprint, footprint, reads)
     })
   }
 
   /** Each request ends the previous turn with this number, so a request without spots only ends the turn. */
-  private requestFor(spots: ReadonlyArray<Spot>): TurnRequest {
-    return { client: this.engine.clientId, turnNumber: this.turnNumber, keys: spots.map(({ start }) => start) }
+  private requestFor(hotRanges: ReadonlyArray<HotRange>): TurnRequest {
+    return { client: this.engine.clientId, turnNumber: this.turnNumber, keys: hotRanges.map(({ start }) => start) }
   }
 
   /** Returns the oldest waiters whose spots all belong to this turn. */
-  private coveredWaiters(): ReadonlyArray<Place> {
-    const covered: Array<Place> = []
-    for (const place of this.waiters)
-      if (place.spots.every((spot) => this.spots.has(spot)) && covered.push(place) === maxMembers) break
+  private coveredWaiters(): ReadonlyArray<Ticket> {
+    const covered: Array<Ticket> = []
+    for (const ticket of this.waiters)
+      if (ticket.hotRanges.every((range) => this.hotRanges.has(range)) && covered.push(ticket) === maxMembers) break
     return covered
   }
 
   /** Starts the members, and waits until all have left or the time of the turn is over. */
   private serve(): Effect.Effect<void> {
-    const contested = [...this.spots].filter((spot) => this.hasChangedElsewhere(spot))
+    const contested = [...this.hotRanges].filter((range) => this.hasChangedElsewhere(range))
     this.engine.stats.turns++
     this.engine.groupCommit!.gatheringTurns++
     this.admitted = this.coveredWaiters()
@@ -220,7 +220,7 @@ export class Turn {
     return Effect.map(
       Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)),
       () => {
-        for (const spot of this.spots) spot.noteTurn(contested.includes(spot), this.askedMillis, this.now)
+        for (const range of this.hotRanges) range.noteTurn(contested.includes(range), this.askedMillis, this.now)
         this.noteIfSlow()
       }
     )
@@ -230,37 +230,37 @@ export class Turn {
    * Waits until all members have left, but at most `millis`. Then admits no more, and removes the members that `isDue`
    * selects.
    */
-  private expireAfter(millis: number, isDue: (place: Place) => boolean): Effect.Effect<void> {
+  private expireAfter(millis: number, isDue: (ticket: Ticket) => boolean): Effect.Effect<void> {
     if (this.members.size === 0) return Effect.void
     return Effect.map(Effect.timeoutOption(Deferred.await(this.served), millis), () => {
       this.admitted = []
-      for (const place of [...this.members].filter(isDue)) {
-        place.onExpiry(this.blocked.has(place) || this.now > this.startMillis + turnLeaseMillis)
-        this.leave(place)
+      for (const ticket of [...this.members].filter(isDue)) {
+        ticket.onExpiry(this.blocked.has(ticket) || this.now > this.startMillis + turnLeaseMillis)
+        this.leave(ticket)
       }
     })
   }
 
   /** Whether another process may have changed the spot since this process last had a turn on it. */
-  private hasChangedElsewhere(spot: Spot): boolean {
+  private hasChangedElsewhere(range: HotRange): boolean {
     const { readCache } = this.engine.backend
     const version = readCache?.version() ?? this.engine.gaps.foreign
-    if (version <= spot.version) return false
-    const commits = readCache?.recentKeys?.(spot.version, version, [channelOf(spot)]) ?? []
-    return commits.length === 0 || commits.some((keys) => keys.some((key) => spot.start <= key && key < spot.end))
+    if (version <= range.version) return false
+    const commits = readCache?.recentKeys?.(range.version, version, [channelOf(range)]) ?? []
+    return commits.length === 0 || commits.some((keys) => keys.some((key) => range.start <= key && key < range.end))
   }
 
   /**
    * Lets a member hold its spots, before it reads one of them. If another member is in the way, returns an effect that
    * waits until the spots are free.
    */
-  hold(place: Place): Effect.Effect<void> | undefined {
-    if (place.holdMillis !== undefined) return undefined
-    if (!this.blocked.has(place)) {
-      if (this.holders.has(place) || this.mayHold(place)) return void this.holders.add(place)
-      this.blocked.set(place, Deferred.makeUnsafe())
+  hold(ticket: Ticket): Effect.Effect<void> | undefined {
+    if (ticket.holdMillis !== undefined) return undefined
+    if (!this.blocked.has(ticket)) {
+      if (this.holders.has(ticket) || this.mayHold(ticket)) return void this.holders.add(ticket)
+      this.blocked.set(ticket, Deferred.makeUnsafe())
     }
-    return Deferred.await(this.blocked.get(place)!)
+    return Deferred.await(this.blocked.get(ticket)!)
   }
 
   /**
@@ -269,31 +269,34 @@ export class Turn {
    * suspend the member, which then calls this again.
    */
   readAhead(name: Key, limit: number, keysOf: (rows: number) => ReadonlyArray<Key>): void {
-    if (this.rangesReadAhead.has(name) || ![...this.spots].some(({ start }) => start === name)) return
-    const takers = this.admitted.filter(({ changed, spots }) => (changed ?? spots).some(({ start }) => start === name))
+    if (this.rangesReadAhead.has(name) || ![...this.hotRanges].some(({ start }) => start === name)) return
+    const takers = this.admitted.filter(({ changed, hotRanges }) =>
+      (changed ?? hotRanges).some(({ start }) => start === name)
+    )
     const rows = Math.min(limit * takers.length, maxRowsAhead)
     if (rows > limit) this.expected = concat(this.expected, { keys: keysOf(rows), ranges: [] })
     this.rangesReadAhead.add(name)
   }
 
-  private mayHold(place: Place): boolean {
-    for (const holder of this.holders) if (changesSpotOf(holder, place) || changesSpotOf(place, holder)) return false
+  private mayHold(ticket: Ticket): boolean {
+    for (const holder of this.holders)
+      if (changesRangeOf(holder, ticket) || changesRangeOf(ticket, holder)) return false
     return true
   }
 
-  private unblock(place: Place): void {
-    const held = this.blocked.get(place)
-    if (this.blocked.delete(place)) Deferred.doneUnsafe(held!, Effect.void)
+  private unblock(ticket: Ticket): void {
+    const held = this.blocked.get(ticket)
+    if (this.blocked.delete(ticket)) Deferred.doneUnsafe(held!, Effect.void)
   }
 
   /** Removes a member, whose body has ended or run out of time, and starts those that have waited for its spots. */
-  leave(place: Place, commit?: MemberCommit): void {
-    if (!this.members.delete(place)) return
+  leave(ticket: Ticket, commit?: MemberCommit): void {
+    if (!this.members.delete(ticket)) return
     if (commit !== undefined) this.commits.push(commit)
-    for (const spot of place.spots) spot.users--
-    this.holders.delete(place)
+    for (const range of ticket.hotRanges) range.users--
+    this.holders.delete(ticket)
     this.startMembers()
-    this.unblock(place)
+    this.unblock(ticket)
   }
 
   /**
@@ -304,25 +307,25 @@ export class Turn {
   private startMembers(): void {
     if (this.isStarting) return
     this.isStarting = true
-    for (let place = this.next(); place !== undefined; place = this.next()) {
-      const { changed, holdMillis } = place
-      if (this.blocked.has(place) || changed === undefined || holdMillis !== undefined) this.holders.add(place)
+    for (let ticket = this.next(); ticket !== undefined; ticket = this.next()) {
+      const { changed, holdMillis } = ticket
+      if (this.blocked.has(ticket) || changed === undefined || holdMillis !== undefined) this.holders.add(ticket)
       if (holdMillis !== undefined && holdMillis < sliceMillis)
-        this.engine.fork(Effect.map(Effect.sleep(holdMillis), () => this.holders.delete(place) && this.startMembers()))
-      if (!this.waiters.delete(place)) this.unblock(place)
+        this.engine.fork(Effect.map(Effect.sleep(holdMillis), () => this.holders.delete(ticket) && this.startMembers()))
+      if (!this.waiters.delete(ticket)) this.unblock(ticket)
       else {
-        this.members.add(place)
-        place.turn = this
-        place.resume()
+        this.members.add(ticket)
+        ticket.turn = this
+        ticket.resume()
       }
     }
     this.isStarting = false
     if (this.members.size === 0) this.endWithLastBatch()
   }
 
-  private next(): Place | undefined {
-    for (const place of this.blocked.keys()) if (this.members.has(place) && this.mayHold(place)) return place
-    return this.isOpen ? this.admitted.find((place) => this.waiters.has(place) && this.mayHold(place)) : undefined
+  private next(): Ticket | undefined {
+    for (const ticket of this.blocked.keys()) if (this.members.has(ticket) && this.mayHold(ticket)) return ticket
+    return this.isOpen ? this.admitted.find((ticket) => this.waiters.has(ticket) && this.mayHold(ticket)) : undefined
   }
 
   /**
@@ -356,11 +359,11 @@ const inTime = <A, E>(call: Effect.Effect<A, E>) => Effect.timeout(call, maxTurn
 export const noticeAfterTurn = ({ groupCommit }: TurnEngine, bodyMillis: number): number =>
   Math.max(slowCommits * groupCommit!.batchMillis, (bodyMillis - sliceMillis - maxBodyMillis) / 2)
 
-const changesSpotOf = ({ changed, spots }: Place, other: Place): boolean =>
-  (changed ?? spots).some((spot) => other.spots.includes(spot))
+const changesRangeOf = ({ changed, hotRanges }: Ticket, other: Ticket): boolean =>
+  (changed ?? hotRanges).some((range) => other.hotRanges.includes(range))
 
-const readsOf = (places: ReadonlyArray<Place>): Reads => {
+const readsOf = (tickets: ReadonlyArray<Ticket>): Reads => {
   let size = 0
-  const all = places.map(({ reads }) => reads).filter((reads) => (size += sizeOf(reads)) <= maxReads)
+  const all = tickets.map(({ reads }) => reads).filter((reads) => (size += sizeOf(reads)) <= maxReads)
   return distinct({ keys: all.flatMap(({ keys }) => keys), ranges: all.flatMap(({ ranges }) => ranges) })
 }

@@ -13,7 +13,7 @@ import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { IsYielding } from "../client/Policy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { LineUp } from "../kernel/Ending.ts"
+import type { LineUp } from "../kernel/AbortReason.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { addReads, changes, type ContendedEngine, contenderIn, obeysTurns } from "./Contender.ts"
 import { donorsOf, IsUserWork } from "./inheritance.ts"
@@ -30,17 +30,18 @@ export const beforeFirstRead = (
   key: Key,
   reads?: Reads
 ): Effect.Effect<void> | undefined => {
-  const { keyQueues, line } = engine
-  if (keyQueues.size === 0 && line.hotSpots.isEmpty) return undefined
+  const { keyQueues, turnQueue } = engine
+  if (keyQueues.size === 0 && turnQueue.hotRanges.isEmpty) return undefined
   const { number, options } = transaction
   const { standing = "new", wait } = contenderIn(transaction) ?? {}
   // A body may have several fibers. If one of them waits in line already, the others must wait with it. Otherwise their
   // reads would fix a snapshot that is outdated when the turn comes.
   if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
   const first = reads ?? { keys: [key], ranges: [] }
-  const spots = line.hotSpots.isEmpty || !obeysTurns(engine, transaction) ? [] : line.spotsAmong(first)
-  if (spots.length === 0 && (!keyQueues.has(key) || Context.get(transaction.context, IsYielding))) return undefined
-  return engine.contenderOf(transaction).beforeFirstRead(key, spots, first)
+  const hotRanges =
+    turnQueue.hotRanges.isEmpty || !obeysTurns(engine, transaction) ? [] : turnQueue.hotRangesAmong(first)
+  if (hotRanges.length === 0 && (!keyQueues.has(key) || Context.get(transaction.context, IsYielding))) return undefined
+  return engine.contenderOf(transaction).beforeFirstRead(key, hotRanges, first)
 }
 
 /**
@@ -52,28 +53,28 @@ export const beforeCommit = (
   attempt: Attempt,
   writes: ReadonlyArray<Write>
 ): LineUp | undefined => {
-  const { line, sharedPriority } = engine
-  const taken = sharedPriority.takenSpotOf(writes)
-  if (taken === undefined && line.hotSpots.isEmpty) return undefined
+  const { turnQueue, sharedPriority } = engine
+  const taken = sharedPriority.takenRangeOf(writes)
+  if (taken === undefined && turnQueue.hotRanges.isEmpty) return undefined
   const { transaction } = attempt
   const { fetched, reads } = engine.trialRunOf(attempt)
-  const spots = line.spotsAmong(reads)
-  if (taken === undefined && spots.length === 0) return undefined
+  const hotRanges = turnQueue.hotRangesAmong(reads)
+  if (taken === undefined && hotRanges.length === 0) return undefined
   const { bodyMillis = 0, turn } = contenderIn(transaction) ?? {}
   const isMember = turn !== undefined
   if (transaction.number === 1) {
-    if (writes.length > 0) for (const spot of spots) spot.noteWriter(changes(attempt, spot))
+    if (writes.length > 0) for (const range of hotRanges) range.noteWriter(changes(attempt, range))
     // Estimate how long a transaction with this label would delay a turn if it had no trial run: by its round trips, by
-    // a slow body, or by taking part without writing. `Line.needsTrialRun` uses that cost. One round trip does not
+    // a slow body, or by taking part without writing. `TurnQueue.needsTrialRun` uses that cost. One round trip does not
     // count if it has fetched the hot data, because a turn brings that data anyway.
-    const saved = Number(!isMember && (transaction.isOneOperation || line.spotsAmong(fetched).length > 0))
+    const saved = Number(!isMember && (transaction.isOneOperation || turnQueue.hotRangesAmong(fetched).length > 0))
     const waits = Math.floor(bodyMillis / Math.max(2 * engine.groupCommit!.batchMillis, engine.options.keyHoldMillis))
-    line.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
+    turnQueue.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
   }
   if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
-  if (taken !== undefined) return { _tag: "LineUp", spots: [taken] }
-  const mustWait = spots.some((spot) => spot.isWorthTurns || (spot.users > 0 && changes(attempt, spot)))
-  return mustWait ? { _tag: "LineUp", spots } : undefined
+  if (taken !== undefined) return { _tag: "LineUp", hotRanges: [taken] }
+  const mustWait = hotRanges.some((range) => range.isWorthTurns || (range.users > 0 && changes(attempt, range)))
+  return mustWait ? { _tag: "LineUp", hotRanges } : undefined
 }
 
 /**
@@ -85,9 +86,9 @@ export const beforeCommit = (
 export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
   if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false)
     return undefined
-  const { hotSpots } = engine.line
+  const { hotRanges } = engine.turnQueue
   const isUpdate = journal.entries.some(
-    ({ key, kind, read }) => read && kind !== WriteKind.none && hotSpots.mayBeHot(key)
+    ({ key, kind, read }) => read && kind !== WriteKind.none && hotRanges.mayBeHot(key)
   )
   return isUpdate && obeysTurns(engine, transaction) ? "obeys" : undefined
 }

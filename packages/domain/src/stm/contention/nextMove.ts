@@ -15,7 +15,7 @@ export type Standing =
   | "optimistic"
   /** It has queued for keys within its process (`KeyQueues.ts`). */
   | "queued"
-  /** It waits for a turn, or has begun in one (`Line.ts`). */
+  /** It waits for a turn, or has begun in one (`TurnQueue.ts`). */
   | "inLine"
   | "localPriority"
   | "sharedPriority"
@@ -34,7 +34,7 @@ export interface History {
   /** How often it was the oldest member of a turn, and still failed to commit in that turn. */
   readonly lostTurns: number
   /** Whether its body has outlasted a turn. */
-  readonly fitsNoTurn: boolean
+  readonly exceedsTurn: boolean
   /**
    * Whether the transaction should escalate early: it is large or slow, its Schedule may end, or its caller asks for
    * priority.
@@ -60,14 +60,14 @@ export interface Facts extends History {
  * After so many losses, plain retries are unlikely to help. `urgentLosses` applies instead if `History.isUrgent` is
  * set.
  */
-export const fewLosses = 3
-const urgentLosses = 2
+export const fewConflicts = 3
+const urgentConflicts = 2
 
 /**
  * A transaction whose conflicts are not on hot data gets no turns. It gets priority instead, after this many conflicts
  * with other processes.
  */
-const manyLosses = 12
+const manyConflicts = 12
 
 const maxBackoffMillis = 32
 
@@ -75,9 +75,9 @@ const maxBackoffMillis = 32
  * Whether a transaction may wait in line. After too many lost turns it leaves the line to get priority. If its limit
  * allows no priority, it stays in line.
  */
-export const mayLineUp = (standing: Standing, { fitsNoTurn, isUrgent, limit, lostTurns }: History): boolean => {
-  if (limit === "optimistic" || standing === "sharedPriority" || fitsNoTurn) return false
-  return limit === "inLine" || lostTurns < (isUrgent ? 1 : fewLosses)
+export const mayLineUp = (standing: Standing, { exceedsTurn, isUrgent, limit, lostTurns }: History): boolean => {
+  if (limit === "optimistic" || standing === "sharedPriority" || exceedsTurn) return false
+  return limit === "inLine" || lostTurns < (isUrgent ? 1 : fewConflicts)
 }
 
 export const nextMove = (standing: Standing, facts: Facts): Move => {
@@ -92,18 +92,18 @@ export const nextMove = (standing: Standing, facts: Facts): Move => {
   // A wrong guess earns no priority, but the transaction does queue for its keys. All writers of a process have the
   // same outdated cache. Without a queue, they would all fetch the new value together, and then conflict.
   if (facts.isWrongGuess && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
-  const needsLocal = hasPriority || local >= (hasManyKeys ? urgentLosses : fewLosses)
+  const needsLocal = hasPriority || local >= (hasManyKeys ? urgentConflicts : fewConflicts)
   // Shared priority also stops the writers of other processes. A slow transaction that needs local priority gets the
   // shared one at once: only a few of its attempts fit into the time limit of a priority, so it can't afford to lose
   // one of them to another process.
   const needsShared =
-    !isServed || foreign >= (facts.isUrgent ? urgentLosses : manyLosses) || (needsLocal && facts.isSlow)
+    !isServed || foreign >= (facts.isUrgent ? urgentConflicts : manyConflicts) || (needsLocal && facts.isSlow)
   if (needsShared && limit === "sharedPriority") return "sharedPriority"
   return needsLocal ? "localPriority" : withoutPriority
 }
 
 /** The mean delay after conflicts with other processes. On a remote store, the round trips delay the first retries enough. */
 export const backoffMillis = (conflicts: number, isRemote: boolean): number => {
-  const counted = conflicts - (isRemote ? fewLosses : 0)
+  const counted = conflicts - (isRemote ? fewConflicts : 0)
   return counted <= 0 ? 0 : Math.min(2 ** (counted - 1), maxBackoffMillis)
 }

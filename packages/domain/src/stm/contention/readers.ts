@@ -9,7 +9,7 @@
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { OutdatedRead } from "../kernel/Ending.ts"
+import type { OutdatedRead } from "../kernel/AbortReason.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { hasPolicy } from "./policies.ts"
 
@@ -39,9 +39,9 @@ export const holdsFromStart = ({ isWriter, keepsSnapshot }: RunningTransaction):
 
 /** Whether the attempt after a loss holds its version from its first read on. */
 export const needsSnapshot = (engine: StoreClient, attempt: Attempt, { _tag }: OutdatedRead): boolean => {
-  const { isWriter, keepsSnapshot, lastEnding } = attempt.transaction
+  const { isWriter, keepsSnapshot, lastAbortReason } = attempt.transaction
   if (isWriter) return false
-  const hasLostBefore = lastEnding?._tag === "Conflict" || lastEnding?._tag === "WrongGuess"
+  const hasLostBefore = lastAbortReason?._tag === "Conflict" || lastAbortReason?._tag === "WrongGuess"
   if (keepsSnapshot || hasLostBefore || isLongReader(attempt)) return true
   return _tag === "Conflict" && isReaderWithPolicy(engine, attempt)
 }

@@ -78,7 +78,7 @@ const trace = (self: AnyEffect, own: Engine.Engine): Effect.Effect<Trace<any>, a
           writes: journal.writes(),
           fetches: [...fetches],
           keepsSnapshot: isLongReader(attempt),
-          hotKeys: journal.hasWrites ? own.line.spotsAmong({ keys, ranges: [] }).map(({ start }) => start) : []
+          hotKeys: journal.hasWrites ? own.turnQueue.hotRangesAmong({ keys, ranges: [] }).map(({ start }) => start) : []
         }
       }
     )

@@ -83,12 +83,12 @@ const sampleOf = <Kind>(kind: Kind | "ordinary", signatureOf: SignatureOf, start
   return { kind, signature }
 }
 
-const atOnce = { startImmediately: true }
+const immediately = { startImmediately: true }
 
 const forks: ReadonlyArray<Start> = [
-  (work) => Effect.forkChild(work, atOnce),
-  (work) => Effect.forkDetach(work, atOnce),
-  (work) => Effect.forkScoped(work, atOnce),
+  (work) => Effect.forkChild(work, immediately),
+  (work) => Effect.forkDetach(work, immediately),
+  (work) => Effect.forkScoped(work, immediately),
   (work) => Effect.all([work, work], { concurrency: 2 })
 ]
 
@@ -121,7 +121,7 @@ const ordinary: ReadonlyArray<Start> = [
   ...finalizers.map(
     (around): Start =>
       (work) =>
-        Effect.forkChild(around(work), atOnce)
+        Effect.forkChild(around(work), immediately)
   )
 ]
 

@@ -30,7 +30,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import { TransactionEnded } from "./defects.ts"
 import { Draws } from "./Draws.ts"
-import { type Abort, conflictOn, newEpoch } from "./Ending.ts"
+import { type Abort, conflictOn, newEpoch } from "./AbortReason.ts"
 import type { EngineParts, ReadSource, WakeFilter } from "./EngineParts.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import { mayReturn } from "./Participant.ts"
@@ -97,7 +97,7 @@ export class Attempt implements TxView, TransactionHandle {
   /** Whether the body ran to its end, so that all its reads are known. */
   hasBodyEnded = false
   /** Why the attempt can't commit, whatever its body returns. */
-  ending: Abort | undefined = undefined
+  abortReason: Abort | undefined = undefined
   /** Effects to run after the commit. */
   hooks: Array<CommitHook> | undefined = undefined
   /** How many `hooks` the attempt had before the running operation, for `rollback`. */
@@ -177,13 +177,14 @@ export class Attempt implements TxView, TransactionHandle {
    * replaces any other. Aborting a branch only makes that branch run again. So a feature that wants to abort the whole
    * transaction calls this on the `root`.
    */
-  abort(ending: Abort): void {
-    if (this.ending === undefined || (ending._tag === "Refused" && this.ending._tag !== "Refused")) this.ending = ending
+  abort(abortReason: Abort): void {
+    if (this.abortReason === undefined || (abortReason._tag === "Refused" && this.abortReason._tag !== "Refused"))
+      this.abortReason = abortReason
   }
 
   /** Aborts the attempt from inside an operation, and throws the bailout that ends its body. */
-  abandon(ending: Abort): never {
-    this.abort(ending)
+  abandon(abortReason: Abort): never {
+    this.abort(abortReason)
     throw restart
   }
 
@@ -198,7 +199,7 @@ export class Attempt implements TxView, TransactionHandle {
 
   /** Whether the attempt, or one around it, can't commit any more. */
   get isAborted(): boolean {
-    return this.ending !== undefined || this.parent?.isAborted === true
+    return this.abortReason !== undefined || this.parent?.isAborted === true
   }
 
   /** Aborts the attempt if the store has begun a new epoch since the attempt began. */
@@ -209,7 +210,7 @@ export class Attempt implements TxView, TransactionHandle {
   /** Throws if the attempt, or one around it, has ended or can't commit any more. */
   check(): void {
     if (!this.active) throw new TransactionEnded(this.label)
-    if (this.ending !== undefined) throw restart
+    if (this.abortReason !== undefined) throw restart
     if (this.parent !== undefined) this.parent.check()
   }
 

@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
-import { type Ending, type OutdatedRead, oldTime, type Restart } from "./Ending.ts"
+import { type AbortReason, type OutdatedRead, oldTime, type Restart } from "./AbortReason.ts"
 
 /**
  * An effect that a hook wants to run within the attempt, usually made by `Attempt.perform`. If it fails, that counts as
@@ -48,7 +48,7 @@ export interface Participant {
   /** The commit has failed. If the store has refused the participant's own writes, it may turn the error into a restart. */
   onFailedCommit?(error: StoreError): Restart | undefined
   /** Wraps all that the transaction does between an ending and its next attempt. */
-  aroundWait?(wait: Effect.Effect<void, unknown>, ending: Ending): Effect.Effect<void, unknown>
+  aroundWait?(wait: Effect.Effect<void, unknown>, abortReason: AbortReason): Effect.Effect<void, unknown>
   /** The transaction has ended, in whatever way. */
   afterEnd?(exit: Exit.Exit<unknown, unknown>): void
 }
@@ -67,13 +67,13 @@ export const workBeforeBody = (attempt: Attempt): Work => {
 export const mayReturn = (root: Attempt): boolean => {
   if (root.clockPoint === undefined) return true
   const { participants } = root.transaction
-  for (let i = 0; i < participants.length && root.ending === undefined; i++)
+  for (let i = 0; i < participants.length && root.abortReason === undefined; i++)
     participants[i]!.afterTimedOperation?.(root)
-  return root.ending === undefined
+  return root.abortReason === undefined
 }
 
 export const workAfterBody = (attempt: Attempt, hasSucceeded: boolean): Work => {
-  if (!attempt.active || attempt.ending !== undefined) return undefined
+  if (!attempt.active || attempt.abortReason !== undefined) return undefined
   const { participants } = attempt.transaction
   let work: Work
   for (let i = 0; i < participants.length; i++)
@@ -86,9 +86,9 @@ export const mayCommit = (attempt: Attempt, isWriting: boolean): boolean => {
   const { participants } = attempt.transaction
   if (isWriting) attempt.checkEpoch()
   if (isWriting && attempt.hasOldTime === true) attempt.abort(oldTime)
-  for (let i = 0; i < participants.length && attempt.ending === undefined; i++)
+  for (let i = 0; i < participants.length && attempt.abortReason === undefined; i++)
     participants[i]!.beforeCommit?.(attempt, isWriting)
-  return attempt.ending === undefined
+  return attempt.abortReason === undefined
 }
 
 /** Aborts an attempt whose commit has failed, if a participant asks for a restart. Returns whether one has. */

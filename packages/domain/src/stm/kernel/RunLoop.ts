@@ -56,7 +56,7 @@ import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
 import { ForeignBailout } from "./defects.ts"
-import { type Abort, type Ending, type OutdatedRead, wait } from "./Ending.ts"
+import { type Abort, type AbortReason, type OutdatedRead, wait } from "./AbortReason.ts"
 import { committed, type Committer } from "./EngineParts.ts"
 import { mayCommit, workAfterBody, workBeforeBody } from "./Participant.ts"
 import { tooManyRestarts } from "./refusals.ts"
@@ -120,8 +120,8 @@ export class RunLoop<A, E, R> {
   /** Restores the caller's context, and chooses what follows. */
   private afterBody(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const { transaction } = this
-    const isBlocked = attempt.ending === undefined && attempt.isBlocked(exit)
-    if (isBlocked) transaction.patience ??= "wanted"
+    const isBlocked = attempt.abortReason === undefined && attempt.isBlocked(exit)
+    if (isBlocked) transaction.outageRetries ??= "wanted"
     const work = workAfterBody(attempt, !isBlocked && Exit.isSuccess(exit))
     if (work !== undefined)
       return Effect.matchCauseEffect(work, {
@@ -132,8 +132,8 @@ export class RunLoop<A, E, R> {
     transaction.contender?.afterBody()
     transaction.engine.reader.closeSnapshot(attempt.snapshot)
     if (attempt.isDecided === true) return this.finish(attempt, exit)
-    if (transaction.patience === "wanted") return this.outliveOutages(attempt, exit)
-    if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
+    if (transaction.outageRetries === "wanted") return this.outliveOutages(attempt, exit)
+    if (attempt.abortReason !== undefined) return this.afterAbort(attempt, attempt.abortReason)
     attempt.hasBodyEnded = true
     if (isBlocked) return this.waitForChange(attempt)
     if (Exit.isFailure(exit)) {
@@ -147,7 +147,7 @@ export class RunLoop<A, E, R> {
 
   private commit(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const isWriting = Exit.isSuccess(exit) && attempt.journal.hasWrites
-    if (!mayCommit(attempt, isWriting)) return this.afterAbort(attempt, attempt.ending!)
+    if (!mayCommit(attempt, isWriting)) return this.afterAbort(attempt, attempt.abortReason!)
     const outcome = attempt.engine.committer.commit(attempt, exit)
     return outcome === committed ? this.finish(attempt, exit) : this.awaitCommit(attempt, exit, outcome)
   }
@@ -172,22 +172,23 @@ export class RunLoop<A, E, R> {
   private afterAbort(attempt: Attempt, found: Abort): Rest<A, R> {
     const { transaction } = this
     transaction.endAttempt()
-    const ending = (attempt.ending = found._tag === "Conflict" ? this.causeOf(attempt, found) : found)
-    switch (ending._tag) {
+    const abortReason = (attempt.abortReason = found._tag === "Conflict" ? this.causeOf(attempt, found) : found)
+    switch (abortReason._tag) {
       case "Conflict":
       case "WrongGuess":
         this.restarts = 0
-        return this.beginAfter(ending, transaction.engine.contenderOf(transaction).afterLoss(attempt, ending))
+        return this.beginAfter(abortReason, transaction.engine.contenderOf(transaction).afterLoss(attempt, abortReason))
       case "LineUp":
-        return this.beginAfter(ending, transaction.engine.contenderOf(transaction).lineUp(attempt, ending))
+        return this.beginAfter(abortReason, transaction.engine.contenderOf(transaction).lineUp(attempt, abortReason))
       case "Restart": {
-        if (++this.restarts > maxRestarts) return Exit.fail(tooManyRestarts(attempt.label, ending.reason, maxRestarts))
+        if (++this.restarts > maxRestarts)
+          return Exit.fail(tooManyRestarts(attempt.label, abortReason.reason, maxRestarts))
         // The cast is right, because this fiber has the services of the caller.
-        const first = (ending.first ?? Effect.void) as Effect.Effect<void, StoreError>
-        return this.beginAfter(ending, transaction.contender?.beforeRestart(first) ?? first)
+        const first = (abortReason.first ?? Effect.void) as Effect.Effect<void, StoreError>
+        return this.beginAfter(abortReason, transaction.contender?.beforeRestart(first) ?? first)
       }
       case "Refused":
-        return Exit.die(ending.defect)
+        return Exit.die(abortReason.defect)
     }
   }
 
@@ -206,7 +207,7 @@ export class RunLoop<A, E, R> {
     const { engine } = attempt
     // If the attempt has read from a commit that fails, no change of the store would wake it.
     return Effect.flatMap(engine.reader.awaitDependencies?.(attempt) ?? Effect.void, () => {
-      if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
+      if (attempt.abortReason !== undefined) return this.afterAbort(attempt, attempt.abortReason)
       engine.stats.waits++
       this.startAfresh()
       return this.beginAfter(wait, engine.waitForChange(attempt))
@@ -216,7 +217,7 @@ export class RunLoop<A, E, R> {
   /** Goes on as `afterBody`, but from now on a transient error starts another attempt. */
   private outliveOutages(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const { transaction } = this
-    transaction.patience = "active"
+    transaction.outageRetries = "active"
     let hasFailed = false
     const rest = Effect.suspend(() => (hasFailed ? this.begin() : this.afterBody(attempt, exit)))
     return transaction.engine.outages.retry(rest, (error) => {
@@ -244,14 +245,14 @@ export class RunLoop<A, E, R> {
     this.hasGuessedWrong = false
   }
 
-  private beginAfter(ending: Ending, pause: Effect.Effect<void, unknown>): Rest<A, R> {
+  private beginAfter(abortReason: AbortReason, pause: Effect.Effect<void, unknown>): Rest<A, R> {
     const { transaction } = this
     const wrapped = transaction.participants.reduceRight(
-      (inner, participant) => participant.aroundWait?.(inner, ending) ?? inner,
+      (inner, participant) => participant.aroundWait?.(inner, abortReason) ?? inner,
       pause
     )
     return Effect.flatMap(wrapped, () => {
-      transaction.lastEnding = ending
+      transaction.lastAbortReason = abortReason
       return this.begin()
     })
   }

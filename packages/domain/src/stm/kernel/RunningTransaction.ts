@@ -13,7 +13,7 @@ import type { Committed } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { pushed } from "../../core/pushed.ts"
 import { Attempt } from "./Attempt.ts"
-import type { Ending } from "./Ending.ts"
+import type { AbortReason } from "./AbortReason.ts"
 import type { Contender, EngineParts, Guard } from "./EngineParts.ts"
 import { labelOf, type OperationSpec } from "./OperationSpec.ts"
 import type { Participant } from "./Participant.ts"
@@ -44,12 +44,12 @@ export class RunningTransaction {
   /** Number of the current attempt, from 1. */
   number = 0
   /** The ending of the attempt before. */
-  lastEnding: Ending | undefined = undefined
+  lastAbortReason: AbortReason | undefined = undefined
   /**
    * Set if the transaction is patient: a transient error of the store starts another attempt instead of ending it.
    * `wanted`: this begins after the current body. `active`: the run loop has begun it (`outliveOutages`).
    */
-  patience: "wanted" | "active" | undefined = undefined
+  outageRetries: "wanted" | "active" | undefined = undefined
   /** The reads and commits that all its attempts have sent to the store. */
   roundTrips = 0
   /**

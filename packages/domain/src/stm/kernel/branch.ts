@@ -59,7 +59,7 @@ export const branch = (
     endBranch()
     // A concurrent branch has changed something that this branch has read, so this branch runs again. If the whole
     // attempt is aborted, `begin` throws instead.
-    if (attempt.ending !== undefined) return begin()
+    if (attempt.abortReason !== undefined) return begin()
     if (isBlocked) {
       discard()
       if (orElse !== undefined) return branch(Effect.suspend(orElse), parent, fiber)
@@ -76,7 +76,7 @@ export const branch = (
       attempt.merge()
       return exit
     } catch (thrown) {
-      if (thrown === restart) return attempt.ending === undefined ? restartExit : begin()
+      if (thrown === restart) return attempt.abortReason === undefined ? restartExit : begin()
       if (StoreError.StoreError.is(thrown)) return Exit.fail(thrown)
       throw thrown
     }

@@ -82,11 +82,11 @@ export class CopyAge {
     this.isAsking = true
     const asked = Effect.gen({ self: this }, function* () {
       const startMillis = this.now()
-      const answer = yield* Effect.result(this.confirm)
+      const response = yield* Effect.result(this.confirm)
       this.isAsking = false
-      if (Result.isFailure(answer)) this.error = answer.failure
+      if (Result.isFailure(response)) this.error = response.failure
       else if (this.lastRead === lastRead) {
-        if (answer.success) this.renew(startMillis)
+        if (response.success) this.renew(startMillis)
         else this.markOutdated()
       }
       yield* this.news.release

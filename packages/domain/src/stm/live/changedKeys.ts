@@ -13,7 +13,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Engine } from "../engine/Engine.ts"
 
 /** Most answers that are kept for one store. */
-const maxAnswers = 32
+const maxResults = 32
 
 const kept = sharedByCopies("changedKeys", () => new WeakMap<Engine, Map<string, ReadonlyArray<Key>>>())
 
@@ -27,14 +27,14 @@ export const changedKeys = (
   to: Version,
   channels: ReadonlyArray<Channel>
 ): ReadonlyArray<Key> | undefined => {
-  const answers = kept.get(engine) ?? new Map<string, ReadonlyArray<Key>>()
+  const results = kept.get(engine) ?? new Map<string, ReadonlyArray<Key>>()
   const question = JSON.stringify([from, to, channels])
-  const known = answers.get(question)
+  const known = results.get(question)
   if (known !== undefined) return known
   const commits = (engine.backend.readCache ?? engine.sync)?.recentKeys?.(from, to, channels) ?? []
   if (commits.length === 0) return undefined
   const keys = commits.flat().filter((key) => channels.some((channel) => key.startsWith(channel)))
-  if (answers.size >= maxAnswers) answers.clear()
-  kept.set(engine, answers.set(question, keys))
+  if (results.size >= maxResults) results.clear()
+  kept.set(engine, results.set(question, keys))
   return keys
 }

@@ -11,7 +11,7 @@ import type { StoreClient } from "../client/StoreClient.ts"
 import { isHeldBack } from "../contention/checks.ts"
 import type { ContendedEngine } from "../contention/Contender.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { conflictOn, tooOld } from "../kernel/Ending.ts"
+import { conflictOn, tooOld } from "../kernel/AbortReason.ts"
 import { committed, type Committer } from "../kernel/EngineParts.ts"
 import { mayCommit, restartsAfter } from "../kernel/Participant.ts"
 import { isPauseNear } from "../kernel/withoutYield.ts"
@@ -95,7 +95,7 @@ export class SyncCommitter implements Committer {
     }
     const failure = commitSync(engine, attempt)
     if (failure !== undefined && !restartsAfter(attempt, failure)) return Exit.fail(failure)
-    if (attempt.ending !== undefined) return Exit.succeed(false)
+    if (attempt.abortReason !== undefined) return Exit.succeed(false)
     // Close the attempt at once, because the scheduler may pause this fiber before the transaction ends. If a forked
     // fiber or a promise wrote to the attempt during that pause, the write would seem to succeed, but be lost.
     attempt.active = false

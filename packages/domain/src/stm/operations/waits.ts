@@ -9,7 +9,7 @@ import type { TxView } from "../kernel/TxView.ts"
 import { QueuedWait } from "../waiting/WaitQueues.ts"
 
 /** Whether the attempt before this one waited for a change (`retry`). */
-export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastEnding?._tag === "Wait"
+export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastAbortReason?._tag === "Wait"
 
 /** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
 export const mayWait = (tx: TxView): boolean => !asAttempt(tx).transaction.isOneOperation

@@ -45,7 +45,7 @@ export interface Interest {
   /** If this returns `false` for a key, the holder will never read it, so the undo log need not keep it. */
   readonly mayRead?: OpenSnapshot["mayRead"]
   /** Lets the stream of changes follow all keys from the start, instead of waiting until a read needs them. */
-  readonly followsAtOnce?: boolean | undefined
+  readonly followsFromStart?: boolean | undefined
 }
 
 /** `Past`, as its snapshots use it. */

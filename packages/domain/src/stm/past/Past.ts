@@ -204,7 +204,7 @@ export class Past implements Owner {
     this.log.open(snapshot)
     for (const tracked of snapshot.trackedRanges.live) this.tryToJoin(tracked)
     const unserved = this.wantedOf(snapshot).filter((tracked) => !tracked.isFollowed)
-    if (snapshot.interest.followsAtOnce === true && unserved.length > 0) this.follow()
+    if (snapshot.interest.followsFromStart === true && unserved.length > 0) this.follow()
     else for (const tracked of unserved) this.serve(tracked)
   }
 
@@ -234,7 +234,7 @@ export class Past implements Owner {
    * version.
    */
   private wantedOf({ interest, trackedRanges, version }: HeldVersion): ReadonlyArray<TrackedRange> {
-    return version < this.expiring || interest.followsAtOnce === true || trackedRanges.read.length === 0
+    return version < this.expiring || interest.followsFromStart === true || trackedRanges.read.length === 0
       ? trackedRanges.live
       : trackedRanges.read
   }

@@ -5,7 +5,7 @@
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { Restart } from "../kernel/Ending.ts"
+import type { Restart } from "../kernel/AbortReason.ts"
 import { restart, type Bailout } from "../kernel/bailouts.ts"
 import type { Past } from "./Past.ts"
 import type { SnapshotLoss } from "./snapshotErrors.ts"
@@ -17,7 +17,7 @@ export interface EngineWithPast extends StoreClient {
 const lostSnapshot: Restart = { _tag: "Restart", reason: "it had lost its snapshot" }
 
 /** Whether the previous attempt has lost its version. This one then follows the changes from its start. */
-export const followsSnapshotLoss = ({ transaction }: Attempt): boolean => transaction.lastEnding === lostSnapshot
+export const followsSnapshotLoss = ({ transaction }: Attempt): boolean => transaction.lastAbortReason === lostSnapshot
 
 /** Whether the attempt can go on at a newer version, provided that its reads are unchanged. `readOnly` keeps no read set. */
 export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boolean =>

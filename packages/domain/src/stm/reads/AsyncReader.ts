@@ -27,7 +27,7 @@ import { beforeFirstRead } from "../contention/checks.ts"
 import { type ContendedEngine, contenderIn, type TrialRun } from "../contention/Contender.ts"
 import { holdsFromStart } from "../contention/readers.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { Abort, OutdatedRead } from "../kernel/Ending.ts"
+import type { Abort, OutdatedRead } from "../kernel/AbortReason.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
 import type { EngineWithPast } from "../past/afterSnapshotLoss.ts"
 import { type AsyncAttempt, AsyncSnapshot, isAsync } from "./AsyncSnapshot.ts"
@@ -76,23 +76,23 @@ export class AsyncReader implements Reader {
     snapshot.queuedBefore = this.speculativeReads.position
     if (last === undefined) return snapshot
     snapshot.fetched.expected = expectedAfter(last)
-    snapshot.distrustsCache = last.ending !== undefined && this.distrustsCacheAfter(last, last.ending)
+    snapshot.distrustsCache = last.abortReason !== undefined && this.distrustsCacheAfter(last, last.abortReason)
     return snapshot
   }
 
   /**
    * Whether the next attempt must ask the store first, because the cache would probably repeat the last one's ending.
    */
-  private distrustsCacheAfter({ journal, transaction }: Attempt, ending: Abort): boolean {
+  private distrustsCacheAfter({ journal, transaction }: Attempt, abortReason: Abort): boolean {
     // A member of a turn can trust the cache, because the reply that granted the turn has brought it up to date.
-    if (contenderIn(transaction)?.turn !== undefined && ending._tag !== "Restart") return false
-    if (ending._tag !== "Conflict" && ending._tag !== "WrongGuess") return true
+    if (contenderIn(transaction)?.turn !== undefined && abortReason._tag !== "Restart") return false
+    if (abortReason._tag !== "Conflict" && abortReason._tag !== "WrongGuess") return true
     // A writer can use the cache if it has the new values already. A reader asks the store anyway, because it would
     // otherwise need that round trip at its end, to check what it has read from the cache.
-    if (journal.hasWrites && this.hasValuesAfter(ending)) return false
+    if (journal.hasWrites && this.hasValuesAfter(abortReason)) return false
     // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
     // this host is an exception, because its cache has caught up by now.
-    return ending.local ? ending._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
+    return abortReason.local ? abortReason._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
   }
 
   /**
@@ -448,7 +448,7 @@ export class AsyncReader implements Reader {
 
   private restartInNewEpoch(attempt: AsyncAttempt): void {
     this.fetcher.leaveOldEpoch(attempt, attempt.version)
-    if (attempt.ending !== undefined) attempt.abandon(attempt.ending)
+    if (attempt.abortReason !== undefined) attempt.abandon(attempt.abortReason)
   }
 
   // Speculative reads ------------------------------------------------------------------------------------------------
@@ -481,8 +481,8 @@ export class AsyncReader implements Reader {
     if (this.holds.insteadOfCheck(attempt)) attempt.startOver()
     // A read may have shown the attempt a version that is newer than the lineage knows. That need not be a foreign
     // commit: it may be a commit of this process whose reply is still on its way. So wait for that reply first.
-    const unanswered = groupCommit.mayHaveMade(attempt.version)
-    if (unanswered !== undefined) this.awaitOutcome(attempt, unanswered)
+    const inFlight = groupCommit.mayHaveMade(attempt.version)
+    if (inFlight !== undefined) this.awaitOutcome(attempt, inFlight)
     if (!this.moveToNewest(attempt)) return false
     attempt.snapshot.speculate(speculativeReads.lineage)
     this.restartInNewEpoch(attempt)

@@ -36,7 +36,7 @@ import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { dependencyOf, isBatchRefused, overwrittenBy, type PendingCommit } from "../commits/PendingCommit.ts"
 import { lastKey, type SpeculativeReads } from "../commits/SpeculativeReads.ts"
 import { type ContendedEngine, contenderIn } from "../contention/Contender.ts"
-import { type ChangedReads, conflictOn } from "../kernel/Ending.ts"
+import { type ChangedReads, conflictOn } from "../kernel/AbortReason.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { Fetch } from "./Fetch.ts"
 import { type Holds, isLargeReader } from "./Holds.ts"
@@ -118,7 +118,7 @@ export class Fetcher {
     const { behind } = fetch
     if (behind?.isResolved === false)
       return Effect.flatMap(this.groupCommit.awaitOutcome(behind), () => this.send(attempt, fetch))
-    if (attempt.ending !== undefined || !attempt.active || attempt.snapshot.past !== undefined) return Effect.void
+    if (attempt.abortReason !== undefined || !attempt.active || attempt.snapshot.past !== undefined) return Effect.void
     const isOwnReadsOnly = fetch.operations === 1 && this.maxOperations.has(attempt)
     return Effect.catch(this.read(attempt, fetch), (error) => {
       const { cells, expected, ranges } = attempt.snapshot.fetched
@@ -403,7 +403,7 @@ export class Fetcher {
   missingPart(range: Range): Range {
     // Ask for more rows than this read needs: one for each pending commit, and one for each transaction that waits in
     // line for the range. In a busy queue, about that many transactions will soon want the next rows.
-    const more = this.groupCommit.openCount + this.engine.line.countFor(range.start)
+    const more = this.groupCommit.openCount + this.engine.turnQueue.countFor(range.start)
     const limit = range.limit === undefined ? undefined : range.limit + more
     const { end, start } = this.speculativeReads.rows.firstUnknownPart(range)
     return { start, end, limit, reverse: range.reverse }
@@ -482,7 +482,7 @@ export class Fetcher {
           const changed = changedReads(entries, reads, reply)
           if (changed !== undefined && this.holds.whenOvertaken(attempt)) return Effect.undefined
           if (changed !== undefined) attempt.abort(conflictOn(changed, this.groupCommit.isLocalSince(before, version)))
-          if (attempt.ending !== undefined) {
+          if (attempt.abortReason !== undefined) {
             snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
             return Effect.succeed(undefined)
           }

@@ -74,7 +74,7 @@ export class Holds {
     // Only a version that the store has confirmed can be held. A cached, speculative or guessed state may never have
     // been the store's newest while the transaction ran.
     const isStored = snapshot.state === "stored" && !snapshot.hasAssumptions
-    if (!isStored || !attempt.active || attempt.hasBodyEnded || attempt.ending !== undefined) return false
+    if (!isStored || !attempt.active || attempt.hasBodyEnded || attempt.abortReason !== undefined) return false
     // A transaction must see the commits that its process has queued before it began. This version may lack some.
     if (!this.groupCommit.speculativeReads.hasAllUpTo(snapshot.queuedBefore, snapshot.version)) return false
     snapshot.past = new PastReader(this.engine, this.groupCommit, attempt)

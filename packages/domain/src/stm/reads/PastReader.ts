@@ -95,7 +95,7 @@ export class PastReader implements HeldReads {
     return (this.held = this.engine.past.open(version, {
       name: attempt.label,
       channels,
-      followsAtOnce: followsSnapshotLoss(attempt)
+      followsFromStart: followsSnapshotLoss(attempt)
     }))
   }
 
@@ -246,7 +246,7 @@ export class PastReader implements HeldReads {
   private check(loss: SnapshotLoss, wanted: Reads): Effect.Effect<void, StoreError> {
     const { attempt, source } = this
     const { journal, snapshot } = attempt
-    if (this.isClosed || attempt.ending !== undefined) return Effect.void
+    if (this.isClosed || attempt.abortReason !== undefined) return Effect.void
     if (++this.checks > maxChecks) return this.end(loss)
     journal.forgetUnread()
     const last = this.held!

@@ -84,8 +84,8 @@ export class ReadsInStep {
     if (options.isOwn === true) return false
     // A `TestClock` may stand still for ever. If the open commits were withdrawn, nothing would end the wait.
     if (isTestClock(this.engine.clock)) return false
-    const { hotSpots } = this.engine.line
-    return keys.some((key) => hotSpots.mayBeHot(key)) || ranges.some(({ start }) => hotSpots.mayBeHot(start))
+    const { hotRanges } = this.engine.turnQueue
+    return keys.some((key) => hotRanges.mayBeHot(key)) || ranges.some(({ start }) => hotRanges.mayBeHot(start))
   }
 
   /** Whether at least as many requests are open as reads would wait, and at least two. */

@@ -11,7 +11,7 @@ import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { asRange } from "../../core/keyNames.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { typeId } from "../../core/typeId.ts"
-import type { Ending, OutdatedRead } from "../kernel/Ending.ts"
+import type { AbortReason, OutdatedRead } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
@@ -58,7 +58,7 @@ export class CountedCall implements Participant, OpenCall {
   }
 
   /** A transaction that waits for a change is not slow, so its time begins anew. */
-  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: Ending): Effect.Effect<void, unknown> {
+  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: AbortReason): Effect.Effect<void, unknown> {
     if (_tag !== "Wait") return wait
     this.isRunning = false
     this.tally.leave(this)

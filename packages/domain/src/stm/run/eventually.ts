@@ -15,7 +15,7 @@ import { IsReleasing } from "../fences/writeFences.ts"
 import type { PendingCommit } from "../commits/PendingCommit.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import { patiently } from "../context/patiently.ts"
+import { retryingInOutages } from "../context/retryingInOutages.ts"
 import { Fences } from "../fences/LockFences.ts"
 
 /**
@@ -118,7 +118,7 @@ const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError
  */
 export const wasCommitted = (engine: Engine, id: CommitId): Effect.Effect<boolean, StoreError> =>
   Effect.matchEffect(engine.outcome(id), {
-    onFailure: (error) => Effect.fail(error.mayHaveTakenEffect ? notAnswered : error),
+    onFailure: (error) => Effect.fail(error.mayHaveTakenEffect ? noOutcomeYet : error),
     onSuccess: (outcome) =>
       outcome._tag === "Committed"
         ? Effect.as(engine.groupCommit?.catchUp(outcome.version) ?? Effect.void, true)
@@ -148,14 +148,14 @@ export const settleUnknown = (engine: Engine, exit: Exit.Exit<unknown, unknown>)
 export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.Effect<boolean, StoreError> =>
   Effect.suspend(() => {
     const { resolution } = pending
-    if (resolution === undefined) return Effect.fail(notAnswered)
+    if (resolution === undefined) return Effect.fail(noOutcomeYet)
     if (resolution._tag !== "Failed") return Effect.succeed(resolution._tag === "Committed")
     const { reason } = resolution.error
     if (reason._tag !== "CommitUnknown") return Effect.succeed(false)
     return wasCommitted(engine, reason)
   })
 
-const notAnswered = unavailable("The store has not yet reported whether a commit took effect. Ask again later.")
+const noOutcomeYet = unavailable("The store has not yet reported whether a commit took effect. Ask again later.")
 
 /**
  * Runs an effect as if the caller held no locks. The transactions that acquire and release locks need this, because
@@ -194,8 +194,9 @@ export const releaseAndConfirm = <A, Id>(
   self: Effect.Effect<A, StoreError, Id>,
   restore: (wait: Effect.Effect<A, StoreError, Id>) => typeof wait
 ): Effect.Effect<A, StoreError, Id> =>
-  Effect.onError(restore(patiently(store, outsideLocks(Effect.provideService(self, IsReleasing, true)))), (cause) =>
-    releaseInBackground(store, self, Exit.failCause(cause))
+  Effect.onError(
+    restore(retryingInOutages(store, outsideLocks(Effect.provideService(self, IsReleasing, true)))),
+    (cause) => releaseInBackground(store, self, Exit.failCause(cause))
   )
 
 /**

@@ -7,7 +7,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { isTooLarge } from "../../backend/errors.ts"
-import { IsPatient } from "../../backend/Outages.ts"
+import { RetriesInOutages } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { requeueTaken } from "../../core/commits/TakenItems.ts"
 import { noteStoreUser } from "../interop/sharedWork.ts"
@@ -138,7 +138,7 @@ const transactOn = (
     progress.transaction = transaction
     progress.lastWait = LastWait.of(transaction)
   }
-  if (engine.sync === undefined && fiber.getRef(IsPatient)) transaction.patience = "wanted"
+  if (engine.sync === undefined && fiber.getRef(RetriesInOutages)) transaction.outageRetries = "wanted"
   addParticipants(engine, transaction)
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
   // skip the cleanup, and leave the attempt open.

@@ -50,8 +50,8 @@ const interruptAfter = (
   withoutYield(
     Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(Effect.forkChild(restore(self), { startImmediately: true }), (fiber): AnyEffect => {
-        const atOnce = fiber.pollUnsafe()
-        if (atOnce !== undefined) return atOnce
+        const syncExit = fiber.pollUnsafe()
+        if (syncExit !== undefined) return syncExit
         const timedOut = Effect.flatMap(Effect.sleep(timeout), () => Effect.succeed(undefined))
         return Effect.flatMap(
           Effect.onInterrupt(restore(Effect.raceFirst(Fiber.await(fiber), timedOut)), () =>

@@ -26,7 +26,7 @@ import { beforeCommit, isHeldBack, turnRuleOf } from "../contention/checks.ts"
 import { contenderIn } from "../contention/Contender.ts"
 import { type Engine, engineIn } from "../engine/Engine.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { type Abort, conflictOn, tooOld } from "../kernel/Ending.ts"
+import { type Abort, conflictOn, tooOld } from "../kernel/AbortReason.ts"
 import { mayCommit, restartsAfter, workAfterBody } from "../kernel/Participant.ts"
 import { restartExit } from "../kernel/bailouts.ts"
 import { giveWay } from "./giveWay.ts"
@@ -92,7 +92,7 @@ export class ExternalCommit {
     idsByEngine.set(engine, this.ids)
     // If some keys are hot, this attempt may turn out to be the trial run before a turn. The line uses the times of
     // that run to plan when the next member of the turn can begin, so they are recorded from here on.
-    if (!engine.line.hotSpots.isEmpty) engine.contenderOf(attempt.transaction).beforeBody()
+    if (!engine.turnQueue.hotRanges.isEmpty) engine.contenderOf(attempt.transaction).beforeBody()
   }
 
   /** Ends the body after a deadlock or a serialization failure of the external transaction. That is a conflict. */
@@ -100,8 +100,8 @@ export class ExternalCommit {
     return this.abort({ _tag: "Conflict", keys: [], ranges: [], local: false, cause })
   }
 
-  private abort(ending: Abort): Effect.Effect<never> {
-    this.attempt.abort(ending)
+  private abort(abortReason: Abort): Effect.Effect<never> {
+    this.attempt.abort(abortReason)
     return restartExit
   }
 
@@ -112,7 +112,7 @@ export class ExternalCommit {
   prepare(value: unknown): Effect.Effect<void, StoreError> {
     const { attempt, engine } = this
     if (this.failure !== undefined) return Effect.fail(this.failure)
-    if (attempt.ending !== undefined) return restartExit
+    if (attempt.abortReason !== undefined) return restartExit
     if (attempt.isBlocked(Exit.void)) return attempt.retryExit
     const work = workAfterBody(attempt, true)
     if (work !== undefined) return Effect.flatMap(work, () => this.prepare(value))
@@ -244,7 +244,7 @@ export class ExternalCommit {
       }
       case "Conflict":
         this.notice(reply.version)
-        if (reply.takenKey !== undefined) return this.abort({ _tag: "LineUp", spots: [rangeOf(reply.takenKey)] })
+        if (reply.takenKey !== undefined) return this.abort({ _tag: "LineUp", hotRanges: [rangeOf(reply.takenKey)] })
         return this.abort(conflictOn(reply, false))
       case "TooOld":
         this.notice(reply.version)

@@ -11,7 +11,7 @@ import { isHeldBack } from "../contention/checks.ts"
 import { contenderIn } from "../contention/Contender.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { type Abort, conflictOn } from "../kernel/Ending.ts"
+import { type Abort, conflictOn } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 
 const untilNotHeldBack = (attempt: Attempt): Effect.Effect<void> => {

@@ -81,14 +81,14 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
   branch.active = false
   try {
     if (branch.isBlocked(Exit.void)) parent.addWaitingFiber(fiber)
-    else if (isKept && branch.ending === undefined) branch.merge()
+    else if (isKept && branch.abortReason === undefined) branch.merge()
   } catch (thrown) {
     // Any other exception is a bailout, which means that `parent` has ended or must run again. `parent` has recorded
     // that already, so the exception is dropped.
     if (StoreError.is(thrown)) commit.failure ??= thrown
   }
   branch.discard()
-  if (branch.ending !== undefined) commit.failure ??= concurrentSavepoint()
+  if (branch.abortReason !== undefined) commit.failure ??= concurrentSavepoint()
 }
 
 const concurrentSavepoint = (): StoreError =>

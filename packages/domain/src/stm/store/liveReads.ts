@@ -33,7 +33,7 @@ class LiveReads implements Participant {
   beforeBody({ transaction }: Attempt): undefined {
     this.untilMillis = Number.POSITIVE_INFINITY
     this.moved = undefined
-    if (transaction.lastEnding?._tag === "Wait") this.restarts = 0
+    if (transaction.lastAbortReason?._tag === "Wait") this.restarts = 0
   }
 
   afterTimedOperation(attempt: Attempt): void {

@@ -12,7 +12,7 @@ import { reportListening } from "../waiting/listen.ts"
 
 /** Returns the version after which the stream begins: the one given, or the present one. The stream listens from then on. */
 export const startChanges = (engine: Engine, from: Version | undefined): Effect.Effect<Version, StoreError> => {
-  const start = startOf(engine.patient, from)
+  const start = startOf(engine.retryingReads, from)
   return onlyOutside("A stream of changes", waitInstead).pipe(
     Effect.andThen(from === undefined ? engine.streamStarts.version(start) : start),
     Effect.tap(reportListening)

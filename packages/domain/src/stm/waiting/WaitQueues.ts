@@ -8,7 +8,7 @@
 import * as Effect from "effect/Effect"
 import { typeId } from "../../core/typeId.ts"
 import { WaitList } from "../../core/WaitList.ts"
-import type { Ending } from "../kernel/Ending.ts"
+import type { AbortReason } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 
 /** A transaction that can join a wait queue. */
@@ -93,7 +93,7 @@ export class QueuedWait implements QueuedTransaction, Participant {
     this.waitsFor = waitsFor
   }
 
-  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: Ending): Effect.Effect<void, unknown> {
+  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: AbortReason): Effect.Effect<void, unknown> {
     return _tag === "Wait" ? (this.queues.join(this) ?? wait) : wait
   }
 

@@ -292,7 +292,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const { dataWaits, executions, store } = shared
   const closed = Deferred.makeUnsafe<never>()
   yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
-  const startChores = yield* Effect.cached(
+  const startCleanupTasks = yield* Effect.cached(
     Effect.andThen(
       Effect.forkIn(forever(Effect.forever(dataWaits.takeOver)), scope),
       keepMillis < Infinity ? startExpiry(executions, keepMillis, scope) : Effect.void
@@ -301,7 +301,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const register = Effect.fnUntraced(
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* shared.recognizer.learnCopyOf(workflow)
-      yield* startChores
+      yield* startCleanupTasks
       const watch = yield* dataWaits.watcher(concurrency)
       const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>() }
       const queue = executions.queue(workflow._tag)

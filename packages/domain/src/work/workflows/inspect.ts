@@ -143,7 +143,7 @@ const latestEnded = ({ executions, tag }: Found) =>
 /** Counts those of the latest `maxLatest` executions that have ended with an error, expected or not. */
 export const recentErrors = (found: Found) =>
   Effect.map(latestEnded(found), (all) => ({
-    count: all.filter(([, ending]) => ending === "failure" || ending === "defect").length,
+    count: all.filter(([, kind]) => kind === "failure" || kind === "defect").length,
     among: all.length
   }))
 
@@ -154,7 +154,7 @@ const maxSteps = 50
 export const recentDefects = Effect.fnUntraced(function* (found: Found) {
   const [{ executions, tag }, all] = [found, yield* latestEnded(found)]
   const latest = all.filter(([[, endedMillis]]) => endedMillis >= all[0]![0][1] - defectMillis)
-  const ids = latest.flatMap(([[, , id], ending]) => (ending === "defect" ? [id] : []))
+  const ids = latest.flatMap(([[, , id], kind]) => (kind === "defect" ? [id] : []))
   const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
   if (Option.isNone(result)) return undefined
   const last = innermostOf(resultOf(result.value.value).value)
@@ -162,7 +162,7 @@ export const recentDefects = Effect.fnUntraced(function* (found: Found) {
   const step = timelineOf(steps, [], 0).findLast(
     ({ outcome, value }) => outcome === "defect" && innermostOf(value) === last
   )
-  const streak = Arr.takeWhile(latest, ([, ending]) => ending === "defect").length
+  const streak = Arr.takeWhile(latest, ([, kind]) => kind === "defect").length
   return { count: ids.length, among: latest.length, streak, id: ids[0]!, last, step: step?.name }
 })
 

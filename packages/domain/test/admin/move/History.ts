@@ -154,7 +154,7 @@ class History {
       (loop) => Effect.forkScoped(loop)
     )
     for (let moves = 0, from = "a"; moves < movesPerHistory; moves++) {
-      const to = this.prng.pick(["a", "b", "c"].filter((place) => place !== from))
+      const to = this.prng.pick(["a", "b", "c"].filter((location) => location !== from))
       yield* Effect.andThen(this.pauseOrResume, this.move(from, to))
       from = to
     }

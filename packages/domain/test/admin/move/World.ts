@@ -38,7 +38,7 @@ export class Link {
   onCall = (): void => {}
   faults: Faults | undefined
 
-  layer(place: Service): Layer.Layer<Backend> {
+  layer(location: Service): Layer.Layer<Backend> {
     const there = Effect.suspend(() => {
       this.calls++
       this.onCall()
@@ -46,11 +46,11 @@ export class Link {
     })
     const route = { there, back: Effect.andThen(Effect.sleep(1), this.gate.await) }
     const layer = Layer.succeed(Backend, {
-      ...FarStore.delayed(place, route),
-      capabilities: this.faults === undefined ? place.capabilities : { ...place.capabilities, reach: "network" },
-      readCache: this.faults === undefined ? place.readCache : undefined,
-      changes: (request) => Stream.tap(place.changes(request), () => this.gate.await),
-      raiseEpoch: (above) => FarStore.send(() => place.raiseEpoch!(above), route)
+      ...FarStore.delayed(location, route),
+      capabilities: this.faults === undefined ? location.capabilities : { ...location.capabilities, reach: "network" },
+      readCache: this.faults === undefined ? location.readCache : undefined,
+      changes: (request) => Stream.tap(location.changes(request), () => this.gate.await),
+      raiseEpoch: (above) => FarStore.send(() => location.raiseEpoch!(above), route)
     })
     return this.faults?.layer(layer) ?? layer
   }
@@ -59,14 +59,14 @@ export class Link {
 type MoveOptions = Partial<Move.Options<never, never>> & { readonly link?: Link }
 
 export class World {
-  readonly places: Record<string, Service> = { a: makeLocation(), b: makeLocation(), c: makeLocation() }
+  readonly locations: Record<string, Service> = { a: makeLocation(), b: makeLocation(), c: makeLocation() }
 
   /** Starts a process with the address `first`. `resolve` stands for its configuration. */
-  start(name: string, { first = "a", link = new Link(), resolve = (place: string) => place } = {}) {
+  start(name: string, { first = "a", link = new Link(), resolve = (location: string) => location } = {}) {
     const layer = Layer.provideMerge(
-      Store.layer(link.layer(this.places[first]!), { reportInterval: 0 }),
+      Store.layer(link.layer(this.locations[first]!), { reportInterval: 0 }),
       Layer.mergeAll(
-        Layer.succeed(Move.Locations, (place) => link.layer(this.places[resolve(place)]!)),
+        Layer.succeed(Move.Locations, (location) => link.layer(this.locations[resolve(location)]!)),
         Layer.succeed(Sessions.Owner, name),
         Layer.succeed(Sessions.Lease, 2_000)
       )
@@ -80,11 +80,16 @@ export class World {
   }
 
   move(from: string, to: string, { link = new Link(), ...options }: MoveOptions = {}) {
-    return Move.run({ from: link.layer(this.places[from]!), to: link.layer(this.places[to]!), name: to, ...options })
+    return Move.run({
+      from: link.layer(this.locations[from]!),
+      to: link.layer(this.locations[to]!),
+      name: to,
+      ...options
+    })
   }
 
   cancel(from: string, to: string) {
-    return Move.cancel({ from: new Link().layer(this.places[from]!), to: new Link().layer(this.places[to]!) })
+    return Move.cancel({ from: new Link().layer(this.locations[from]!), to: new Link().layer(this.locations[to]!) })
   }
 
   /** Runs a mover from a to b until a phase begins. It is then as good as dead, unless the test calls `wake`. */
@@ -101,8 +106,8 @@ export class World {
   }
 
   /** Returns each key of a place with its version. */
-  cellsOf(place: string) {
-    return Effect.map(this.places[place]!.read({ keys: [], ranges: [allKeys] }), ({ ranges }) =>
+  cellsOf(location: string) {
+    return Effect.map(this.locations[location]!.read({ keys: [], ranges: [allKeys] }), ({ ranges }) =>
       ranges[0]!.map(({ cell, key }) => [key, cell.version])
     )
   }

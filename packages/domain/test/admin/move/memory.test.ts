@@ -18,8 +18,8 @@ const makePage = () =>
 
 it.effect("a page that the mover has written does not survive a minor collection", () =>
   Effect.gen(function* () {
-    const place = makeLocation()
-    const target = new Target(place, yield* DirectWriter.make(place))
+    const location = makeLocation()
+    const target = new Target(location, yield* DirectWriter.make(location))
     yield* target.inspect("mover")
     const growths: Array<number> = []
     for (let round = 0; round < rounds; round++) {

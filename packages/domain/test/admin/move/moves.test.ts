@@ -45,9 +45,9 @@ const test = (
 
 const refusalOf = <R>(call: Effect.Effect<unknown, Error, R>) => Effect.map(Effect.flip(call), ({ message }) => message)
 
-const tamper = Effect.fnUntraced(function* (place: Service, ...writes: Array<Write>) {
-  const { version: base } = yield* place.read({ keys: [], ranges: [] })
-  yield* (yield* DirectWriter.make(place)).commit({ base, reads: [], writes })
+const tamper = Effect.fnUntraced(function* (location: Service, ...writes: Array<Write>) {
+  const { version: base } = yield* location.read({ keys: [], ranges: [] })
+  yield* (yield* DirectWriter.make(location)).commit({ base, reads: [], writes })
 })
 
 test("processes follow a store that moves on and back, and versions rise", function* (world, run) {
@@ -59,9 +59,9 @@ test("processes follow a store that moves on and back, and versions rise", funct
     ["c", "a"],
     ["a", "b"]
   ] as const) {
-    const { version } = yield* world.places[from]!.read({ keys: [], ranges: [] })
+    const { version } = yield* world.locations[from]!.read({ keys: [], ranges: [] })
     expect((yield* world.move(from, to)).cells).toBeGreaterThan(100)
-    const { ranges } = yield* world.places[to]!.read({ keys: [], ranges: [allNotes] })
+    const { ranges } = yield* world.locations[to]!.read({ keys: [], ranges: [allNotes] })
     expect(Math.min(...ranges[0]!.map(({ cell }) => cell.version))).toBeGreaterThan(version)
     expect(yield* run(visits.addAndGet(1))).toBe(++expected)
     expect(yield* (yield* world.start("new", { first: to }))(visits.get)).toBe(expected)
@@ -72,7 +72,7 @@ test("processes follow a store that moves on and back, and versions rise", funct
 })
 
 test("the old place refuses a process that has no places, or a wrong one", function* (world) {
-  const plain = () => Layer.build(Store.layer(new Link().layer(world.places["a"]!)))
+  const plain = () => Layer.build(Store.layer(new Link().layer(world.locations["a"]!)))
   const [reader, writer] = [yield* plain(), yield* plain()]
   for (const store of [reader, writer]) yield* Effect.provide(visits.add(1), store)
   yield* world.move("a", "b")
@@ -94,9 +94,9 @@ test("the old place refuses a process that has no places, or a wrong one", funct
 
 test("the fence costs a new process no call", function* (world) {
   const callsOf = Effect.fnUntraced(function* (followsMoves: boolean) {
-    const [link, { a }] = [new Link(), world.places]
-    const place = { ...a!, readCache: undefined, capabilities: { ...a!.capabilities, followsMoves } }
-    yield* Effect.provide(Effect.andThen(visits.get, visits.add(1)), Store.layer(link.layer(place)))
+    const [link, { a }] = [new Link(), world.locations]
+    const location = { ...a!, readCache: undefined, capabilities: { ...a!.capabilities, followsMoves } }
+    yield* Effect.provide(Effect.andThen(visits.get, visits.add(1)), Store.layer(link.layer(location)))
     return link.calls
   })
   expect(yield* callsOf(false)).toBe(yield* callsOf(true))
@@ -121,12 +121,12 @@ test("a process that starts during the copy is named, unless it has ended", func
 })
 
 test("an unfit target is refused, and neither place changes", function* (world, run) {
-  const { places } = world
+  const { locations } = world
   yield* run(notes.set(0, "x".repeat(5_000)))
   yield* (yield* world.start("other", { first: "b" }))(visits.add(1))
   yield* world.move("b", "c")
-  places["small"] = makeLocation({ limits: { valueBytes: 4_000 } })
-  places["memory"] = MemoryBackend.make()
+  locations["small"] = makeLocation({ limits: { valueBytes: 4_000 } })
+  locations["memory"] = MemoryBackend.make()
   const reasons = { a: "has data", b: "another store", c: "has data", small: "valueBytes", memory: "in memory" }
   for (const [to, reason] of Object.entries(reasons)) {
     const both = Effect.all([world.cellsOf("a"), world.cellsOf(to)])
@@ -145,7 +145,7 @@ const tightWrites = {
 }
 for (const [limit, write] of Object.entries(tightWrites)) {
   test(`a cell without room below the target's ${limit} moves only if forced`, function* (world, run) {
-    world.places["b"] = makeLocation({ limits: { [limit]: 2_000 } })
+    world.locations["b"] = makeLocation({ limits: { [limit]: 2_000 } })
     yield* run(write)
     expect(yield* refusalOf(world.move("a", "b"))).toContain(`little room to grow in the target, whose ${limit}`)
     expect(yield* world.cellsOf("b")).toEqual([])
@@ -155,7 +155,7 @@ for (const [limit, write] of Object.entries(tightWrites)) {
 
 for (const phase of ["copy", "follow"] as const) {
   test(`a write at "${phase}" that does not fit the target stops the move, and is kept`, function* (world, run) {
-    world.places["b"] = makeLocation({ limits: { valueBytes: 2_000 } })
+    world.locations["b"] = makeLocation({ limits: { valueBytes: 2_000 } })
     for (const [reason, length] of Object.entries({ "too large for the store": 3_000, "little room": 1_990 })) {
       const { wake } = yield* world.stopAt(phase)
       yield* run(notes.set(0, "x".repeat(length)))
@@ -173,7 +173,7 @@ test("after a move, an outage ends in the log when the new place answers", funct
     Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])),
     Effect.provideService(References.MinimumLogLevel, "Info")
   )
-  backendLogs.set(world.places["a"]!, log)
+  backendLogs.set(world.locations["a"]!, log)
   const link = new Link()
   const run = yield* world.start("logging", { link })
   yield* Effect.all([world.move("a", "b"), run(visits.get), link.gate.close])
@@ -214,7 +214,7 @@ test("an interrupted mover lifts its fence, and a holder keeps its lock", functi
 test("a mover lifts its fence if the target falls silent, and ends if the store does", function* (world, run) {
   const link = new Link()
   const onProgress = ({ phase }: Move.Progress) => (phase === "fence" ? Effect.asVoid(link.gate.close) : Effect.void)
-  const to = link.layer(world.places["b"]!)
+  const to = link.layer(world.locations["b"]!)
   expect(yield* refusalOf(world.move("a", "b", { to, onProgress }))).toContain("while writers waited")
   expect(yield* run(visits.addAndGet(1))).toBe(2)
   yield* link.gate.open
@@ -248,16 +248,16 @@ const damages: Record<string, (key: string) => Write> = {
 for (const [what, damage] of Object.entries(damages)) {
   test(`a copy that ${what} a cell is refused`, function* (world) {
     const { wake } = yield* world.stopAt("compare")
-    const { ranges } = yield* world.places["b"]!.read({ keys: [], ranges: [allNotes] })
-    yield* tamper(world.places["b"]!, damage(ranges[0]![50]!.key))
+    const { ranges } = yield* world.locations["b"]!.read({ keys: [], ranges: [allNotes] })
+    yield* tamper(world.locations["b"]!, damage(ranges[0]![50]!.key))
     expect((yield* Effect.flip(wake)).reason._tag).toBe("Corrupt")
   })
 }
 
-for (const place of ["a", "b"]) {
-  test(`a failover of ${place} behind the fence stops the move`, function* (world, run) {
+for (const location of ["a", "b"]) {
+  test(`a failover of ${location} behind the fence stops the move`, function* (world, run) {
     const { wake } = yield* world.stopAt("fence")
-    const store = world.places[place]!
+    const store = world.locations[location]!
     yield* store.raiseEpoch!((yield* store.read({ keys: [], ranges: [] })).version)
     expect(yield* refusalOf(wake)).toContain("new epoch")
     expect(yield* run(visits.addAndGet(1))).toBe(2)
@@ -266,7 +266,7 @@ for (const place of ["a", "b"]) {
 
 test("a target that loses commits after the point of no return is copied again", function* (world, run) {
   const { wake } = yield* world.stopAt("handOver")
-  const target = world.places["b"]!
+  const target = world.locations["b"]!
   const { cells } = yield* target.read({ keys: [restoreMarker], ranges: [] })
   const value = jsonValue({ ...claimOf(cells[0]), isComplete: false })
   yield* tamper(target, { _tag: "Set", key: restoreMarker, value }, { _tag: "DeleteRange", ...allNotes })
@@ -276,25 +276,29 @@ test("a target that loses commits after the point of no return is copied again",
 })
 
 test("a lost reply is looked up in the old place, which later commits don't need", function* (world) {
-  const [a, b] = [world.places["a"]!, world.places["b"]!]
+  const [a, b] = [world.locations["a"]!, world.locations["b"]!]
   const lost = Effect.fail(commitUnknown("lost", { client: "", sequence: 0 }))
   let afterCommit: Effect.Effect<unknown, any> = Effect.void
-  world.places["lossy"] = { ...a, commit: (requests) => Effect.tap(a.commit(requests), afterCommit) }
+  world.locations["lossy"] = { ...a, commit: (requests) => Effect.tap(a.commit(requests), afterCommit) }
   const run = yield* world.start("lossy", { first: "lossy" })
   yield* run(visits.add(1))
   afterCommit = Effect.all([world.move("a", "b"), run(notes.get(1)), lost])
   yield* run(visits.add(1))
   expect(yield* run(visits.addAndGet(1))).toBe(4)
-  Object.assign(world.places["lossy"], { outcome: () => Effect.fail(unavailable("shut down")) })
+  Object.assign(world.locations["lossy"], { outcome: () => Effect.fail(unavailable("shut down")) })
   const { engine } = yield* run(Store)
   const id = { client: engine.clientId, sequence: engine.sequence + 1 }
   expect(yield* run(Store.outcome(id))).toEqual(yield* b.outcome(id))
 })
 
 test("a mover and clients work through a server that follows", function* (world) {
-  const layerOf = (name: string) => Layer.succeed(Backend, world.places[name]!)
+  const layerOf = (name: string) => Layer.succeed(Backend, world.locations[name]!)
   for (const name of ["a", "b"])
-    world.places[`server ${name}`] = yield* Effect.provideService(forwarding(world.places[name]!), Locations, layerOf)
+    world.locations[`server ${name}`] = yield* Effect.provideService(
+      forwarding(world.locations[name]!),
+      Locations,
+      layerOf
+    )
   const client = yield* world.start("client", { first: "server a", resolve: () => "unknown" })
   yield* client(Sessions.make())
   yield* world.move("server a", "server b")
@@ -329,11 +333,11 @@ test("the new address does not call a commit from before the move rejected", fun
 
 for (const requestWrites of [1_000, 20]) {
   test(`a server that restarts at a place for ${requestWrites} writes does not deny a lost commit`, function* (world) {
-    world.places["b"] = makeLocation({ limits: { requestWrites } })
-    let server = yield* forwarding(world.places["a"]!)
-    const restarted = yield* forwarding(world.places["b"])
+    world.locations["b"] = makeLocation({ limits: { requestWrites } })
+    let server = yield* forwarding(world.locations["a"]!)
+    const restarted = yield* forwarding(world.locations["b"])
     let afterCommit: Effect.Effect<unknown, any> = Effect.void
-    world.places["remote"] = {
+    world.locations["remote"] = {
       ...server,
       readCache: undefined,
       read: (request) => server.read(request),
@@ -356,9 +360,9 @@ for (const requestWrites of [1_000, 20]) {
 
 test("the target stays closed if the old place loses its fence before the handover", function* (world, run) {
   const { wake } = yield* world.stopAt("handOver")
-  const { cells } = yield* world.places["a"]!.read({ keys: [fence], ranges: [] })
+  const { cells } = yield* world.locations["a"]!.read({ keys: [fence], ranges: [] })
   const value = jsonValue({ ...fenceOf(cells[0]), state: "copying" })
-  yield* tamper(world.places["a"]!, { _tag: "Set", key: fence, value })
+  yield* tamper(world.locations["a"]!, { _tag: "Set", key: fence, value })
   yield* run(visits.add(1))
   expect(yield* refusalOf(wake)).toContain("not complete")
   yield* world.move("a", "b")
@@ -374,7 +378,7 @@ test("a place that has only a part of a store does not move", function* (world, 
 
 test("a restore that begins during a move stops it", function* (world) {
   const { wake } = yield* world.stopAt("follow")
-  yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
+  yield* tamper(world.locations["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
   expect(yield* refusalOf(wake)).toContain("has stopped")
 })
 
@@ -388,9 +392,9 @@ test("no restore replaces the only place to which a store can still go", functio
 })
 
 test("a mover that marks the target after a cancel leaves it free", function* (world, run) {
-  const b = world.places["b"]!
+  const b = world.locations["b"]!
   const cancel = yield* Effect.cached(Effect.orDie(world.cancel("a", "b")))
-  world.places["late"] = { ...b, commit: (requests) => Effect.flatMap(cancel, () => b.commit(requests)) }
+  world.locations["late"] = { ...b, commit: (requests) => Effect.flatMap(cancel, () => b.commit(requests)) }
   expect(yield* refusalOf(world.move("a", "late"))).toContain("has stopped")
   yield* world.move("a", "b")
   expect(yield* run(visits.get)).toBe(1)
@@ -427,13 +431,13 @@ test("a forced backup has the old place as it was, and its restore repeats no ep
   const backups = [yield* run(forced)]
   yield* world.move("a", "b")
   yield* run(visits.add(1))
-  const epochAt = (place: string) =>
-    Effect.map(world.places[place]!.read({ keys: [], ranges: [] }), ({ version }) => epochOf(version))
+  const epochAt = (location: string) =>
+    Effect.map(world.locations[location]!.read({ keys: [], ranges: [] }), ({ version }) => epochOf(version))
   const [before, lostEpoch] = [yield* world.cellsOf("a"), yield* epochAt("b")]
-  world.places["b"] = makeLocation()
+  world.locations["b"] = makeLocation()
   backups.push(yield* run(forced), yield* (yield* world.start("new"))(forced))
   for (const backup of backups) {
-    world.places["c"] = makeLocation()
+    world.locations["c"] = makeLocation()
     const inC = yield* world.start("restored", { first: "c" })
     yield* inC(Backup.restore(backup))
     expect(yield* inC(Effect.all([notes.size, visits.get]))).toEqual([100, 1])
@@ -442,17 +446,17 @@ test("a forced backup has the old place as it was, and its restore repeats no ep
   expect(yield* world.cellsOf("a")).toEqual(before)
 })
 
-for (const place of ["a", "b"])
-  test(`a move is refused if "${place}" has too few epochs left for the handover`, function* (world, run) {
-    yield* world.places[place]!.raiseEpoch!(makeVersion(maxEpoch - 2, 0))
+for (const location of ["a", "b"])
+  test(`a move is refused if "${location}" has too few epochs left for the handover`, function* (world, run) {
+    yield* world.locations[location]!.raiseEpoch!(makeVersion(maxEpoch - 2, 0))
     expect(yield* refusalOf(world.move("a", "b"))).toContain("The store stays where it is")
     expect(yield* run(visits.addAndGet(1))).toBe(2)
   })
 
 test("a move may use the last epochs, and its old place can still be backed up", function* (world, run) {
-  yield* world.places["a"]!.raiseEpoch!(makeVersion(maxEpoch - 3, 0))
+  yield* world.locations["a"]!.raiseEpoch!(makeVersion(maxEpoch - 3, 0))
   yield* world.move("a", "b")
-  yield* world.places["a"]!.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
+  yield* world.locations["a"]!.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
   expect(yield* run(Backup.verify(Backup.stream({ force: true })))).toMatchObject({ records: expect.any(Number) })
 })
 
@@ -463,7 +467,7 @@ test("a forced backup fails if a move back overwrites the old place", function* 
   expect(yield* refusalOf(run(overtaken))).toContain("overwrite the old location")
 
   yield* world.move("a", "b")
-  yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
+  yield* tamper(world.locations["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
   expect(yield* refusalOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old location")
 })
 
@@ -483,10 +487,10 @@ for (const [events, expected] of [
     const follow = Effect.gen(function* () {
       const pull = yield* Stream.toPull(notes.follow())
       yield* Effect.all([pull, notes.set(0, "new"), Effect.sleep(10)])
-      let place = "a"
+      let location = "a"
       for (const event of events) {
-        if (event === "restore") yield* (yield* world.start("operator", { first: place }))(restoreItself)
-        else yield* world.move(place, (place = event.at(-1)!))
+        if (event === "restore") yield* (yield* world.start("operator", { first: location }))(restoreItself)
+        else yield* world.move(location, (location = event.at(-1)!))
         yield* visits.add(1)
       }
       expect((yield* pull)[0]._tag).toBe(expected)

@@ -15,7 +15,7 @@ import { Store } from "../../../src/stm/store/Store.ts"
 import * as Operation from "../../../src/stm/operations/Operation.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
-import { withShortAnswers } from "../../support/internal/ShortAnswers.ts"
+import { withShortResponses } from "../../support/internal/ShortResponses.ts"
 
 const options = { key: Schema.Int, value: Schema.Struct({ n: Schema.Int }) }
 const plain = DMap.make("numbers", options)
@@ -127,7 +127,9 @@ it("go on after another program has written entries that are together too large 
     expect((yield* Effect.flip(texts.set(1, "200"))).reason._tag).toBe("NotUnique")
   }).pipe(
     Effect.provide(
-      Store.layer(Layer.sync(Backend, () => withShortAnswers(MemoryBackend.make({ limits: { requestBytes: 20_000 } }))))
+      Store.layer(
+        Layer.sync(Backend, () => withShortResponses(MemoryBackend.make({ limits: { requestBytes: 20_000 } })))
+      )
     ),
     Effect.runPromise
   ))

@@ -208,7 +208,7 @@ it("a catch-up does not lose to a writer that keeps adding other entries", () =>
       yield* old.run(plain.setMany(Array.from({ length: 600 }, (_, i) => [1_000 * i, user] as const)))
       let id = 0
       yield* Effect.forkScoped(old.run(Effect.forever(Effect.suspend(() => plain.set(++id, user)))))
-      yield* current.run(Description.of(users)!.indexUpkeep!.prepare)
+      yield* current.run(Description.of(users)!.indexMaintenance!.prepare)
       expect([id > 3, lost]).toEqual([true, 0])
     })
   ))

@@ -15,7 +15,7 @@ import * as DJobs from "../../../src/work/jobs/DJobs.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import { atEveryMoment } from "../../support/internal/Interruptions.ts"
-import { withShortAnswers } from "../../support/internal/ShortAnswers.ts"
+import { withShortResponses } from "../../support/internal/ShortResponses.ts"
 import { removeSession, sessionId } from "../../support/locks/deadSessions.ts"
 import { later } from "../../stm/support.ts"
 
@@ -97,7 +97,7 @@ it("jobs that are due at once run, however large they are together", () =>
     yield* Effect.sleep(5)
     for (let i = 0; i < 40; i++) expect((yield* jobs.process(Effect.succeed)).length).toBe(300)
   }).pipe(
-    Effect.provide(Store.layer(Layer.sync(Backend, () => withShortAnswers(MemoryBackend.make({ limits }))))),
+    Effect.provide(Store.layer(Layer.sync(Backend, () => withShortResponses(MemoryBackend.make({ limits }))))),
     Effect.runPromise
   ))
 
@@ -169,7 +169,7 @@ it("are taken by many fibers at once, also from a store with short answers", () 
   }).pipe(
     Effect.provide(
       Store.layer(
-        Layer.sync(Backend, () => withShortAnswers(later(MemoryBackend.make({ limits: { requestBytes: 4_000 } }))))
+        Layer.sync(Backend, () => withShortResponses(later(MemoryBackend.make({ limits: { requestBytes: 4_000 } }))))
       )
     ),
     Effect.runPromise

@@ -16,12 +16,12 @@ import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
-import { withShortAnswers } from "../../support/internal/ShortAnswers.ts"
+import { withShortResponses } from "../../support/internal/ShortResponses.ts"
 
 /** Each call of `run` is a program of its own, which begins at the time 0. */
 const makeStore = (limits?: Partial<Limits>) => {
   const memory = MemoryBackend.make({ limits })
-  const inner = withShortAnswers(memory)
+  const inner = withShortResponses(memory)
   const reads = { count: 0 }
   const read: typeof inner.read = (request) =>
     Effect.suspend(() => {

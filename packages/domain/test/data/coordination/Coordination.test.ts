@@ -65,7 +65,7 @@ it("of two nested requests that wait for each other, only the younger must fail"
 it.live("a party that is interrupted while its arrival commits leaves nothing, even if the others pass then", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
   const hasArrived = Deferred.makeUnsafe<void>()
-  const answer = Deferred.makeUnsafe<void>()
+  const mayRespond = Deferred.makeUnsafe<void>()
   const arrives = ({ writes }: CommitRequest) =>
     writes.some((write) => write._tag === "Append" && write.prefix.includes("barrier"))
   const slow = Backend.of({
@@ -73,7 +73,7 @@ it.live("a party that is interrupted while its arrival commits leaves nothing, e
     commit: (requests) =>
       Effect.tap(memory.commit(requests), () =>
         requests.some(arrives)
-          ? Effect.andThen(Deferred.succeed(hasArrived, undefined), Deferred.await(answer))
+          ? Effect.andThen(Deferred.succeed(hasArrived, undefined), Deferred.await(mayRespond))
           : Effect.void
       )
   })
@@ -85,7 +85,7 @@ it.live("a party that is interrupted while its arrival commits leaves nothing, e
     yield* Deferred.await(hasArrived)
     const interruption = yield* Effect.forkChild(Fiber.interrupt(party), { startImmediately: true })
     yield* Effect.provideContext(both.await, b)
-    yield* Deferred.succeed(answer, undefined)
+    yield* Deferred.succeed(mayRespond, undefined)
     yield* Fiber.join(interruption)
     const { ranges } = yield* memory.read({ keys: [], ranges: [{ start: "", end: "\uffff" }] })
     // Only the number of generations is left, and the reminder to remove it.

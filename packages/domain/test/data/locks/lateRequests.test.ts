@@ -57,12 +57,12 @@ it("an upgrade that got no response leaves nothing after the next one, although 
       // The commit that applies the upgrade is the first that deletes something.
       if (!hasFailed && requests.some(({ writes }) => writes.some(({ _tag }) => _tag === "Delete"))) {
         hasFailed = isDown = true
-        return Effect.andThen(inner.commit(requests), unanswered)
+        return Effect.andThen(inner.commit(requests), noResponse)
       }
-      return isDown ? unanswered : inner.commit(requests)
+      return isDown ? noResponse : inner.commit(requests)
     }
     // After an outage, the upgrade would try again.
-    const unanswered = Effect.fail(storeError(new StoreError.Denied({ message: "no response" })))
+    const noResponse = Effect.fail(storeError(new StoreError.Denied({ message: "no response" })))
     const program = Effect.gen(function* () {
       const tree = Lock.make("late")
       const held = yield* tree.read("/a", "/b").scoped

@@ -36,16 +36,32 @@ const textOf = (value: unknown): string =>
     typeof part === "bigint" ? 0 : Predicate.isObject(part) ? { ...part, class: part.constructor?.name } : part
   )
 
-const misfits = [null, undefined, "", "7", "NaN", "-0", "2026-02-30", 0, -0, 1.5, Number.NaN, true, [], {}, new Date(0)]
+const mismatches = [
+  null,
+  undefined,
+  "",
+  "7",
+  "NaN",
+  "-0",
+  "2026-02-30",
+  0,
+  -0,
+  1.5,
+  Number.NaN,
+  true,
+  [],
+  {},
+  new Date(0)
+]
 
 /** Copies plain objects and arrays with some parts replaced, added, removed or reordered. */
 const damage = (random: Prng.Prng, given: unknown): unknown => {
-  if (random.chance(0.05)) return random.pick(misfits)
+  if (random.chance(0.05)) return random.pick(mismatches)
   const isPlain = Predicate.isObject(given) && Object.getPrototypeOf(given) === Object.prototype
   if (!isPlain && !Array.isArray(given)) return given
   const kept = Object.entries(given).filter(() => !random.chance(0.05))
   const parts = kept.map(([name, part]) => [name, damage(random, part)] as const)
-  if (random.chance(0.1)) parts.push([random.pick(["excess", "$weft", "__proto__"]), random.pick(misfits)])
+  if (random.chance(0.1)) parts.push([random.pick(["excess", "$weft", "__proto__"]), random.pick(mismatches)])
   return isPlain ? Object.fromEntries(parts.toReversed()) : parts.map(([, part]) => part)
 }
 
@@ -115,7 +131,7 @@ it("gives what Effect gives for unusual Schemas and values", () => {
   const { Int, String: Text, Struct, Union } = Schema
   const withDefault = Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(5)))
   const inputs = [
-    ...misfits,
+    ...mismatches,
     { a: 1 },
     { a: undefined },
     { a: "1" },

@@ -4,7 +4,7 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { DRef, Migrations, Store } from "../../../src/index.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
-import { counts, fits, isSame, ShapeMap } from "../../../src/core/values/ShapeOrder.ts"
+import { counts, isCompatible, isSame, ShapeMap } from "../../../src/core/values/ShapeOrder.ts"
 import { Comparison } from "../../../src/data/schema/Comparison.ts"
 import { formatHistory, parseHistory } from "../../../src/data/schema/historyText.ts"
 import type { PreparedMigration } from "../../../src/data/schema/Migration.ts"
@@ -102,11 +102,11 @@ it("a comparison is not used for another store that has the same history, but ot
 it("shapes that differ only beyond their outlines are not the same, and the narrower fits the wider", () => {
   const deep = (leaf: Schema.Top) => Shape.of(upTo(9).reduce<Schema.Top>((inner) => Schema.Struct({ inner }), leaf))
   const [narrow, wide] = [deep(Schema.Literal("a")), deep(Schema.Literals(["a", "b"]))]
-  expect([fits(narrow, wide), isSame(narrow, wide), isSame(wide, narrow)]).toEqual([true, false, false])
+  expect([isCompatible(narrow, wide), isSame(narrow, wide), isSame(wide, narrow)]).toEqual([true, false, false])
   expect(new ShapeMap([[narrow, "narrow"]]).get(wide)).toBeUndefined()
   // The outline of the second ends a level earlier.
   const withFlags = (count: number) => Shape.of(flags(count, Schema.optionalKey(Schema.Boolean)))
-  expect(fits(withFlags(1), withFlags(501))).toBe(true)
+  expect(isCompatible(withFlags(1), withFlags(501))).toBe(true)
 })
 
 it("a handle notices a new Schema that has not changed the history", async () => {

@@ -31,17 +31,17 @@ const millisToRecover = (hold: Work, recover: Work): Promise<number> =>
   }).pipe(Effect.scoped, Effect.provideService(References.MinimumLogLevel, "None"), (test) => new Sim().run(test))
 
 const times = (count: number) => Array.from({ length: count }, (_, i) => i)
-const atOnce = { concurrency: "unbounded" } as const
+const concurrently = { concurrency: "unbounded" } as const
 
 it("a lock is free in time although 200 other sessions have died with its holder", async () => {
   // These ids sort before that of the holder.
-  const others = Effect.forEach(times(200), (i) => Sessions.make({ id: `!${i}` }), atOnce)
+  const others = Effect.forEach(times(200), (i) => Sessions.make({ id: `!${i}` }), concurrently)
   expect(await millisToRecover(Effect.andThen(others, lock(Effect.never)), lock(Effect.void))).toBeLessThan(15_000)
 })
 
 it("500 items that a dead process held are back in time", async () => {
   const queue = DQueue.make("queue", { value: Schema.Int, redeliverAfter: 0 })
-  const holdAll = Effect.forEach(times(500), () => queue.process(() => Effect.never), atOnce)
+  const holdAll = Effect.forEach(times(500), () => queue.process(() => Effect.never), concurrently)
   const hold = Effect.andThen(queue.offerAll(times(500)), holdAll)
   expect(await millisToRecover(hold, queue.takeN(500))).toBeLessThan(15_000)
 })

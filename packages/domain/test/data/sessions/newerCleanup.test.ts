@@ -21,17 +21,19 @@ it.effect("what only a newer version of the application can clean up stays, and 
   Effect.gen(function* () {
     const operation = <A>(run: Parameters<typeof Operation.make<Store, A>>[2]) => Operation.make(Store, "test", run)
     const held = encode([null, "test", "held"])
-    const place = (name: string) => Cells.cleanupPrefix("dead") + encodePart(name)
+    const actionKey = (name: string) => Cells.cleanupPrefix("dead") + encodePart(name)
     yield* operation((tx) => {
       sessionOps.open(tx, "dead")
       tx.set(held, jsonValue({ held: true }))
       // More than run in one transaction.
-      for (let i = 0; i < 100; i++) tx.set(place(`a${i}`), jsonValue({ kind: "newer" }))
-      tx.set(place("b"), Cells.cleanupValue({ kind: "remove", keys: [held] }))
+      for (let i = 0; i < 100; i++) tx.set(actionKey(`a${i}`), jsonValue({ kind: "newer" }))
+      tx.set(actionKey("b"), Cells.cleanupValue({ kind: "remove", keys: [held] }))
     })
     yield* Sessions.current(Store)
     yield* pass(30_000)
-    const left = yield* operation((tx) => [held, place("a99"), place("b")].map((key) => tx.get(key) !== undefined))
+    const left = yield* operation((tx) =>
+      [held, actionKey("a99"), actionKey("b")].map((key) => tx.get(key) !== undefined)
+    )
     assert.deepStrictEqual(left, [false, true, false])
   }).pipe(Effect.provide(Store.layerMemory))
 )

@@ -4,14 +4,14 @@ import { Context, Effect } from "effect"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { Store } from "../../../src/index.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
-import { places } from "../twoStores.ts"
+import { storeKinds } from "../twoStores.ts"
 import { cases, processOf } from "./callbackCases.ts"
 
-describe.each(places)("%s", (place) => {
+describe.each(storeKinds)("%s", (storeKind) => {
   it.live.each(Object.keys(cases))("%s", (name) =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
-      const open = Effect.map(openProcess(place === "in memory" ? server : remote(server)), ({ store }) =>
+      const open = Effect.map(openProcess(storeKind === "in memory" ? server : remote(server)), ({ store }) =>
         processOf(Context.make(Store, store))
       )
       const [here, other] = [yield* open, yield* open]

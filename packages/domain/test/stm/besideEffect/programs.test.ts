@@ -9,7 +9,7 @@ import { expect, it } from "vitest"
 import { DRef, Tx } from "../../../src/index.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
-import { type Elsewhere, places, runOn } from "../twoStores.ts"
+import { type Elsewhere, storeKinds, runOn } from "../twoStores.ts"
 import { ask, endOf, forks, keepers, plainResolver, type Work } from "./mechanisms.ts"
 
 const count = DRef.make("count", { value: Schema.Int, initial: 0 })
@@ -46,10 +46,10 @@ function* play(random: Prng.Prng, elsewhere: Elsewhere) {
   expect({ count: yield* count.get, seen: [...seen] }).toEqual({ count: commits, seen: [0] })
 }
 
-it.each(places)("generated programs are right or refused, %s", async (place) => {
+it.each(storeKinds)("generated programs are right or refused, %s", async (storeKind) => {
   const first = Prng.chooseSeed()
   for (let seed = first; seed < first + (isFullScale ? 2_000 : 100); seed++)
-    await runOn(place, (elsewhere) => play(Prng.make(seed), elsewhere), seed).catch((cause) => {
+    await runOn(storeKind, (elsewhere) => play(Prng.make(seed), elsewhere), seed).catch((cause) => {
       throw new Error(`Replay: WEFT_SEED=${seed}`, { cause })
     })
 })

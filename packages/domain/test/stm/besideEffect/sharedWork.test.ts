@@ -16,7 +16,7 @@ import {
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, Lock, Store, Tx } from "../../../src/index.ts"
 import * as Operation from "../../../src/stm/operations/Operation.ts"
-import { type Elsewhere, places, runOn } from "../twoStores.ts"
+import { type Elsewhere, storeKinds, runOn } from "../twoStores.ts"
 import { type Ask, ask, endOf, forks, keepers, plainResolver, type Work } from "./mechanisms.ts"
 
 const stock = DRef.make("stock", { value: Schema.Int, initial: 100 })
@@ -37,10 +37,10 @@ const sell = Tx.fn("sell")(function* (elsewhere: Elsewhere, work: Work) {
 
 const withdraw = (read: Work) => Tx.transact(Effect.flatMap(read, (left) => stock.set(left - 10)))
 
-describe.each(places)("a kept result %s", (place) => {
+describe.each(storeKinds)("a kept result %s", (storeKind) => {
   describe.each(Object.entries(keepers))("%s", (_, share) => {
     it.each(["directly", "all"])("is refused with its cure, and keeps nothing (%s)", (fork) =>
-      runOn(place, function* (elsewhere) {
+      runOn(storeKind, function* (elsewhere) {
         const rate = yield* share(forks[fork]!(tax.get))
         const ignoring = Effect.catchCause(rate, () => Effect.succeed(0))
         expect(yield* endOf(sell(elsewhere, ignoring))).toMatch(/SharedWorkInTransaction.*"sell".*Tx.outside/)
@@ -50,7 +50,7 @@ describe.each(places)("a kept result %s", (place) => {
     )
 
     it.each(["directly", "all"])("does not keep the refusal of a TxRef (%s)", (fork) =>
-      runOn(place, function* () {
+      runOn(storeKind, function* () {
         const rate = yield* share(forks[fork]!(TxRef.get(yield* TxRef.make(3))))
         expect(yield* endOf(Tx.transact(rate))).toMatch(/TxRefInTransaction.*Tx.outside/)
         expect(yield* Effect.delay(rate, "1 second")).toBe(3)
@@ -58,38 +58,38 @@ describe.each(places)("a kept result %s", (place) => {
     )
 
     it("gets the committed value by Tx.outside", () =>
-      runOn(place, function* (elsewhere) {
+      runOn(storeKind, function* (elsewhere) {
         const rate = yield* share(Tx.outside(Tx.transact(forks["all"]!(tax.get))))
         expect([yield* sell(elsewhere, rate), yield* stock.get]).toEqual([{ result: 19, attempts: 2 }, 49])
       }))
 
     it("needs no cure if it does not use the store", () =>
-      runOn(place, function* (elsewhere) {
+      runOn(storeKind, function* (elsewhere) {
         expect(yield* sell(elsewhere, yield* share(Effect.succeed(3)))).toEqual({ result: 3, attempts: 2 })
       }))
   })
 
   it("a store that a transaction has opened works after that one", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       const stores = yield* LayerMap.make((_: string) => Layer.fresh(Store.layerMemory), { idleTimeToLive: "1 hour" })
       yield* Tx.transact(Effect.provide(Effect.void, stores.get("tenant")))
       expect(yield* Effect.provide(Lock.write("/a").withLock(tax.get), stores.get("tenant"))).toBe(19)
     }))
 
   it("a Pool acquires outside the transaction by itself", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const pool = yield* Pool.makeWithTTL({ acquire: tax.get, min: 0, max: 1, timeToLive: "1 hour" })
       expect(yield* sell(elsewhere, Effect.scoped(Pool.get(pool)))).toEqual({ result: 19, attempts: 2 })
     }))
 
   it.each(Object.entries(forks))("a fiber that is not shared stays in the transaction: %s", (_, fork) =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       expect(yield* sell(elsewhere, fork(tax.get))).toEqual({ result: 7, attempts: 2 })
     })
   )
 })
 
-describe.each(places)("a bailout in a Deferred %s", (place) => {
+describe.each(storeKinds)("a bailout in a Deferred %s", (storeKind) => {
   const once = (work: Work) =>
     Effect.map(Deferred.make<number, unknown>(), (result) =>
       Effect.andThen(
@@ -99,13 +99,13 @@ describe.each(places)("a bailout in a Deferred %s", (place) => {
     )
 
   it("restarts no later attempt", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const lost = Operation.make(Store, "lose", (tx) => tx.restart("the test asks for it"))
       expect(yield* endOf(sell(elsewhere, yield* once(lost)))).toMatch(/ForeignBailout.*Tx.outside/)
     }))
 
   it("makes no other transaction wait", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       const result = yield* Deferred.make<number, unknown>()
       yield* Effect.forkChild(Tx.transact(Deferred.into(orders.take, result)))
       const other = Tx.orElse(Deferred.await(result), () => Effect.void)
@@ -113,9 +113,9 @@ describe.each(places)("a bailout in a Deferred %s", (place) => {
     }))
 })
 
-describe.each(places)("a batch %s", (place) => {
+describe.each(storeKinds)("a batch %s", (storeKind) => {
   it.each(["directly", "all"])("of a plain resolver is refused, whoever calls first (%s)", (fork) =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       const read = ask(plainResolver(forks[fork]!(stock.get)))
       for (const first of [withdraw(read), read]) {
         const [, second] = yield* Effect.all([endOf(first), endOf(withdraw(read))], together)
@@ -126,7 +126,7 @@ describe.each(places)("a batch %s", (place) => {
   )
 
   it("may be shared if it uses Tx.outside, or no store", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       for (const work of [Tx.outside(tax.get), Effect.succeed(19)]) {
         const read = ask(plainResolver(work))
         expect(yield* Effect.all([read, Tx.transact(read), tax.get], together)).toEqual([19, 19, 19])
@@ -134,7 +134,7 @@ describe.each(places)("a batch %s", (place) => {
     }))
 
   it("of Tx.resolver has the requests of one transaction and group, and fails alone", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       const batches: Array<string> = []
       const resolver = RequestResolver.make<Ask>((entries) => {
         const ids = entries.map(({ request }) => request.id)
@@ -152,7 +152,7 @@ describe.each(places)("a batch %s", (place) => {
     }))
 
   it("of Tx.resolver can wait, and keeps live queries current", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const untilEmpty = Stream.runDrain(
         Stream.takeUntil(Tx.live(ask(Tx.resolver(plainResolver(stock.get)))), (left) => left === 0)
       )
@@ -164,9 +164,9 @@ describe.each(places)("a batch %s", (place) => {
     }))
 })
 
-describe.each(places)("Effect.tx %s", (place) => {
+describe.each(storeKinds)("Effect.tx %s", (storeKind) => {
   it("can read the store, but not write", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       yield* orders.offerAll([1, 2])
       const other = yield* Effect.forkChild(orders.take, { startImmediately: true })
       for (const write of [orders.take, stock.set(1), withdraw(stock.get), orders.offer(3)])
@@ -177,14 +177,14 @@ describe.each(places)("Effect.tx %s", (place) => {
     }))
 
   it("allows writes by Tx.outside, and by a fiber that has outlived it", () =>
-    runOn(place, function* () {
+    runOn(storeKind, function* () {
       yield* Effect.tx(Tx.outside(tax.set(1)))
       yield* Fiber.join(yield* Effect.tx(Effect.forkChild(Effect.delay(stock.set(2), 5))))
       expect([yield* tax.get, yield* stock.get]).toEqual([1, 2])
     }))
 
   it("loses no item of a TxQueue at a conflict", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const queue = yield* TxQueue.unbounded<number>()
       yield* TxQueue.offerAll(queue, [1, 2, 3])
       for (const work of [TxQueue.take(queue), Effect.tx(Effect.txRetry)])
@@ -193,7 +193,7 @@ describe.each(places)("Effect.tx %s", (place) => {
     }))
 
   it("runs once in Tx.onCommit, and for each attempt in Tx.outside", () =>
-    runOn(place, function* (elsewhere) {
+    runOn(storeKind, function* (elsewhere) {
       const sum = yield* TxRef.make(0)
       const add = (amount: number) => TxRef.update(sum, (n) => n + amount)
       yield* sell(elsewhere, Tx.transact(Effect.as(Effect.all([Tx.outside(add(1)), Tx.onCommit(add(10))]), 0)))

@@ -6,7 +6,7 @@ import { VersionGaps } from "../../../src/stm/client/VersionGaps.ts"
 const afterFirst = (version: number): VersionGaps => {
   const gaps = new VersionGaps()
   gaps.committed(version, 10, 1, 2)
-  gaps.answered(1)
+  gaps.resolvedUpTo(1)
   return gaps
 }
 
@@ -14,14 +14,14 @@ it("a gap that a later batch fills is local", () => {
   const gaps = afterFirst(12)
   expect([gaps.mayBeOwn(10, 1), gaps.mayBeOwn(10, 0), gaps.mayBeOwn(11, 0)]).toEqual([true, false, true])
   gaps.committed(11, 12, 0, 2)
-  gaps.answered(2)
+  gaps.resolvedUpTo(2)
   expect(gaps.mayBeOwn(10, 0)).toBe(true)
 })
 
 it("a gap that remains is foreign, although newer batches are in flight", () => {
   const gaps = afterFirst(12)
   gaps.committed(13, 12, 1, 3)
-  gaps.answered(2)
+  gaps.resolvedUpTo(2)
   expect([gaps.mayBeOwn(10, 1), gaps.mayBeOwn(11, 1)]).toEqual([false, true])
 })
 

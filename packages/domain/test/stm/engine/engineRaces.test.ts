@@ -70,14 +70,14 @@ test("a check also covers what is read while it is in flight", function* ({ engi
 
 test("a commit is not queued if one that it has read from has just failed", function* ({ engine, other, run }) {
   const results: Array<unknown> = []
-  const loser = Tx.transact(Effect.andThen(Cells.get("a"), (a) => (a === 0 ? Cells.set("b", 1) : Effect.void)))
+  const conflicting = Tx.transact(Effect.andThen(Cells.get("a"), (a) => (a === 0 ? Cells.set("b", 1) : Effect.void)))
   const reader = Effect.gen(function* () {
     if ((yield* Cells.get("b")) !== 1) return
     yield* Effect.sleep(10)
     results.push(engine.groupCommit!.enqueue(yield* currentAttempt, [], -1))
   })
   yield* Effect.all(
-    [run(loser), Effect.delay(other.run(Cells.set("a", 1)), 1.5), Effect.delay(run(Tx.transact(reader)), 3)],
+    [run(conflicting), Effect.delay(other.run(Cells.set("a", 1)), 1.5), Effect.delay(run(Tx.transact(reader)), 3)],
     { concurrency: "unbounded" }
   )
   assert.include(results[0], { local: true })

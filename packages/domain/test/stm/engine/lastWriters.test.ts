@@ -12,7 +12,7 @@ import { stampBytes } from "../../../src/core/keys/KeyCodec.ts"
 import { fromCounter } from "../../../src/core/values/Value.ts"
 import { PendingCommit } from "../../../src/stm/commits/PendingCommit.ts"
 import { SpeculativeReads } from "../../../src/stm/commits/SpeculativeReads.ts"
-import { tooOld } from "../../../src/stm/kernel/Ending.ts"
+import { tooOld } from "../../../src/stm/kernel/AbortReason.ts"
 import * as Prng from "../../../testing/Prng.ts"
 
 const value = fromCounter(1)

@@ -22,7 +22,7 @@ const queue = DQueue.make("queue", { value: Schema.Int })
 
 /** After so many lone requests, a process expects no company. */
 const warmUp = Array.range(1, 10)
-const atOnce = { concurrency: "unbounded" } as const
+const concurrently = { concurrency: "unbounded" } as const
 
 /** Counts how often a fiber waits for an iteration of the event loop. */
 class CountingSim extends Sim {
@@ -156,7 +156,7 @@ describe("a lone request", () => {
       for (const i of warmUp) yield* run(numbers.set(i, i))
       const { attempts } = stats
       const increment = numbers.modifyAt(100, (n) => Option.some(Option.getOrElse(n, () => 0) + 1))
-      yield* run(Effect.all([increment, increment], atOnce))
+      yield* run(Effect.all([increment, increment], concurrently))
       expect(stats.attempts - attempts).toBe(2)
       expect(yield* run(numbers.get(100))).toEqual(Option.some(2))
     }))
@@ -181,7 +181,7 @@ describe("16 callers", () => {
       const { counts, run } = yield* openLone()
       for (const expected of [2, 1]) {
         const { calls } = counts
-        yield* run(Effect.forEach(Array.range(1, 16), (i) => numbers.get(100 * expected + i), atOnce))
+        yield* run(Effect.forEach(Array.range(1, 16), (i) => numbers.get(100 * expected + i), concurrently))
         expect(counts.calls - calls).toBe(expected)
       }
     }))
@@ -196,10 +196,10 @@ describe("16 callers", () => {
     simulate(function* () {
       const far = FarStore.remote(MemoryBackend.make())
       const { run, stats } = yield* FarStore.openProcess({ ...far, capabilities: { ...far.capabilities, durability } })
-      const burst = run(Effect.replicateEffect(request, 16, atOnce))
+      const burst = run(Effect.replicateEffect(request, 16, concurrently))
       yield* Effect.replicateEffect(burst, 6)
       const { batches } = stats
-      yield* run(Effect.replicateEffect(Effect.replicateEffect(request, 20), 16, atOnce))
+      yield* run(Effect.replicateEffect(Effect.replicateEffect(request, 20), 16, concurrently))
       expect(Math.round((16 * 20) / (stats.batches - batches))).toBe(expected)
     })
   )

@@ -106,7 +106,7 @@ it("an engine remembers the name of a queue only while it has a handle", () =>
         engine.markOpened(opening)
         return opening
       }
-      const isKnown = (name: string) => !engine.line.hotSpots.mayBeHot(encodePart(name))
+      const isKnown = (name: string) => !engine.turnQueue.hotRanges.mayBeHot(encodePart(name))
       const kept = open("kept")
       for (const name of ["kept", "gone"]) open(name)
       while (isKnown("gone")) {

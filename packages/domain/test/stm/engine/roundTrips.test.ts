@@ -29,13 +29,13 @@ const readsOf = async (body: (elsewhere: (work: Work) => Work) => Work): Promise
 }
 
 const keys = Array.from({ length: 40 }, (_, i) => `k${i}`)
-const atOnce = (work: (key: string) => Work) => Effect.forEach(keys, work, { concurrency: "unbounded" })
+const concurrently = (work: (key: string) => Work) => Effect.forEach(keys, work, { concurrency: "unbounded" })
 
 it("concurrent reads take one request", async () => {
-  expect(await readsOf(() => atOnce(raw.get))).toBe(1)
-  expect(await readsOf(() => Effect.andThen(raw.get("a"), atOnce(raw.get)))).toBe(2)
-  expect(await readsOf(() => atOnce((key) => Tx.transact(raw.get(key))))).toBe(1)
-  expect(await readsOf(() => atOnce((key) => raw.keys(key, `${key}z`, 3)))).toBe(1)
+  expect(await readsOf(() => concurrently(raw.get))).toBe(1)
+  expect(await readsOf(() => Effect.andThen(raw.get("a"), concurrently(raw.get)))).toBe(2)
+  expect(await readsOf(() => concurrently((key) => Tx.transact(raw.get(key))))).toBe(1)
+  expect(await readsOf(() => concurrently((key) => raw.keys(key, `${key}z`, 3)))).toBe(1)
 })
 
 it("a retry takes one request for all that was read before", async () => {

@@ -139,11 +139,11 @@ it("a range that was fetched ahead is fetched again after very many writes", () 
   ))
 
 it("a commit that must be rejected is not sent, and nobody sees its writes", async () => {
-  const answers = Latch.makeUnsafe(true)
+  const mayRespond = Latch.makeUnsafe(true)
   const store = later(MemoryBackend.make())
   const replies: Array<string> = []
   const commit: typeof store.commit = (requests) =>
-    Effect.tap(Effect.andThen(answers.await, store.commit(requests)), (batch) =>
+    Effect.tap(Effect.andThen(mayRespond.await, store.commit(requests)), (batch) =>
       Effect.sync(() => replies.push(...batch.map(({ _tag }) => _tag)))
     )
   const seen: Array<ReadonlyArray<number>> = []
@@ -155,7 +155,7 @@ it("a commit that must be rejected is not sent, and nobody sees its writes", asy
         tx.set("copy", number(n))
       })
     yield* change(1)
-    answers.closeUnsafe()
+    mayRespond.closeUnsafe()
     const isRead = Latch.makeUnsafe()
     const isChanged = Latch.makeUnsafe()
     const copy = Effect.gen(function* () {
@@ -166,7 +166,7 @@ it("a commit that must be rejected is not sent, and nobody sees its writes", asy
     })
     // The store answers only after both are read.
     const look = raw.run((tx) => {
-      answers.openUnsafe()
+      mayRespond.openUnsafe()
       seen.push([toNumber(tx.get("source")), toNumber(tx.get("copy"))])
     })
     yield* Effect.all(

@@ -8,7 +8,7 @@ import { Journal } from "../../../src/core/commits/Journal.ts"
 import { fromCounter, toCounter } from "../../../src/core/values/Value.ts"
 import { type Lineage, PendingCommit } from "../../../src/stm/commits/PendingCommit.ts"
 import { computeValue, UnacknowledgedWrites } from "../../../src/stm/commits/UnacknowledgedWrites.ts"
-import { tooOld } from "../../../src/stm/kernel/Ending.ts"
+import { tooOld } from "../../../src/stm/kernel/AbortReason.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { text } from "../support.ts"
 

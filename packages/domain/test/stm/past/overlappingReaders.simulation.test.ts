@@ -82,7 +82,7 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
   const { engine, faults, model, prng } = world
   const state = model.drawState(prng, prng.pick([1, 4, 12]))
   const ranges = prng.chance(0.7) ? drawSpans(prng) : undefined
-  const held = engine.past.open(state.version, { name: "held", ranges, followsAtOnce: prng.chance(0.3) })
+  const held = engine.past.open(state.version, { name: "held", ranges, followsFromStart: prng.chance(0.3) })
   yield* Effect.addFinalizer(() => Effect.sync(() => held.close()))
   noteOpening(world, held)
   let isLossNeedless = false

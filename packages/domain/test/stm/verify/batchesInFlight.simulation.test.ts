@@ -54,7 +54,7 @@ interface Counts {
   /** Invalid requests, such as one that depends on a commit of another batch. The workloads accept their failures. */
   refused: number
   /** Batches that their caller has sent at once. */
-  sentAtOnce: number
+  sentImmediately: number
 }
 
 const countCommits = (machine: Machine, counts: Counts): void => {
@@ -72,12 +72,12 @@ const countCommits = (machine: Machine, counts: Counts): void => {
   }
 }
 
-const countSentAtOnce = ({ groupCommit, stats }: Engine, counts: Counts): void => {
+const countSentImmediately = ({ groupCommit, stats }: Engine, counts: Counts): void => {
   const flush = groupCommit!.flush.bind(groupCommit)
   groupCommit!.flush = () => {
     const before = stats.batches
     flush()
-    counts.sentAtOnce += stats.batches - before
+    counts.sentImmediately += stats.batches - before
   }
 }
 
@@ -105,7 +105,7 @@ const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts, isSp
   const { problems } = context
   yield* main.run(Effect.forEach(workloads, ({ setup }) => setup(context)))
   const lone = yield* Effect.replicateEffect(open(link), isSpread ? workloads.length * adders.length : 0)
-  for (const { engine } of lone) countSentAtOnce(engine, counts)
+  for (const { engine } of lone) countSentImmediately(engine, counts)
   faults.resume()
   // While a process is alone, its transactions read its unacknowledged writes for longer.
   const processOf = (client: number) => lone.pop() ?? (client === 2 && seed % 3 === 0 ? other : main)
@@ -123,7 +123,7 @@ const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts, isSp
 })
 
 it("batches that pass each other keep strict serializability, opacity and exactly-once", async () => {
-  const counts = { passed: 0, passedCopies: 0, refused: 0, sentAtOnce: 0 }
+  const counts = { passed: 0, passedCopies: 0, refused: 0, sentImmediately: 0 }
   const runs = scale(6, 300)
   for (let seed = seedOf(1); seed < seedOf(1) + runs; seed++) {
     const ran = await new Sim({ seed }).run(Effect.orDie(Effect.scoped(simulate(seed, counts))))
@@ -135,12 +135,12 @@ it("batches that pass each other keep strict serializability, opacity and exactl
 })
 
 it("so do the commits that lone callers send at once", async () => {
-  const counts = { passed: 0, passedCopies: 0, refused: 0, sentAtOnce: 0 }
+  const counts = { passed: 0, passedCopies: 0, refused: 0, sentImmediately: 0 }
   const runs = scale(4, 200)
   for (let seed = seedOf(1); seed < seedOf(1) + runs; seed++) {
     const ran = await new Sim({ seed }).run(Effect.orDie(Effect.scoped(simulate(seed, counts, true))))
     validate(ran, replay("batchesInFlight.simulation.test.ts", seed))
   }
   expect(counts.refused).toBe(0)
-  expect(counts.sentAtOnce).toBeGreaterThan(50 * runs)
+  expect(counts.sentImmediately).toBeGreaterThan(50 * runs)
 })

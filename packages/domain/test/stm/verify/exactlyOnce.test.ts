@@ -100,7 +100,7 @@ const validate = ({ count, faults, heard, log, outcomes }: Awaited<ReturnType<ty
   return { unknown, commits: heard.size }
 }
 
-const answers: ReadonlyArray<FaultyBackend.Fault> = [
+const responseFaults: ReadonlyArray<FaultyBackend.Fault> = [
   "dropReply",
   "dropRequest",
   "lateRequest",
@@ -115,7 +115,7 @@ describe("exactly once", () => {
   for (const clients of [1, 3]) {
     it(`each fault at each commit, ${clients} client${clients > 1 ? "s" : ""}`, async () => {
       const points = 6
-      for (const fault of answers) {
+      for (const fault of responseFaults) {
         for (let nth = 1; nth <= points; nth++) {
           const plan = { script: [{ call: "commit", nth, fault }] } as const
           const result = await run({ seed: nth, clients, commits: points, plan })
@@ -129,8 +129,8 @@ describe("exactly once", () => {
   }
 
   it("pairs of faults, one after the other", async () => {
-    for (const first of answers) {
-      for (const second of answers) {
+    for (const first of responseFaults) {
+      for (const second of responseFaults) {
         const plan = {
           script: [
             { call: "commit", nth: 2, fault: first },

@@ -7,7 +7,7 @@ import { describe, expect, it } from "vitest"
 import { allKeys } from "../../../src/admin/backup/copyStore.ts"
 import { unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
-import { asPatient } from "../../../src/backend/Outages.ts"
+import { withOutageRetries } from "../../../src/backend/Outages.ts"
 import { maxRecentCommits } from "../../../src/core/machine/KeyLog.ts"
 import { DMap, Lock, type Store, Tx } from "../../../src/index.ts"
 import { DirectWriter } from "../../../src/backend/DirectWriter.ts"
@@ -141,7 +141,7 @@ describe.each<readonly [string, Around]>([
       yield* run(numbers.set(1, 7))
       failures = 3
       expect(yield* Effect.flip(run(get))).toMatchObject({ reason: { _tag: "Unavailable" } })
-      expect(yield* run(asPatient(get))).toEqual(Option.some(7))
+      expect(yield* run(withOutageRetries(get))).toEqual(Option.some(7))
       expect(reported).toBe(1)
     }))
 

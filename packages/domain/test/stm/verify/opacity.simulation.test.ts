@@ -23,7 +23,7 @@ interface Course {
   /** Whether the store can read the past. Default true. */
   readonly history?: false
   /** The answers that the course is meant for. */
-  readonly answers?: ReadonlyArray<Answer>
+  readonly responses?: ReadonlyArray<ReadResponse>
   /** Discarded attempts are validated by the history, too, where nothing they ran on can fail later. */
   readonly attempts: Workloads.Attempts
 }
@@ -37,7 +37,7 @@ const courses: ReadonlyArray<Course> = [
   {
     name: "by batches with delays, while others move the store",
     rates: delays,
-    answers: ["the old cells"],
+    responses: ["the old cells"],
     moving: true,
     attempts: "ignored"
   },
@@ -45,7 +45,7 @@ const courses: ReadonlyArray<Course> = [
     name: "by batches on a store without history",
     rates: delays,
     history: false,
-    answers: ["new cells, and which keys have changed", "new cells, and unknown changes"],
+    responses: ["new cells, and which keys have changed", "new cells, and unknown changes"],
     moving: false,
     attempts: "ignored"
   },
@@ -53,7 +53,7 @@ const courses: ReadonlyArray<Course> = [
     name: "by batches on a store without history, while others move it",
     rates: delays,
     history: false,
-    answers: ["new cells, and which keys have changed", "new cells, and unknown changes"],
+    responses: ["new cells, and which keys have changed", "new cells, and unknown changes"],
     moving: true,
     attempts: "ignored"
   },
@@ -66,10 +66,10 @@ const courses: ReadonlyArray<Course> = [
 ]
 
 /** How a store answers a read at a version that is no longer its newest. */
-type Answer = "the old cells" | "new cells, and which keys have changed" | "new cells, and unknown changes"
+type ReadResponse = "the old cells" | "new cells, and which keys have changed" | "new cells, and unknown changes"
 
 const noting = (
-  situations: Situations<Answer>,
+  situations: Situations<ReadResponse>,
   store: Backend["Service"],
   newest: () => number
 ): Backend["Service"] => ({
@@ -87,7 +87,7 @@ describe("opacity: no attempt ever sees two states at once", () => {
   const programs = scale(1_500, 20_000)
   for (const course of courses) {
     it(course.name, async () => {
-      const situations = new Situations(course.answers ?? [])
+      const situations = new Situations(course.responses ?? [])
       let ran = 0
       let injected = 0
       for (let seed = seedOf(1); ran < programs; seed++) {

@@ -98,14 +98,16 @@ it("an attempt sees one state if the commit that had doomed it fails", () =>
       const start = yield* Clock.currentTimeMillis
       const at = <A, E>(millis: number, self: Effect.Effect<A, E, Store>) =>
         Effect.flatMap(Clock.currentTimeMillis, (now) => Effect.delay(self, Math.max(0, start + millis - now)))
-      const loser = Tx.transactWith({ retry: Schedule.recurs(0) })(Effect.andThen(map.get(5), at(30, map.set(1, 1))))
+      const conflicting = Tx.transactWith({ retry: Schedule.recurs(0) })(
+        Effect.andThen(map.get(5), at(30, map.set(1, 1)))
+      )
       const prefetch = Operation.make(Store, "prefetch", (tx) => tx.prefetch(["never read"], []))
       const pair = Tx.transact(
         Effect.all([map.get(1), at(21, prefetch), at(31, map.get(2)), at(40, map.get(3))] as const)
       )
       const setPair = map.setMany([2, 3].map((key) => [key, 1]))
       const [[, , first, second]] = yield* Effect.all(
-        [a.run(at(10, pair)), a.run(Effect.flip(loser)), b.run(at(5, map.set(5, 1))), a.run(at(20, setPair))],
+        [a.run(at(10, pair)), a.run(Effect.flip(conflicting)), b.run(at(5, map.set(5, 1))), a.run(at(20, setPair))],
         { concurrency: "unbounded" }
       )
       expect(first).toEqual(second)

@@ -111,14 +111,14 @@ const randomStep = (prng: Prng, value: number): Step => {
 }
 
 /** Conditions for a part of a tree. A failure must be caught around it, and a wait needs an alternative. */
-interface AllowedEndings {
+interface AllowedOutcomes {
   readonly fail: boolean
   readonly retry: boolean
 }
 
-const randomTree = (prng: Prng, depth: number, allowed: AllowedEndings): Tree => {
-  const randomPart = (allowedInPart: AllowedEndings = allowed): Tree => randomTree(prng, depth - 1, allowedInPart)
-  const randomParts = (allowedInPart?: AllowedEndings): ReadonlyArray<Tree> =>
+const randomTree = (prng: Prng, depth: number, allowed: AllowedOutcomes): Tree => {
+  const randomPart = (allowedInPart: AllowedOutcomes = allowed): Tree => randomTree(prng, depth - 1, allowedInPart)
+  const randomParts = (allowedInPart?: AllowedOutcomes): ReadonlyArray<Tree> =>
     Array.from({ length: prng.between(1, 4) }, () => randomPart(allowedInPart))
   const roll = prng.unit()
   if (depth === 0 || roll < 0.2) {

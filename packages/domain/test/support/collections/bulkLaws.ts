@@ -66,9 +66,10 @@ const countChangedCells = (self: Effect.Effect<void, StoreError, Store>) =>
       Stream.runCollect
     )
     // A report or a heartbeat of the process may commit at any time.
-    const isUpkeep = (change: Change) => change._tag === "Commit" && change.changes.every(({ key }) => isSystemKey(key))
+    const isMaintenance = (change: Change) =>
+      change._tag === "Commit" && change.changes.every(({ key }) => isSystemKey(key))
     return changes
-      .filter((change) => !isUpkeep(change))
+      .filter((change) => !isMaintenance(change))
       .map((change) => (change._tag === "Commit" ? change.changes.length : 0))
   })
 

@@ -110,10 +110,10 @@ export const concurrentLaws: ReadonlyArray<Law> = [
         const byItems = yield* countWakeUps(take, queue.offer(1))
         // Now it is full.
         yield* queue.offer(0)
-        const byPlaces = yield* countWakeUps(queue.offer(1), take)
+        const bySlots = yield* countWakeUps(queue.offer(1), take)
         yield* queue.take
         ensure(byItems < 8 * count, `${count} items woke ${byItems}`)
-        ensure(byPlaces < 8 * count, `${count} free places woke ${byPlaces}`)
+        ensure(bySlots < 8 * count, `${count} free places woke ${bySlots}`)
       }
     })
   },

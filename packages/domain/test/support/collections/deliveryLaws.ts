@@ -89,8 +89,8 @@ export const deliveryLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-longest-pause", { value: ofKind(Schema.Int), maxDeliveries: 30 })
       yield* queue.offer(1)
-      const atOnce = DQueue.make(queue.name, { value: ofKind(Schema.Int), maxDeliveries: 30, redeliverAfter: 0 })
-      for (let i = 0; i < 20; i++) yield* Effect.ignore(atOnce.process(() => Effect.fail("no")))
+      const undelayed = DQueue.make(queue.name, { value: ofKind(Schema.Int), maxDeliveries: 30, redeliverAfter: 0 })
+      for (let i = 0; i < 20; i++) yield* Effect.ignore(undelayed.process(() => Effect.fail("no")))
       yield* Effect.ignore(queue.process(() => Effect.fail("no")))
       const [waiting] = yield* queue.delayed()
       const pauseMillis = waiting!.dueMillis! - (yield* Clock.currentTimeMillis)

@@ -57,7 +57,7 @@ const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   })
 
 export const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
-  Effect.map(Description.of(map)!.indexUpkeep!.problems({ maxEntries: Infinity, pace: (step) => step }), (all) =>
+  Effect.map(Description.of(map)!.indexMaintenance!.problems({ maxEntries: Infinity, pace: (step) => step }), (all) =>
     all.map(({ kind }) => kind)
   )
 

@@ -143,8 +143,8 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   const uniqueKeys = release.index?.unique === true ? indexFields[release.index.field] : () => []
   const keys = world.entries.flatMap(({ ranks }) => [...new Set(uniqueKeys(ranks))])
   const isWhole = world.entries.every((entry) => readingsOf(release, entry).every(({ isPartial }) => !isPartial))
-  const fits = model.admitsWrites(release) && model.promises(release) && new Set(keys).size === keys.length
-  if (error !== undefined && fits && isWhole) throw new Error(`A false alarm: ${error.message}`)
+  const isCompatible = model.admitsWrites(release) && model.promises(release) && new Set(keys).size === keys.length
+  if (error !== undefined && isCompatible && isWhole) throw new Error(`A false alarm: ${error.message}`)
   if (error !== undefined) return
   yield* world.attempt(process, "values, after the check", process.handle.values, true)
   // Each update prefers an entry that the release sees only in part.

@@ -1,7 +1,7 @@
 /** Generates the releases of an application: the Schema of one collection, its migrations and its index. */
 import * as Hash from "effect/Hash"
 import * as Schema from "effect/Schema"
-import { fits, isSame } from "../../../src/core/values/ShapeOrder.ts"
+import { isCompatible, isSame } from "../../../src/core/values/ShapeOrder.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import { drawAllowedChange, drawNarrowing, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
@@ -221,7 +221,9 @@ export const drawMigrations = (random: Prng, oldest: Version | undefined, versio
     const from = next.previous
     if (from === undefined || next === oldest || from.era === version.era || next.edge === "reordered") return []
     // Without its own migration, a Schema that first writes after its result would look like a widening of that result.
-    const looksNewer = versionsAfter(next, version).some(({ era, shape }) => era > from.era && fits(shape, from.shape))
+    const looksNewer = versionsAfter(next, version).some(
+      ({ era, shape }) => era > from.era && isCompatible(shape, from.shape)
+    )
     return isAllowed(next) && random.chance(0.5) && !looksNewer ? [] : [from]
   })
 

@@ -133,14 +133,14 @@ export const cancelLaws: ReadonlyArray<Law> = [
       const crash = Effect.flatMap(Sessions.current(Store), (session) =>
         Effect.andThen(Sessions.remove(Store, session.id, 0), Effect.fail("died"))
       )
-      const endings = {
+      const outcomes = {
         succeeds: () => Effect.void,
         fails: () => Effect.fail("no"),
         completes: (run: DJobs.Run) =>
           Effect.map(Effect.flip(run.complete()), ({ _tag }) => assert.equal(_tag, "LeaseLost")),
         crashes: () => crash
       }
-      for (const [id, end] of Object.entries<(run: DJobs.Run) => Effect.Effect<void, unknown, Store>>(endings)) {
+      for (const [id, end] of Object.entries<(run: DJobs.Run) => Effect.Effect<void, unknown, Store>>(outcomes)) {
         yield* jobs.add(0, { id })
         yield* Effect.ignore(jobs.process((_, run) => Effect.andThen(jobs.cancel(id), end(run))))
         yield* waitForState(jobs, id, "cancelled")

@@ -44,8 +44,8 @@ export const finishedLaws: ReadonlyArray<Law> = [
       yield* drain(jobs, (value) => 10 * value)
       assert.deepEqual(yield* Fiber.join(waiting), ["dead", 1, "cancelled", "gone", "gone"])
       assert.equal(yield* outcomeOf(jobs, "twice"), 20)
-      const atOnce = Effect.orDie(Effect.flip(Tx.transact(Effect.flatMap(jobs.add(1), jobs.awaitResult))))
-      assert.match((yield* atOnce).message, /before this transaction has committed/)
+      const inSameTransaction = Effect.orDie(Effect.flip(Tx.transact(Effect.flatMap(jobs.add(1), jobs.awaitResult))))
+      assert.match((yield* inSameTransaction).message, /before this transaction has committed/)
     })
   },
   {

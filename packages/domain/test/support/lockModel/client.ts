@@ -109,10 +109,10 @@ export const onCommitted = (
 ): Client => {
   const client: Client = { ...before, sent: undefined, watch: undefined }
   const continueScript = (next: Client): Client =>
-    next.isEnding ? releaseAll(store, next) : startNextAction(store, { ...next, at: next.at + 1, asking: undefined })
+    next.isClosing ? releaseAll(store, next) : startNextAction(store, { ...next, at: next.at + 1, asking: undefined })
   switch (kind) {
     case "open":
-      return client.isEnding ? releaseAll(store, client) : send(store, client, "request")
+      return client.isClosing ? releaseAll(store, client) : send(store, client, "request")
     case "request":
     case "upgrade":
       return onRequested(store, client, kind, value as number | undefined, version)
@@ -143,12 +143,12 @@ const onRequested = (
   if (index === undefined) {
     // The session has ended, and all locks under it are lost. A client without locks opens a new session and requests
     // again.
-    if (client.isEnding || client.held.length > 0) return releaseAll(store, client)
+    if (client.isClosing || client.held.length > 0) return releaseAll(store, client)
     const sessionNumber = client.sessionNumber + 1
     return send(store, { ...client, sessionNumber, sid: sessionName(client.name, sessionNumber) }, "open")
   }
   const numbered: Client = { ...client, asking: { ...client.asking!, stamp: stampBytes(version, index), version } }
-  if (numbered.isEnding) return releaseAll(store, numbered)
+  if (numbered.isClosing) return releaseAll(store, numbered)
   return { ...numbered, phase: kind === "request" && numbered.held.length === 0 ? "look" : "cycle" }
 }
 
@@ -177,7 +177,7 @@ export const startNextAction = (store: ModelStore, client: Client): Client => {
 
 /** Releases everything: first the current request, then all locks, newest first. */
 export const releaseAll = (store: ModelStore, before: Client): Client => {
-  const client: Client = { ...before, isEnding: true, watch: undefined }
+  const client: Client = { ...before, isClosing: true, watch: undefined }
   if (client.asking !== undefined) return send(store, client, "cancel")
   if (client.held.length > 0) return send(store, client, "release")
   return { ...client, phase: "done" }
@@ -229,7 +229,7 @@ export const checkDeadlock = (store: ModelStore, client: Client): Client => {
 }
 
 /** Whether the client sends a commit again after a conflict. */
-export const shouldResend = ({ isDead, isEnding }: Client, kind: CommitKind): boolean =>
-  !isDead && (!isEnding || kind === "cancel" || kind === "release")
+export const shouldResend = ({ isDead, isClosing }: Client, kind: CommitKind): boolean =>
+  !isDead && (!isClosing || kind === "cancel" || kind === "release")
 
 export const isStale = (pending: Pending | undefined): boolean => pending?.isStale === true

@@ -47,7 +47,7 @@ const initial = ({ faults, onlyFirstCrashes, scripts }: Scenario): State => {
       sid: sessionName(name, 0),
       at: 0,
       held: [],
-      isEnding: false,
+      isClosing: false,
       isDead: false
     }
     return Clients.startNextAction(store, { ...client, ...rest, mayCrash: i === 0 || onlyFirstCrashes !== true })
@@ -107,9 +107,9 @@ const pendingMark = (pending: Pending | undefined): string =>
   pending === undefined ? "-" : pending.isStale ? "s" : "f"
 
 const addClient = (client: Client, words: Array<string | Version>): void => {
-  const { asking, at, heartbeat, held, isDead, isEnding, sessionNumber, phase, sent, tokenInFlight, watch } = client
+  const { asking, at, heartbeat, held, isDead, isClosing, sessionNumber, phase, sent, tokenInFlight, watch } = client
   words.push(
-    `${at}${phase}${sessionNumber}${isEnding ? "e" : ""}${isDead ? "d" : ""}${pendingMark(heartbeat)}${pendingMark(watch)}`,
+    `${at}${phase}${sessionNumber}${isClosing ? "e" : ""}${isDead ? "d" : ""}${pendingMark(heartbeat)}${pendingMark(watch)}`,
     `${sent?.kind ?? ""}${pendingMark(sent?.pending)}${asking === undefined ? "" : asking.nonce}`
   )
   for (const key of watch?.ahead?.tickets.keys() ?? [])

@@ -112,7 +112,7 @@ export interface Client {
   readonly asking: { readonly nonce: string; readonly stamp: Key | undefined; readonly version: Version } | undefined
   readonly held: ReadonlyArray<HeldLock>
   /** Whether the client releases everything, because it was cancelled, lost a lock, or must end a deadlock. */
-  readonly isEnding: boolean
+  readonly isClosing: boolean
   readonly isDead: boolean
   readonly mayCrash: boolean
   readonly heartbeat: Pending | undefined

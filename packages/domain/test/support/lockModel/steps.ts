@@ -112,7 +112,7 @@ const commitStep = (state: State, client: Client, i: number): Step<State> => {
     const to = withClient(
       state,
       i,
-      next.isEnding && next.sent === undefined && !next.isDead ? Clients.releaseAll(store, next) : next
+      next.isClosing && next.sent === undefined && !next.isDead ? Clients.releaseAll(store, next) : next
     )
     return { name: `${client.name}: ${kind} conflicts`, to }
   }
@@ -139,9 +139,9 @@ const findStaleWrite = ({ store }: State, client: Client, changes: ReadonlyArray
 // Faults
 
 const addFaultSteps = (state: State, client: Client, i: number, found: Array<Step<State>>): void => {
-  if (state.cancels > 0 && !client.isEnding && client.sent?.kind !== "release") {
+  if (state.cancels > 0 && !client.isClosing && client.sent?.kind !== "release") {
     const next: Client =
-      client.sent === undefined ? Clients.releaseAll(state.store, client) : { ...client, isEnding: true }
+      client.sent === undefined ? Clients.releaseAll(state.store, client) : { ...client, isClosing: true }
     found.push({
       isOptional: true,
       name: `${client.name} is cancelled`,

@@ -68,7 +68,7 @@ export class Timeline {
    * Whether a read has this result in a state. A transaction may read the time before its version, so it may see an entry
    * that has expired since `start`. It must see each entry that was alive in the state.
    */
-  private fits(read: Call, result: unknown, state: number, start: number): boolean {
+  private matches(read: Call, result: unknown, state: number, start: number): boolean {
     for (let period = this.states[start]!.period; period <= this.states[state]!.period; period++)
       if (isDeepStrictEqual(this.expected(read, state, period), result)) return true
     return false
@@ -77,10 +77,10 @@ export class Timeline {
   /** Returns the states from `start` on in which the reads have these results. Throws if there is none. */
   statesOf(reads: ReadonlyArray<Call>, results: ReadonlyArray<unknown>, start: number): ReadonlyArray<number> {
     const states = numbers(this.states.length).slice(start)
-    const matches = states.filter((state) => reads.every((read, i) => this.fits(read, results[i], state, start)))
+    const matches = states.filter((state) => reads.every((read, i) => this.matches(read, results[i], state, start)))
     if (matches.length > 0) return matches
     const [nearest] = states
-      .map((state) => ({ state, wrong: reads.filter((read, i) => !this.fits(read, results[i], state, start)) }))
+      .map((state) => ({ state, wrong: reads.filter((read, i) => !this.matches(read, results[i], state, start)) }))
       .sort((a, b) => a.wrong.length - b.wrong.length)
     const { state, wrong } = nearest!
     const lines = [

@@ -15,11 +15,11 @@ export const inSimulatedTime = <A, E, R>(
   processes: ReadonlyArray<Context.Context<Store>>,
   self: Effect.Effect<A, E, R>
 ) => {
-  const answers = Effect.forEach(processes, (process) => Effect.provideContext(count, process), {
+  const counts = Effect.forEach(processes, (process) => Effect.provideContext(count, process), {
     concurrency: "unbounded",
     discard: true
   })
-  const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(500), answers))
+  const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(500), counts))
   return Effect.gen(function* () {
     yield* TestClock.setTime(yield* TestClock.withLive(Clock.currentTimeMillis))
     return yield* Effect.raceFirst(Effect.scoped(self), timePasses)

@@ -31,7 +31,7 @@ const pause = (maxMillis: number) => Effect.flatMap(Random.nextIntBetween(0, max
 const persist = Effect.retry(Schedule.spaced(100))
 
 /** Adds jobs: small and large ones, some delayed. Right after that it looks at some, or removes them. */
-const produce = Effect.fnUntraced(function* (node: string, rests: boolean) {
+const produce = Effect.fnUntraced(function* (node: string, idles: boolean) {
   for (let i = 0; i < jobsPerNode; i++) {
     const id = `${node}.${i}`
     const add = Effect.gen(function* () {
@@ -49,8 +49,8 @@ const produce = Effect.fnUntraced(function* (node: string, rests: boolean) {
       if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
     })
     if (i % 4 === 0) yield* persist(Tx.transact(meddle))
-    if (rests && i % 3 === 0) yield* pause(2 * maxQuietLeases * restLeaseMillis)
-    else if (!rests && i % 3 === 0) yield* pause(3_000)
+    if (idles && i % 3 === 0) yield* pause(2 * maxQuietLeases * restLeaseMillis)
+    else if (!idles && i % 3 === 0) yield* pause(3_000)
   }
 })
 
@@ -92,12 +92,12 @@ const withEdgeKills = Effect.fnUntraced(function* <E>(node: Effect.Effect<unknow
 })
 
 const scenario =
-  (options: Partial<SimCluster.Options>, mayLoseLeases: boolean, rests = false) =>
+  (options: Partial<SimCluster.Options>, mayLoseLeases: boolean, idles = false) =>
   async () => {
     let running = new Set<string>()
     let succeeded = new Set<string>()
     let killsLeft = new Set(edgeKills)
-    const neverHit = new Set(rests ? edgeKills : [])
+    const neverHit = new Set(idles ? edgeKills : [])
     const twice: Array<string> = []
     const handler = Effect.fnUntraced(function* (value: string, run: DJobs.Run<unknown>) {
       const id = value.trim()
@@ -114,7 +114,7 @@ const scenario =
     })
     // Workers come and go, two in each process.
     const work = (concurrency: number) =>
-      Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(rests ? 60_000 : 5_000)))
+      Effect.forever(Effect.raceFirst(jobs.worker(handler, { concurrency, grace: 100 }), pause(idles ? 60_000 : 5_000)))
     await SimCluster.search({
       ...options,
       runs,
@@ -122,13 +122,13 @@ const scenario =
       node: (name) =>
         Effect.raceAllFirst([
           Effect.andThen(
-            produce(name, rests),
+            produce(name, idles),
             Effect.repeat(persist(Effect.delay(Tx.transact(allDone), 1_000)), { until: Boolean })
           ),
           work(1),
           work(3)
-        ]).pipe(Effect.provideService(Sessions.Lease, rests ? restLeaseMillis : undefined), (node) =>
-          rests ? withEdgeKills(node, killsLeft) : node
+        ]).pipe(Effect.provideService(Sessions.Lease, idles ? restLeaseMillis : undefined), (node) =>
+          idles ? withEdgeKills(node, killsLeft) : node
         ),
       check: Effect.gen(function* () {
         for (const node of nodes) {

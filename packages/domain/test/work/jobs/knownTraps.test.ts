@@ -68,12 +68,12 @@ test("a value that is debounced during the run of its id runs after its delay", 
     expect(yield* jobs.process(Effect.succeed)).toBe(2)
   }))
 
-for (const [ending, backoff, end] of [
+for (const [outcome, backoff, end] of [
   ["fails", 1_000, Effect.fail("no such host")],
   ["fails without a backoff", 0, Effect.fail("no such host")],
   ["is interrupted", 1_000, Effect.never]
 ] as const)
-  test(`a value that is replaced during a run that ${ending} gets no further attempt`, () =>
+  test(`a value that is replaced during a run that ${outcome} gets no further attempt`, () =>
     Effect.gen(function* () {
       const jobs = make({ retry: Schedule.spaced(backoff) })
       const save = (n: number) => jobs.add(n, { id: "a", group: "g", onDuplicate: "replace" })

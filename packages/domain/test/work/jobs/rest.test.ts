@@ -4,7 +4,7 @@ import { describe, expect } from "vitest"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Operation } from "../../../src/unstable.ts"
 import { DJobs, Lock, Store } from "../../../src/index.ts"
-import { LendPlace } from "../../../src/work/jobs/worker/LentPlaces.ts"
+import { LendSlot } from "../../../src/work/jobs/worker/LentSlots.ts"
 import { type Running, runWorker } from "../../../src/work/jobs/worker/runWorker.ts"
 import { SharedPermits } from "../../../src/work/jobs/worker/SharedPermits.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
@@ -94,15 +94,15 @@ describe("a resting worker makes no call", () => {
     yield* run(warmUp)
     const soon = (yield* Clock.currentTimeMillis) + 6 * second
     yield* Effect.andThen(run(mails.add("soon", { at: new Date(soon) })), Effect.sleep(7 * second))
-    const inShift = starts.get("soon")! - soon
+    const whileActive = starts.get("soon")! - soon
     const due = (yield* Clock.currentTimeMillis) + 2 * hour
     yield* run(mails.add("late", { at: new Date(due) }))
     yield* untilRest
     expect(yield* callsIn(anHour)).toEqual(none)
     yield* anHour
     expect(starts.get("late")! - due).toBeGreaterThanOrEqual(0)
-    expect(inRoundTrips(starts.get("late")! - due)).toBeLessThanOrEqual(inRoundTrips(inShift) + 1)
-    expect(inRoundTrips(inShift)).toBe(5)
+    expect(inRoundTrips(starts.get("late")! - due)).toBeLessThanOrEqual(inRoundTrips(whileActive) + 1)
+    expect(inRoundTrips(whileActive)).toBe(5)
   })
 })
 
@@ -142,7 +142,7 @@ describe("a worker does not rest", () => {
   })
 
   test("while a handler has lent its place", function* ({ millisUntil, note, start }) {
-    const lend = Effect.flatMap(LendPlace, (lend) => lend(Effect.sleep(2 * minute)))
+    const lend = Effect.flatMap(LendSlot, (lend) => lend(Effect.sleep(2 * minute)))
     yield* start(mails.worker((name) => Effect.andThen(lend, note(name))))
     expect(yield* millisUntil("a", mails.add("a"), 3 * minute)).toBeLessThan(2 * minute + second)
   })
@@ -164,7 +164,7 @@ describe("a worker does not rest", () => {
     const noLoops = { loops: [Effect.never], stop: Effect.void }
     const handler = yield* Effect.forkScoped(Effect.never)
     let running: Running
-    let rests = 0
+    let idlePeriods = 0
     const worker = runWorker({
       label: "mails",
       outages: Effect.map(Store, ({ engine }) => engine.outages),
@@ -174,7 +174,7 @@ describe("a worker does not rest", () => {
       rest: {
         untilWork: () =>
           Effect.as(
-            Effect.sync(() => rests++),
+            Effect.sync(() => idlePeriods++),
             "job" as const
           ),
         hasWork: Effect.as(
@@ -189,7 +189,7 @@ describe("a worker does not rest", () => {
       scheduler: () => ({ ...noLoops, begin: Effect.void })
     })
     yield* Effect.timeoutOption(run(worker), minute)
-    expect([running!.size, rests]).toEqual([1, 1])
+    expect([running!.size, idlePeriods]).toEqual([1, 1])
   })
 
   test("when the inbox gets a row, as from a restore", function* ({ millisUntil, note, start }) {

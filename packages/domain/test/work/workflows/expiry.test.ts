@@ -43,8 +43,8 @@ it("a late expiry keeps the journal of a new execution with the same id", () =>
 it("a process that has found no ended execution for long still deletes that of another process", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()
-    const [resting, other] = [yield* openProcess(remote(server)), yield* openProcess(remote(server))]
-    yield* resting.run(startExpiry(executions, 60_000, yield* Effect.scope))
+    const [idle, other] = [yield* openProcess(remote(server)), yield* openProcess(remote(server))]
+    yield* idle.run(startExpiry(executions, 60_000, yield* Effect.scope))
     for (const id of ["a", "b"]) {
       yield* Effect.sleep("3 hours")
       yield* other.run(ended.set(["Order", other.engine.nowMillis(), id], "success"))

@@ -2,7 +2,7 @@
 import { it as test } from "@effect/vitest"
 import { Clock, Effect, Logger, Scope } from "effect"
 import { Workflow } from "effect/workflow"
-import { withLongLease } from "../../support/patience.ts"
+import { withLongLease } from "../../support/timeouts.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Store } from "../../../src/stm/store/Store.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"

@@ -117,14 +117,14 @@ for (const [what, busy] of Object.entries({ "a step": blocks, "a timer in memory
 
 law("suspendedRetrySchedule limits the wait for a run that sleeps in its worker", function* () {
   const it = yield* scenario(() => all(longJournal, sleep("nap", 60_000)))
-  const impatient = Workflow.make("Law", {
+  const fewRetries = Workflow.make("Law", {
     payload: it.workflow.payloadSchema,
     idempotencyKey: ({ key }) => key,
     suspendedRetrySchedule: Schedule.recurs(2)
   })
   yield* it.work
   assert.include(
-    String(yield* Effect.exit(it.call(impatient.execute({ key: "a" })))),
+    String(yield* Effect.exit(it.call(fewRetries.execute({ key: "a" })))),
     "suspendedRetrySchedule exhausted"
   )
 })

@@ -42,6 +42,6 @@ law("each payment around the limit either counts or is refused", function* () {
   const it = yield* scenario(invoice)
   yield* Effect.all([it.work, it.start])
   const around = (millis: number) => Effect.delay(pay("a"), limitMillis + millis)
-  const answers = yield* Effect.forEach([-50, 0, 10, 20, 30, 40, 2_000], around, { concurrency: "unbounded" })
-  assert.deepStrictEqual([answers[0], answers.at(-1), yield* it.result], [true, false, answers.filter(Boolean).length])
+  const results = yield* Effect.forEach([-50, 0, 10, 20, 30, 40, 2_000], around, { concurrency: "unbounded" })
+  assert.deepStrictEqual([results[0], results.at(-1), yield* it.result], [true, false, results.filter(Boolean).length])
 })

@@ -79,7 +79,7 @@ for (const [what, [part, message]] of Object.entries(mistakes))
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
-const places: Record<string, (part: Code) => Code> = {
+const contexts: Record<string, (part: Code) => Code> = {
   "the function": (part) => part,
   "a plain step": (part) => step("place", part),
   "a transactional step": (part) => transactional("place", part),
@@ -100,10 +100,10 @@ const expectedOf = (what: string, where: string, message: RegExp): RegExp => {
   return what.includes("lock") ? /inside a transaction/ : what === "Effect.retry" ? /Fail\("no"\)/ : /^Success/
 }
 
-for (const [where, place] of Object.entries(places)) {
+for (const [where, inContext] of Object.entries(contexts)) {
   for (const [what, [part, message]] of Object.entries(mistakes))
     law(`${what} in ${where} ends the same way after a replay`, function* () {
-      const it = yield* scenario(() => place(part))
+      const it = yield* scenario(() => inContext(part))
       yield* it.work
       for (const run of [Effect.asVoid(it.start), Effect.ignoreCause(it.resume)]) {
         yield* Effect.andThen(run, aWhile)
@@ -115,7 +115,7 @@ for (const [where, place] of Object.entries(places)) {
   if (where !== "the function")
     for (const [what, part] of Object.entries(onlyInSteps))
       law(`${what} in ${where} counts once, or is refused`, function* () {
-        const it = yield* scenario(() => all(place(Effect.asVoid(part)), sleep("after", 1_500)))
+        const it = yield* scenario(() => all(inContext(Effect.asVoid(part)), sleep("after", 1_500)))
         yield* Effect.all([queue.offer(1), it.work, it.start, aWhile])
         const end = (yield* it.job)?.failure ?? String(yield* Effect.exit(it.result))
         const needsSession = /^a lock|permit|election|leased/.test(what)

@@ -15,7 +15,7 @@ const inRace = (wait: Code, i: number) =>
     effects: [wait, sleep(`limit ${i}`, 61_000)]
   })
 
-const places: Record<string, (wait: Code, i: number) => Code> = {
+const contexts: Record<string, (wait: Code, i: number) => Code> = {
   "the function": (wait) => wait,
   "a fork": (wait) => Effect.flatMap(Effect.forkChild(wait), Fiber.join),
   "a race": (wait, i) => Effect.raceFirst(wait, sleep(`limit ${i}`, 60_000)),
@@ -28,12 +28,12 @@ const places: Record<string, (wait: Code, i: number) => Code> = {
       { times: 1 }
     )
 }
-for (const [where, place] of Object.entries(places)) {
+for (const [where, inContext] of Object.entries(contexts)) {
   for (const suspends of [false, true])
     law(`a loop gets a signal once in ${where}${suspends ? ", also after a replay" : ""}`, function* ({ does, log }) {
       let nameOf = (_: number) => "payment"
       const iteration = (i: number) =>
-        all(place(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
+        all(inContext(signal(nameOf(i)), i), does(`book ${i}`), suspends ? sleep(`nap ${i}`, 1_500) : Effect.void)
       const it = yield* scenario(() => all(iteration(0), iteration(1)))
       yield* Effect.all([it.work, it.start, it.send("payment"), aWhile, it.resume, aWhile])
       assert.match((yield* it.job)!.failure!, /received the signal "payment" already.*add the index/)
@@ -45,8 +45,8 @@ for (const [where, place] of Object.entries(places)) {
     })
 
   law(`parallel branches each get a signal in ${where}, one long after the other`, function* () {
-    const late = all(sleep("nap", 5_000), place(signal("go"), 1))
-    const it = yield* scenario(() => all(beside(place(signal("go"), 0), late), sleep("rest", 5_000)))
+    const late = all(sleep("nap", 5_000), inContext(signal("go"), 1))
+    const it = yield* scenario(() => all(beside(inContext(signal("go"), 0), late), sleep("rest", 5_000)))
     yield* Effect.all([it.work, it.start, it.send("go"), it.result])
   })
 }

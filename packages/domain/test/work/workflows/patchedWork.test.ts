@@ -112,12 +112,12 @@ law("a step that replaces another is cut off, and old code does not run the othe
 })
 
 /** Runs `first` until it waits, and then `second` with the signal "go". Returns the state of the execution. */
-const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, ending: "go" | "interrupt" = "go") {
+const afterDeploy = Effect.fnUntraced(function* (first: Code, second: Code, outcome: "go" | "interrupt" = "go") {
   let code = first
   const it = yield* scenario(() => code)
   yield* Effect.all([it.work, it.start, aWhile])
   code = second
-  yield* Effect.all([ending === "go" ? it.send("go") : it.interrupt, aLongWhile])
+  yield* Effect.all([outcome === "go" ? it.send("go") : it.interrupt, aLongWhile])
   return yield* it.state
 })
 

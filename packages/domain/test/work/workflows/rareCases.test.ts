@@ -101,10 +101,10 @@ for (const [what, schemas, message] of [
 law("a caller with a schedule for suspensions gets the result before its next retry", function* () {
   const it = yield* scenario(() => signal("paid"))
   const hourly = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.spaced("1 hour") })
-  const impatient = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.recurs(0) })
+  const fewRetries = Workflow.make("Law", { ...declared, suspendedRetrySchedule: Schedule.recurs(0) })
   yield* Effect.all([it.work, it.start, it.reaches("suspended")])
   const caller = yield* Effect.forkChild(it.call(hourly.execute({ key: "a" })))
-  assert.include(yield* defectOf(it.call(impatient.execute({ key: "a" }))), "suspendedRetrySchedule")
+  assert.include(yield* defectOf(it.call(fewRetries.execute({ key: "a" }))), "suspendedRetrySchedule")
   yield* it.send("paid")
   assert.strictEqual(yield* Fiber.join(caller), "paid")
 })

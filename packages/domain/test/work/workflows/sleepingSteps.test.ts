@@ -110,12 +110,12 @@ law("a sleep of more than a minute is refused after a lock, and in a transaction
 const found = inspect.of(executions, "Law")
 const soon = sleep("soon", 2_000)
 
-const endings: Record<string, (room: Code) => Code> = {
+const outcomes: Record<string, (room: Code) => Code> = {
   "a failure beside it": (room) => beside(room, all(soon, fails)),
   "a deadline": (room) => all(Effect.raceFirst(room, soon), fails),
   "an interrupt": (room) => all(room, signal("never"))
 }
-for (const [what, around] of Object.entries(endings))
+for (const [what, around] of Object.entries(outcomes))
   for (const millis of [61_000, hour + 1])
     law(`${what} waits for a step with a compensation that sleeps for ${millis} ms`, function* ({ log, note, undone }) {
       const book = step("book", all(note("book"), step("poll", sleep("nap", millis)), note("booked")))
@@ -128,7 +128,7 @@ for (const [what, around] of Object.entries(endings))
       assert.deepStrictEqual(log, [...(millis > hour ? ["book", "book"] : []), "book", "booked", "cancel"])
     })
 
-for (const [what, around] of Object.entries(endings))
+for (const [what, around] of Object.entries(outcomes))
   law(`after ${what}, a retry around a sleeping step starts no further attempt`, function* ({ log, note, undone }) {
     const book = step("book", all(note("book"), nap, note("refused"), Effect.fail("full")))
     const it = yield* scenario(() => around(undone(Activity.retry(book, { times: 3 }), "cancel")))
@@ -136,7 +136,7 @@ for (const [what, around] of Object.entries(endings))
     assert.deepStrictEqual(log, ["book", "refused"])
   })
 
-for (const [what, around] of Object.entries(endings))
+for (const [what, around] of Object.entries(outcomes))
   law(`after ${what}, a step finishes when its time limit beats a signal`, function* ({ log, note, undone }) {
     const book = step("book", all(Effect.raceFirst(signal("confirmed"), nap), note("booked")))
     const it = yield* scenario(() => around(undone(book, "cancel")))

@@ -313,12 +313,12 @@ describe("waiting is no failure", () => {
     })
 
   const nap = Effect.sleep("2 seconds")
-  const places = {
+  const contexts = {
     "inside a step": step("asks", Effect.andThen(nap, signal("yes"))),
     "before a step": Effect.tap(signal("yes"), step("notes", nap)),
     "behind a promise": Effect.andThen(Effect.sleep(100), signal("yes"))
   }
-  for (const [where, side] of Object.entries(places))
+  for (const [where, side] of Object.entries(contexts))
     for (const [millis, winner] of [
       [1_000, "yes"],
       [20_000, "limit"]

@@ -13,6 +13,6 @@ import type { State } from "../State.ts"
 
 export const hasLease = (s: State): boolean => {
   if (s.role !== "leader" || s.leaseTicks <= 0 || s.isLeaseVoid || s.commit < s.termStart) return false
-  const answered = reachedByQuorum(s.voterSets, (peer: Progress) => (peer === s.self ? s.now : peer.answeredSentAt))
-  return s.now < answered + s.leaseTicks
+  const ackedSentAt = reachedByQuorum(s.voterSets, (peer: Progress) => (peer === s.self ? s.now : peer.ackedSentAt))
+  return s.now < ackedSentAt + s.leaseTicks
 }

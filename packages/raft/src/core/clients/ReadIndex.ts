@@ -112,7 +112,7 @@ export const finishConfirmedRounds = (s: State): void => {
 }
 
 /** Answers the reads whose index has been applied. */
-export const answerAppliedReads = (s: State): void => {
+export const replyToAppliedReads = (s: State): void => {
   if (s.confirmedReads.length === 0) return
   const later: typeof s.confirmedReads = []
   for (const one of s.confirmedReads) {

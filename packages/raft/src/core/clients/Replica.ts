@@ -205,7 +205,7 @@ export class Replica {
 
   /** Runs a command, unless its session has a result for it already, has ended, or has too many results. */
   private applyCommand(entry: Entry, fragments: ReadonlyArray<Entry>): Applied {
-    if (entry.session === 0) return this.answer(this.runCommand(entry, fragments), false)
+    if (entry.session === 0) return this.toApplied(this.runCommand(entry, fragments), false)
     const session = this.sessionTable.get(entry.session)
     if (session === undefined) return { _tag: "SessionUnknown", session: entry.session }
     // Delete and set again, to move the session to the end of the order of use.
@@ -222,7 +222,7 @@ export class Replica {
     }
     if (entry.sequence < session.resolved) return { _tag: "Forgotten" }
     const known = session.results.get(entry.sequence)
-    if (known !== undefined) return this.answer(copyOf(known), true)
+    if (known !== undefined) return this.toApplied(copyOf(known), true)
     if (session.results.size >= this.maxSessionResults || session.bytes >= this.maxSessionBytes) {
       return { _tag: "TooManyOutstanding" }
     }
@@ -230,7 +230,7 @@ export class Replica {
     session.results.set(entry.sequence, copyOf(kept))
     this.countResultBytes(session, bytesOfResult(kept))
     this.endOldestSessions(session)
-    return this.answer(kept, false)
+    return this.toApplied(kept, false)
   }
 
   private countResultBytes(session: Session, bytes: number): void {
@@ -238,7 +238,7 @@ export class Replica {
     this.resultBytes += bytes
   }
 
-  private answer({ data, failed, message }: StoredResult, repeated: boolean): Applied {
+  private toApplied({ data, failed, message }: StoredResult, repeated: boolean): Applied {
     return failed ? { _tag: "Failed", message, repeated } : { _tag: "Result", data, repeated }
   }
 
@@ -287,7 +287,7 @@ export class Replica {
   restoreChunks(index: Index): ChunkRestore {
     const sections = new SectionReader()
     const table = new Map<number, Session>()
-    const state = this.machine.restoreChunks?.() ?? restoreAtOnce(this.machine)
+    const state = this.machine.restoreChunks?.() ?? restoreWhole(this.machine)
     let head: SnapshotHead | undefined
     const take = (section: Uint8Array): void => {
       if (head === undefined) {
@@ -317,7 +317,7 @@ export class Replica {
 }
 
 /** For a state machine that takes its state as a whole. */
-const restoreAtOnce = (machine: StateMachine): ChunkRestore => {
+const restoreWhole = (machine: StateMachine): ChunkRestore => {
   const chunks: Array<Uint8Array> = []
   return { add: (chunk) => void chunks.push(chunk), finish: () => machine.restore(joinBytes(chunks)) }
 }

@@ -183,11 +183,11 @@ const isAfter = (request: WaitingRequest, index: Index, term: Term): boolean =>
 
 /** Lets a request wait for its entry. Answers it at once if the entry at that index has been applied already. */
 const awaitCommit = (s: State, index: Index, term: Term, requestId: number): void => {
-  if (index <= s.applied) return answer(s, index, term, s.log.termAt(index), requestId)
+  if (index <= s.applied) return reply(s, index, term, s.log.termAt(index), requestId)
   awaitEntry(s, index, term, requestId)
 }
 
-const answer = (s: State, index: Index, term: Term, committedTerm: Term, requestId: number): void => {
+const reply = (s: State, index: Index, term: Term, committedTerm: Term, requestId: number): void => {
   if (committedTerm < 0) s.replies.push({ _tag: "Unknown", requestId })
   else s.replies.push({ _tag: committedTerm === term ? "Committed" : "Superseded", requestId, index, term })
 }
@@ -198,18 +198,18 @@ const answer = (s: State, index: Index, term: Term, committedTerm: Term, request
  * entries can no longer be committed at a higher index. They end now, because on an idle cluster the log might never
  * reach their index.
  */
-export const answerCommitted = (s: State, index: Index, term: Term): void => answerUpTo(s, index, term, term)
+export const replyToCommitted = (s: State, index: Index, term: Term): void => replyUpTo(s, index, term, term)
 
 /**
  * A snapshot has replaced the log up to (index, term). The requests up to there end as `Unknown`, because the snapshot
  * does not tell which entries it contains.
  */
-export const answerBySnapshot = (s: State, index: Index, term: Term): void => answerUpTo(s, index, term, TERM_UNKNOWN)
+export const replyBySnapshot = (s: State, index: Index, term: Term): void => replyUpTo(s, index, term, TERM_UNKNOWN)
 
-const answerUpTo = (s: State, index: Index, term: Term, termUpToIndex: Term): void => {
+const replyUpTo = (s: State, index: Index, term: Term, termUpToIndex: Term): void => {
   const { requests } = s
   for (let one = requests.first; one !== undefined && (one.term < term || one.index <= index); one = requests.first) {
-    answer(s, one.index, one.term, one.index <= index ? termUpToIndex : term, one.requestId)
+    reply(s, one.index, one.term, one.index <= index ? termUpToIndex : term, one.requestId)
     requests.drop()
   }
 }
@@ -243,24 +243,24 @@ export const abandonChange = (s: State): void => {
   s.change = undefined
 }
 
-export const answerTransfers = (s: State, leader: NodeId): void => {
-  if (s.unansweredTransfers === undefined || leader === s.id) return
-  for (const requestId of s.unansweredTransfers.requestIds) s.replies.push({ _tag: "Transferred", requestId, leader })
-  s.unansweredTransfers = undefined
+export const replyToTransfers = (s: State, leader: NodeId): void => {
+  if (s.pendingTransfers === undefined || leader === s.id) return
+  for (const requestId of s.pendingTransfers.requestIds) s.replies.push({ _tag: "Transferred", requestId, leader })
+  s.pendingTransfers = undefined
 }
 
 /** Answers every open request when the node stops. */
 export const endAllRequests = (s: State): void => {
   // This ends every request that waits for an entry as `Unknown`.
-  answerBySnapshot(s, Infinity, Infinity)
+  replyBySnapshot(s, Infinity, Infinity)
   for (const requestId of s.forwards.keys()) s.replies.push({ _tag: "Unknown", requestId })
   s.forwards.clear()
   s.forwardBytes = 0
   abandonChange(s)
-  const transfers = [...(s.transfer?.requestIds ?? []), ...(s.unansweredTransfers?.requestIds ?? [])]
+  const transfers = [...(s.transfer?.requestIds ?? []), ...(s.pendingTransfers?.requestIds ?? [])]
   for (const requestId of transfers) s.replies.push({ _tag: "TransferTimedOut", requestId })
   s.transfer = undefined
-  s.unansweredTransfers = undefined
+  s.pendingTransfers = undefined
 }
 
 /** Refuses a new code version until every member has reported that it can apply it. A member that cannot would stop. */

@@ -8,7 +8,7 @@ import { invariant } from "../invariant.ts"
 import { Progress } from "../replication/Progress.ts"
 import { nextRandom } from "../Random.ts"
 import { refuseUnconfirmedReads } from "../clients/ReadIndex.ts"
-import { abandonChange, abandonStaleForwards, answerTransfers } from "../clients/Requests.ts"
+import { abandonChange, abandonStaleForwards, replyToTransfers } from "../clients/Requests.ts"
 import type { State } from "../State.ts"
 import type { NodeId, Role, Term } from "../Types.ts"
 
@@ -75,7 +75,7 @@ export const becomeFollower = (s: State, term: Term, leader: NodeId | undefined)
   s.votes.clear()
   if (hasChanged) changeRole(s, "follower")
   if (wasLeader) clearLeaderState(s)
-  if (leader !== undefined) answerTransfers(s, leader)
+  if (leader !== undefined) replyToTransfers(s, leader)
   if (leader !== undefined && hasChanged) abandonStaleForwards(s)
   if (hasChanged) resetElectionTimer(s)
 }
@@ -84,8 +84,8 @@ export const becomeFollower = (s: State, term: Term, leader: NodeId | undefined)
 const clearLeaderState = (s: State): void => {
   abandonChange(s)
   if (s.transfer !== undefined) {
-    const requestIds = [...(s.unansweredTransfers?.requestIds ?? []), ...s.transfer.requestIds]
-    s.unansweredTransfers = { requestIds, until: s.transfer.until }
+    const requestIds = [...(s.pendingTransfers?.requestIds ?? []), ...s.transfer.requestIds]
+    s.pendingTransfers = { requestIds, until: s.transfer.until }
     s.transfer = undefined
   }
   s.progress.clear()

@@ -57,9 +57,9 @@ export const expireTransfers = (s: State): void => {
     for (const requestId of s.transfer.requestIds) s.replies.push({ _tag: "TransferTimedOut", requestId })
     s.transfer = undefined
   }
-  if (s.unansweredTransfers !== undefined && s.now >= s.unansweredTransfers.until) {
-    for (const requestId of s.unansweredTransfers.requestIds) s.replies.push({ _tag: "TransferTimedOut", requestId })
-    s.unansweredTransfers = undefined
+  if (s.pendingTransfers !== undefined && s.now >= s.pendingTransfers.until) {
+    for (const requestId of s.pendingTransfers.requestIds) s.replies.push({ _tag: "TransferTimedOut", requestId })
+    s.pendingTransfers = undefined
   }
 }
 

@@ -45,7 +45,7 @@ export class Progress {
   /** Leader's clock when it last heard from the peer. A new peer has one election timeout to answer. */
   heardAt: number
   /** Leader's clock when it sent the latest message that this peer has answered. */
-  answeredSentAt = -Infinity
+  ackedSentAt = -Infinity
   /** Highest read round answered. */
   round = 0
   /** Highest code version that the peer can apply; -1: not known yet. */

@@ -84,11 +84,11 @@ export const replicateAll = (s: State): void => {
   for (const peer of s.peers) replicateTo(s, peer)
 }
 
-const noteAnswer = (s: State, peer: Progress, message: AppendReply | HeartbeatReply): void => {
+const noteReply = (s: State, peer: Progress, message: AppendReply | HeartbeatReply): void => {
   // What was sent while the peer was away is probably lost.
   if (peer.transfer !== undefined && !isActive(s, peer)) resendChunks(s, peer)
   peer.heardAt = s.now
-  peer.answeredSentAt = Math.max(peer.answeredSentAt, message.sentAt)
+  peer.ackedSentAt = Math.max(peer.ackedSentAt, message.sentAt)
   peer.supports = message.supports
   peer.recovering = message.recovering
 }
@@ -105,7 +105,7 @@ export const lastPossibleMatch = (s: State, index: Index, term: Term): Index => 
 export const receiveAppendReply = (s: State, message: AppendReply): void => {
   const peer = s.progress.get(message.from)
   if (peer === undefined) return
-  noteAnswer(s, peer, message)
+  noteReply(s, peer, message)
   const wasReplicating = peer.state === "replicate"
   const wasDue = s.isReplicationDue
   s.isReplicationDue = true
@@ -157,7 +157,7 @@ const replacePeerSnapshot = (s: State, peer: Progress, atLeast: Index): void => 
 export const receiveHeartbeatReply = (s: State, message: HeartbeatReply): void => {
   const peer = s.progress.get(message.from)
   if (peer === undefined) return
-  noteAnswer(s, peer, message)
+  noteReply(s, peer, message)
   if (peer.state === "probe") {
     if (message.sentAt > peer.appendedAt) {
       peer.isProbing = false

@@ -9,7 +9,7 @@ import { lowestUsefulSnapshot } from "../replication/Follower.ts"
 import { invariant } from "../invariant.ts"
 import { handleNewConfiguration } from "../membership/Membership.ts"
 import { isLost, firstHole, giveUpLog, removeInstalledHoles } from "../replication/Repair.ts"
-import { answerBySnapshot } from "../clients/Requests.ts"
+import { replyBySnapshot } from "../clients/Requests.ts"
 import type { IncomingSnapshot, State } from "../State.ts"
 import type { Index, NodeId, ChunkStored, SnapshotMeta, SnapshotChunk } from "../Types.ts"
 
@@ -103,7 +103,7 @@ export const snapshotInstalled = (s: State, index: Index): void => {
   s.applied = index
   s.matchedIndex = Math.max(s.matchedIndex, index)
   s.requestedSnapshot = 0
-  answerBySnapshot(s, index, meta.term)
+  replyBySnapshot(s, index, meta.term)
   reply(s, installing.from, index, meta.bytes, true, installing.sentAt)
 }
 

@@ -91,7 +91,7 @@ export const receiveSnapshotReply = (s: State, message: SnapshotReply): void => 
   const peer = s.progress.get(message.from)
   if (peer === undefined) return
   peer.heardAt = s.now
-  peer.answeredSentAt = Math.max(peer.answeredSentAt, message.sentAt)
+  peer.ackedSentAt = Math.max(peer.ackedSentAt, message.sentAt)
   const { transfer } = peer
   if (transfer === undefined || transfer.meta.index !== message.index) return
   s.isReplicationDue = true

@@ -104,8 +104,8 @@ describe("corruption, with a leader", () => {
         { from: 5, to: 5 }
       ]
     )
-    const [answer] = a.receive(append(2, 1, 1, [command(2, 2), command(3, 2)]))
-    assert.deepInclude(answer, { corrupted: true, index: 4, hintIndex: 4 })
+    const [reply] = a.receive(append(2, 1, 1, [command(2, 2), command(3, 2)]))
+    assert.deepInclude(reply, { corrupted: true, index: 4, hintIndex: 4 })
     assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 5, to: 5 }])
     assert.deepInclude(a.receive(append(2, 6, 2))[0], { corrupted: true, hintIndex: 4 })
   })
@@ -209,8 +209,8 @@ describe("corruption, without a leader", () => {
 
   it("sends the intact entries it has, the end of the range first, within the limits of an append", () => {
     const wanted = (a: Server, fromIndex: number, toIndex: number) => {
-      const [answer] = a.receive({ _tag: "EntriesWanted", from: "b", to: "a", term: 9, fromIndex, toIndex })
-      return answer?._tag === "EntriesFound" ? answer.entries.map(({ index }) => index) : undefined
+      const [reply] = a.receive({ _tag: "EntriesWanted", from: "b", to: "a", term: 9, fromIndex, toIndex })
+      return reply?._tag === "EntriesFound" ? reply.entries.map(({ index }) => index) : undefined
     }
     const a = new Server({ log: [1, 2, 2, 2, 2], limits: { maxAppendEntries: 2 } })
     assert.deepStrictEqual(wanted(a, 1, 4), [3, 4])
@@ -346,8 +346,8 @@ describe("corruption and snapshots", () => {
     const entries = log(1, 2, 2, 2, 2)
     a.receive(append(2, 1, 1, entries.slice(1, 3)))
     assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 4, to: 3 }])
-    const [answer] = a.receive({ _tag: "EntriesWanted", from: "b", to: "a", term: 2, fromIndex: 1, toIndex: 5 })
-    assert.deepStrictEqual(answer?._tag === "EntriesFound" ? answer.entries.map(({ index }) => index) : [], [4, 5])
+    const [reply] = a.receive({ _tag: "EntriesWanted", from: "b", to: "a", term: 2, fromIndex: 1, toIndex: 5 })
+    assert.deepStrictEqual(reply?._tag === "EntriesFound" ? reply.entries.map(({ index }) => index) : [], [4, 5])
   })
 
   it("a snapshot that contradicts the log replaces it with its holes", () => {

@@ -77,9 +77,9 @@ describe("thesis 6.3: linearizable semantics by sessions", () => {
     const { entry, replica, run } = make()
     entry("openSession")
     const told = () => {
-      const answer = run("x", 1, 1)
-      assert(answer._tag === "Result")
-      return answer.data
+      const result = run("x", 1, 1)
+      assert(result._tag === "Result")
+      return result.data
     }
     told().fill(0)
     assert.deepStrictEqual(told(), bytes("1"))
@@ -334,7 +334,7 @@ describe("thesis 6.4.1: reads by lease", () => {
 
 describe("forwarded requests", () => {
   const proposal = { kind: "command", session: 0, sequence: 0, resolved: 0, data: bytes("x") } as const
-  const answer = (runId: number) =>
+  const reply = (runId: number) =>
     ({
       _tag: "ForwardReply",
       from: "b",
@@ -353,9 +353,9 @@ describe("forwarded requests", () => {
     a.step({ _tag: "Propose", requestId: 5, proposal })
     const [forward] = a.takeOf("Forward")
     assert.isDefined(forward)
-    a.receive(answer(forward.runId + 1))
+    a.receive(reply(forward.runId + 1))
     assert.deepStrictEqual(a.replies, [])
-    a.receive(answer(forward.runId))
+    a.receive(reply(forward.runId))
     assert.deepStrictEqual(a.replies, [{ _tag: "Committed", requestId: 5, index: 1, term: 1 }])
   })
 })

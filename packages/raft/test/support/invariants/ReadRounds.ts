@@ -25,7 +25,7 @@ export interface PendingRead {
 export class ReadRounds {
   private readonly lastRounds = new Map<NodeId, Round>()
   /** By leader and follower: the highest round answered. */
-  private readonly answered = new Map<NodeId, Map<NodeId, Round>>()
+  private readonly ackedRounds = new Map<NodeId, Map<NodeId, Round>>()
 
   recordHeartbeat({ from, round, term }: Heartbeat): void {
     const last = this.lastRounds.get(from)
@@ -38,8 +38,8 @@ export class ReadRounds {
 
   recordReply({ from, round, term, to }: HeartbeatReply): void {
     if (round === 0) return
-    let followers = this.answered.get(to)
-    if (followers === undefined) this.answered.set(to, (followers = new Map()))
+    let followers = this.ackedRounds.get(to)
+    if (followers === undefined) this.ackedRounds.set(to, (followers = new Map()))
     const last = followers.get(from)
     if (last === undefined) followers.set(from, { term, round })
     else if (term > last.term || (term === last.term && round > last.round)) {
@@ -64,10 +64,10 @@ export class ReadRounds {
     if (asked === undefined || raft.role !== "leader" || raft.term !== asked.term) return
     const { configuration, index } = raft.configuration
     if (index !== asked.configurationIndex) return
-    const followers = this.answered.get(id)
+    const followers = this.ackedRounds.get(id)
     const has = (other: NodeId): boolean => {
-      const answer = followers?.get(other)
-      return other === id || (answer !== undefined && answer.term === asked.term && answer.round > asked.round)
+      const acked = followers?.get(other)
+      return other === id || (acked !== undefined && acked.term === asked.term && acked.round > asked.round)
     }
     invariant(
       quorum(configuration, has),

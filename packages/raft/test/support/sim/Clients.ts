@@ -9,7 +9,7 @@ import type { Proposal } from "../../../src/core/Types.ts"
 import type { ProposeOutcome } from "../../../src/driver/Ports.ts"
 import { Histories } from "./Histories.ts"
 import { invariant } from "./invariant.ts"
-import { type Command, decodeAnswer, encodeCommand } from "./Machine.ts"
+import { type Command, decodeResult, encodeCommand } from "./Machine.ts"
 import { encodeNumber } from "../../../src/core/membership/Configurations.ts"
 import type { SeededRandom } from "./Random.ts"
 import type { SimNode, World } from "./SimNode.ts"
@@ -200,9 +200,9 @@ export class SimClient {
       this.world.occurrences.add(`read by ${mode} answered`)
       invariants.checkReadIndex(node.id, index, committed)
       if (mode === "readIndex") invariants.checkRead(observed, asked)
-      const answer = decodeAnswer(node.machine.query(request.bytes))
+      const result = decodeResult(node.machine.query(request.bytes))
       this.afterDelay(
-        () => this.finish(request, () => this.workload.histories.ok(request.historyId, request.command, answer)),
+        () => this.finish(request, () => this.workload.histories.ok(request.historyId, request.command, result)),
         true
       )
     })
@@ -213,13 +213,13 @@ export class SimClient {
     this.world.occurrences.add(outcome._tag === "Refused" ? `refused ${outcome.reason}` : `propose ${outcome._tag}`)
     switch (outcome._tag) {
       case "Applied":
-        this.favourite = node.place
+        this.favourite = node.host
         return this.handleApplied(request, outcome.applied)
       case "Refused":
         if (outcome.reason === "TooLarge") {
           return this.finish(request, () => this.workload.histories.failed(request.historyId, request.command))
         }
-        if (outcome.leader !== undefined) this.favourite = Math.max(0, this.world.placeOf(outcome.leader))
+        if (outcome.leader !== undefined) this.favourite = Math.max(0, this.world.hostOf(outcome.leader))
         return this.giveUpIfCertain(request) ? undefined : this.retryLater(request)
       case "Superseded":
         return this.giveUpIfCertain(request) ? undefined : this.retryLater(request)
@@ -245,8 +245,8 @@ export class SimClient {
     const { histories } = this.workload
     switch (applied._tag) {
       case "Result": {
-        const answer = decodeAnswer(applied.data)
-        return this.finish(request, () => histories.ok(request.historyId, request.command, answer))
+        const result = decodeResult(applied.data)
+        return this.finish(request, () => histories.ok(request.historyId, request.command, result))
       }
       case "Failed":
         invariant(request.command.op === "explode", "only a faulty command fails", () => applied.message)
@@ -338,8 +338,8 @@ export class SimClient {
 
   private chooseNode(): SimNode {
     const { nodes } = this.world
-    const place = this.random.chance(0.3) ? this.random.below(nodes.length) : this.favourite
-    return nodes[place] as SimNode
+    const host = this.random.chance(0.3) ? this.random.below(nodes.length) : this.favourite
+    return nodes[host] as SimNode
   }
 
   /** Simulates the connection between client and node. Replies may be lost. */

@@ -21,14 +21,14 @@ import {
   type Value
 } from "../../../testing/Linearizability.ts"
 import { invariant } from "./invariant.ts"
-import type { Answer, Command } from "./Machine.ts"
+import type { CommandResult, Command } from "./Machine.ts"
 import type { SeededRandom } from "./Random.ts"
 
 /** A kind of object under test: its operations, and how they are recorded. */
 interface TestedObject {
   readonly draw: (random: SeededRandom, value: number, client: number) => Omit<Command, "key" | "id">
   readonly call: (client: string, command: Command) => number
-  readonly ok: (id: number, command: Command, answer: Answer) => void
+  readonly ok: (id: number, command: Command, result: CommandResult) => void
   readonly failed: (id: number) => void
   readonly unknown: (id: number) => void
   readonly verdict: (maxSteps: number) => { readonly _tag: string; readonly text?: string }
@@ -39,13 +39,13 @@ const subjectOf = <S, I, O>(
   model: Model<S, I, O>,
   draw: TestedObject["draw"],
   input: (command: Command) => I,
-  output: (command: Command, answer: Answer) => O
+  output: (command: Command, result: CommandResult) => O
 ): TestedObject => {
   const recorder = new HistoryRecorder<I, O>()
   return {
     draw,
     call: (client, command) => recorder.call(client, input(command)),
-    ok: (id, command, answer) => recorder.ok(id, output(command, answer)),
+    ok: (id, command, result) => recorder.ok(id, output(command, result)),
     failed: (id) => recorder.failed(id),
     unknown: (id) => recorder.unknown(id),
     verdict: (maxSteps) => check(model, recorder.history(), { maxSteps, maxConfigurations: 100_000 }),
@@ -127,8 +127,8 @@ export class Histories {
     return this.subject(command.key).call(`c${client}`, command)
   }
 
-  ok(id: number, command: Command, answer: Answer): void {
-    this.subject(command.key).ok(id, command, answer)
+  ok(id: number, command: Command, result: CommandResult): void {
+    this.subject(command.key).ok(id, command, result)
   }
 
   failed(id: number, command: Command): void {

@@ -42,7 +42,7 @@ export interface Command {
 }
 
 /** The response to a command. `ok` is false if it had no effect (failed cas, empty queue, lock held). */
-export interface Answer {
+export interface CommandResult {
   readonly ok: boolean
   readonly value: number
 }
@@ -91,14 +91,14 @@ export const decodeCommand = (bytes: Uint8Array): Command => {
   }
 }
 
-export const encodeAnswer = (answer: Answer): Uint8Array => {
+export const encodeResult = (result: CommandResult): Uint8Array => {
   const bytes = new Uint8Array(5)
-  bytes[0] = answer.ok ? 1 : 0
-  putNumber(bytes, 1, answer.value)
+  bytes[0] = result.ok ? 1 : 0
+  putNumber(bytes, 1, result.value)
   return bytes
 }
 
-export const decodeAnswer = (bytes: Uint8Array): Answer => ({ ok: bytes[0] === 1, value: getNumber(bytes, 1) })
+export const decodeResult = (bytes: Uint8Array): CommandResult => ({ ok: bytes[0] === 1, value: getNumber(bytes, 1) })
 
 const mix = (hash: number, value: number): number => Math.imul(hash ^ value, 0x01000193) ^ (hash >>> 15)
 
@@ -116,7 +116,7 @@ const fail = (id: number): never => {
   throw cause
 }
 
-const refused: Answer = { ok: false, value: 0 }
+const refused: CommandResult = { ok: false, value: 0 }
 
 export class Machine {
   /** Registers and lock owners by key. 0 means "never written" or "free". */
@@ -137,17 +137,17 @@ export class Machine {
     if (command.id !== 0) executed(command.id)
     this.chain = hashBytes(mix(this.chain, bytes.length + context.version), bytes)
     this.applied++
-    return encodeAnswer(this.execute(command))
+    return encodeResult(this.execute(command))
   }
 
   /** Reads a key without going through the log. */
   query(bytes: Uint8Array): Uint8Array {
     const command = decodeCommand(bytes)
     invariant(command.op === "read" || command.op === "has", "a query changes nothing", () => command.op)
-    return encodeAnswer(this.execute(command))
+    return encodeResult(this.execute(command))
   }
 
-  private execute({ expected, key, op, value }: Command): Answer {
+  private execute({ expected, key, op, value }: Command): CommandResult {
     const current = this.registers.get(key) ?? 0
     switch (op) {
       case "read":
@@ -177,7 +177,7 @@ export class Machine {
     }
   }
 
-  private executeOnList(op: "offer" | "poll" | "add" | "remove" | "has", key: number, value: number): Answer {
+  private executeOnList(op: "offer" | "poll" | "add" | "remove" | "has", key: number, value: number): CommandResult {
     let list = this.lists.get(key)
     if (op === "has") return { ok: list !== undefined && list.includes(value), value }
     if (list === undefined) this.lists.set(key, (list = []))

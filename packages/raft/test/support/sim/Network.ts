@@ -29,7 +29,7 @@ export class Network<M> {
   private readonly events: EventQueue
   private readonly random: SeededRandom
   private readonly tally: Tally
-  private readonly places: number
+  private readonly hostCount: number
   private readonly deliver: Deliver<M>
   /** Number of partitions that block the direction `from * places + to`. */
   private readonly blocks: Uint16Array
@@ -46,20 +46,20 @@ export class Network<M> {
     events: EventQueue,
     random: SeededRandom,
     tally: Tally,
-    places: number,
+    hostCount: number,
     options: NetworkOptions,
     deliver: Deliver<M>
   ) {
     this.events = events
     this.random = random
     this.tally = tally
-    this.places = places
+    this.hostCount = hostCount
     this.options = options
     this.deliver = deliver
-    this.blocks = new Uint16Array(places * places)
-    this.slowness = new Float64Array(places * places)
-    this.cloggedUntil = new Float64Array(places * places)
-    this.lastArrival = new Float64Array(places * places)
+    this.blocks = new Uint16Array(hostCount * hostCount)
+    this.slowness = new Float64Array(hostCount * hostCount)
+    this.cloggedUntil = new Float64Array(hostCount * hostCount)
+    this.lastArrival = new Float64Array(hostCount * hostCount)
   }
 
   /** Sends a message. It may arrive once, twice or never. */
@@ -75,7 +75,7 @@ export class Network<M> {
 
   private scheduleArrival(from: number, to: number, message: M): void {
     const { events, options, random } = this
-    const link = from * this.places + to
+    const link = from * this.hostCount + to
     let arrival = events.now + random.between(options.delayMinMicros, options.delayMaxMicros)
     const slow = this.slowness[link] as number
     if (slow > 0) {
@@ -113,28 +113,28 @@ export class Network<M> {
 
   /** Blocks one direction. Blocks are counted, so overlapping partitions heal one by one. */
   block(from: number, to: number): void {
-    const link = from * this.places + to
+    const link = from * this.hostCount + to
     this.blocks[link] = (this.blocks[link] as number) + 1
   }
 
   unblock(from: number, to: number): void {
-    const link = from * this.places + to
+    const link = from * this.hostCount + to
     if ((this.blocks[link] as number) > 0) this.blocks[link] = (this.blocks[link] as number) - 1
   }
 
   /** True if this direction is blocked. */
   isBlocked(from: number, to: number): boolean {
-    return (this.blocks[from * this.places + to] as number) > 0
+    return (this.blocks[from * this.hostCount + to] as number) > 0
   }
 
   /** Adds a random delay of up to `extraMicros` to a direction; 0 removes it. */
   slow(from: number, to: number, extraMicros: number): void {
-    this.slowness[from * this.places + to] = extraMicros
+    this.slowness[from * this.hostCount + to] = extraMicros
   }
 
   /** Holds back all messages of a direction until a given time. */
   clog(from: number, to: number, untilMicros: number): void {
-    this.cloggedUntil[from * this.places + to] = untilMicros
+    this.cloggedUntil[from * this.hostCount + to] = untilMicros
   }
 
   /** Ends all network faults. */

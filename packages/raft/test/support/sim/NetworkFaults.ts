@@ -40,20 +40,20 @@ export class NetworkFaults {
     this.partitions.clear()
   }
 
-  private places(): ReadonlyArray<number> {
-    return this.world.nodes.map(({ place }) => place)
+  private hosts(): ReadonlyArray<number> {
+    return this.world.nodes.map(({ host }) => host)
   }
 
   /** Creates a random partition. True if it isolated a leader that clients keep writing to. */
   startRandomPartition(victim: SimNode): boolean {
     const { network } = this.world
-    const places = this.places()
+    const hosts = this.hosts()
     const shape = this.random.below(6)
     if (shape === 0) return this.isolateNode(victim)
-    if (shape === 1) this.startPartition(oneWay(network, places, this.random, victim.place))
-    else if (shape === 2) this.startPartition(ring(network, places, this.random))
-    else if (shape === 3) this.startPartition(bridge(network, places, this.random))
-    else this.startPartition(split(network, places, this.random))
+    if (shape === 1) this.startPartition(oneWay(network, hosts, this.random, victim.host))
+    else if (shape === 2) this.startPartition(ring(network, hosts, this.random))
+    else if (shape === 3) this.startPartition(bridge(network, hosts, this.random))
+    else this.startPartition(split(network, hosts, this.random))
     return false
   }
 
@@ -62,7 +62,7 @@ export class NetworkFaults {
    * truncated later, and the result is true.
    */
   isolateNode(victim: SimNode): boolean {
-    this.startPartition(isolate(this.world.network, this.places(), victim.place))
+    this.startPartition(isolate(this.world.network, this.hosts(), victim.host))
     const { driver } = victim
     if (driver?.raft.role !== "leader" || !this.random.chance(0.5)) return false
     this.world.recordFault("partitionedLeaderFlooded", victim.id, () => "")
@@ -77,12 +77,12 @@ export class NetworkFaults {
   }
 
   /** Isolates the nodes that vote only in the old set. */
-  splitByMembership({ driver, place }: SimNode): void {
+  splitByMembership({ driver, host }: SimNode): void {
     if (driver === undefined) return
     const { outgoing, voters } = driver.raft.configuration.configuration
-    const leaving = outgoing.filter((id) => !voters.includes(id)).map((id) => this.world.placeOf(id))
-    const old = leaving.filter((other) => other >= 0 && other !== place)
-    const others = this.places().filter((other) => !old.includes(other))
+    const leaving = outgoing.filter((id) => !voters.includes(id)).map((id) => this.world.hostOf(id))
+    const old = leaving.filter((other) => other >= 0 && other !== host)
+    const others = this.hosts().filter((other) => !old.includes(other))
     const partition = splitOldVoters(this.world.network, old, others)
     if (partition !== undefined) this.startPartition(partition)
   }
@@ -105,7 +105,7 @@ export class NetworkFaults {
       this.world.events.after(i * this.times.electionTimeoutMicros * 0.7, () => {
         if (this.times.active)
           this.startPartition(
-            isolate(this.world.network, this.places(), victim.place),
+            isolate(this.world.network, this.hosts(), victim.host),
             this.times.electionTimeoutMicros * 0.4
           )
       })
@@ -114,7 +114,7 @@ export class NetworkFaults {
 
   disturbLink(kind: "slowLink" | "clog"): void {
     const { events, network } = this.world
-    const [from, to] = this.random.shuffle([...this.places()]) as [number, number]
+    const [from, to] = this.random.shuffle([...this.hosts()]) as [number, number]
     const micros = this.times.faultDuration(0.5, 5)
     this.world.trace?.(events.now, "network", () => `${kind} ${from} -> ${to} for ${Math.round(micros / 1000)} ms`)
     if (kind === "clog") return network.clog(from, to, events.now + micros)

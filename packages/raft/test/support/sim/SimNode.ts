@@ -22,7 +22,7 @@ const maxHeldMessages = 200
 
 export class SimNode {
   /** Number of this machine in the simulated network. */
-  readonly place: number
+  readonly host: number
   readonly disk: SimDisk
   id: NodeId
   driver: Driver | undefined
@@ -53,10 +53,10 @@ export class SimNode {
   private lastRole = "follower"
   private hasReadClock = false
 
-  constructor(world: World, place: number, supports: number) {
+  constructor(world: World, host: number, supports: number) {
     this.world = world
-    this.place = place
-    this.name = `n${place}`
+    this.host = host
+    this.name = `n${host}`
     this.id = this.name
     this.supports = supports
     this.random = world.random.fork(this.name)
@@ -69,7 +69,7 @@ export class SimNode {
       world.options.disk,
       world.options.codec
     )
-    world.setPlace(this.id, place)
+    world.setHost(this.id, host)
   }
 
   /** True if no part of the disk is known to be unreadable. */
@@ -183,7 +183,7 @@ export class SimNode {
         this.lastRole = raft.role
       }
       world.addToDigest(world.events.now)
-      world.addToDigest((this.place << 24) ^ (raft.term << 12) ^ raft.lastIndex)
+      world.addToDigest((this.host << 24) ^ (raft.term << 12) ^ raft.lastIndex)
       world.addToDigest((raft.commit << 12) ^ raft.applied)
     } catch (error) {
       world.fail(error)
@@ -354,7 +354,7 @@ export class SimNode {
     this.bootstrap = undefined
     this.id = `${this.name}.${this.generation}`
     this.rolledBack = false
-    this.world.setPlace(this.id, this.place)
+    this.world.setHost(this.id, this.host)
   }
 
   private describe(): string {
@@ -375,17 +375,17 @@ export class SimNode {
   private post(message: Message): void {
     const { world } = this
     world.messages.add(message._tag)
-    const to = world.placeOf(message.to)
+    const to = world.hostOf(message.to)
     if (to < 0) return
     world.trace?.(world.events.now, this.id, () => `-> ${renderMessage(message)}`)
-    if (!world.options.codec) return world.network.send(this.place, to, message)
+    if (!world.options.codec) return world.network.send(this.host, to, message)
     const bytes = encodeMessage(message)
     if (!world.healed && !world.network.isReliable && this.random.chance(world.options.spoilt)) {
       world.faults.add("messageSpoilt")
       const wrong = unexpectedDecodeError(bytes, this.random)
       return wrong === undefined ? undefined : world.fail(wrong)
     }
-    world.network.send(this.place, to, decodeMessage(bytes))
+    world.network.send(this.host, to, decodeMessage(bytes))
   }
 
   receive(message: Message): void {

@@ -64,18 +64,18 @@ class Simulation {
   constructor(options: SimOptions, trace: Trace | undefined) {
     this.world = new SharedWorld<SimNode>(options, trace)
     const { events, nodes, random } = this.world
-    const places = options.nodes + options.spares
+    const hostCount = options.nodes + options.spares
     const network = new Network<Parameters<SimNode["receive"]>[0]>(
       events,
       random.fork("network"),
       this.world.faults,
-      places,
+      hostCount,
       options.network,
       (to, _from, message) => nodes[to]?.receive(message)
     )
     this.world.network = network
     const supports = options.faults.version > 0 ? 0 : options.maxVersion
-    for (let place = 0; place < places; place++) nodes.push(new SimNode(this.world, place, supports))
+    for (let host = 0; host < hostCount; host++) nodes.push(new SimNode(this.world, host, supports))
     this.workload = new Workload(this.world)
     this.nemesis = new Nemesis(this.world)
     this.timeoutMicros = 2 * (options.limits.electionTicks ?? 10) * options.tickMicros
@@ -174,20 +174,20 @@ class Simulation {
   private compare(leader: SimNode, node: SimNode): void {
     const [a, b] = [leader.driver as Driver, node.driver as Driver]
     const rule = "after healing all replicas are equal"
-    const places = (): string => `${node.id} and ${leader.id} at ${a.raft.commit}`
-    invariant(node.machine.chain === leader.machine.chain, rule, places)
+    const describeNodes = (): string => `${node.id} and ${leader.id} at ${a.raft.commit}`
+    invariant(node.machine.chain === leader.machine.chain, rule, describeNodes)
     const { replica } = b
     invariant(
       replica.applied === a.replica.applied &&
         replica.version === a.replica.version &&
         replica.sessions === a.replica.sessions,
       rule,
-      places
+      describeNodes
     )
     const from = Math.max(a.raft.firstIndex, b.raft.firstIndex)
     if (from > a.raft.lastIndex) return
     for (const entry of b.raft.entries(from, Math.min(b.raft.durableIndex, a.raft.lastIndex))) {
-      invariant(a.raft.entry(entry.index)?.term === entry.term, rule, () => `${places()}, entry ${entry.index}`)
+      invariant(a.raft.entry(entry.index)?.term === entry.term, rule, () => `${describeNodes()}, entry ${entry.index}`)
     }
   }
 

@@ -45,7 +45,7 @@ export class SharedWorld<Node extends SimulatedNode> {
   readonly trace: Trace | undefined
   /** Rolling hash over everything that happened. Equal seeds give equal hashes. */
   digest = 0x811c9dc5 | 0
-  private readonly places = new Map<NodeId, number>()
+  private readonly hosts = new Map<NodeId, number>()
   /** True after the phase with faults. */
   healed = false
 
@@ -65,18 +65,18 @@ export class SharedWorld<Node extends SimulatedNode> {
     this.digest = Math.imul(this.digest ^ value, 0x01000193) ^ (this.digest >>> 13)
   }
 
-  setPlace(id: NodeId, place: number): void {
-    this.places.set(id, place)
+  setHost(id: NodeId, host: number): void {
+    this.hosts.set(id, host)
   }
 
   /** The place at which a node of this name runs, or -1 if it was never started. */
-  placeOf(id: NodeId): number {
-    return this.places.get(id) ?? -1
+  hostOf(id: NodeId): number {
+    return this.hosts.get(id) ?? -1
   }
 
   /** The running node of this name. */
   find(id: NodeId): Node | undefined {
-    const node = this.nodes[this.placeOf(id)]
+    const node = this.nodes[this.hostOf(id)]
     return node?.id === id ? node : undefined
   }
 

@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import { InspectInbox, type InspectSurvey } from "@weft/domain/internal"
-import { manyAtOnce } from "../manyCollections.ts"
+import { manyConcurrently } from "../manyCollections.ts"
 import { mayRead, type Read, type Viewer } from "../Viewer.ts"
 import { minutes, some } from "../words.ts"
 import type { Look } from "./Look.ts"
@@ -58,6 +58,6 @@ export const inboxProblems = Effect.fnUntraced(function* (
   const unlisted = listed === undefined || isCut ? queues.filter(({ calm }) => calm === undefined) : []
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))
-  const found = yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.has(name)), manyAtOnce)
+  const found = yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.has(name)), manyConcurrently)
   return [...found.flat(), ...about({ subject: "inbox" }, isCut && viewer.user === undefined && tooMany)]
 })

@@ -5,13 +5,13 @@ import * as Effect from "effect/Effect"
 import type { Stats } from "@weft/domain/core/reports/Stats"
 import { InspectItems } from "@weft/domain/internal"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
-import type { Problem, Subscription } from "../../protocol/operators/AdminAnswers.ts"
+import type { Problem, Subscription } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, some } from "../words.ts"
 import type { Look } from "./Look.ts"
 import { type Track, usualItemWait, usualRun, usualWait } from "./Past.ts"
 import {
   about,
-  type Answer,
+  type Finding,
   causeOf,
   fails,
   hangs,
@@ -36,7 +36,7 @@ const manyUnreadable = 4
  */
 const manyTuples = 10
 
-export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: string): Answer | undefined => {
+export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: string): Finding | undefined => {
   const track = past.of("unreadable", collection)
   return recurs(track, manyUnreadable, () => ({
     ...lastFault(track!, nowMillis),
@@ -112,7 +112,7 @@ const ofHandlers = Effect.fnUntraced(function* (
         list: "dead",
         message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${some(dead.length, "dead letter")}`,
         ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
-      } satisfies Answer),
+      } satisfies Finding),
     items.waiting.length + inFlight.length > 0 && fails(track, tolerances.item, nowMillis),
     unreadable(look, collection, noun),
     inFlight.length > 0 && hangs(track, "handler", nowMillis),

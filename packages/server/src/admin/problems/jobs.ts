@@ -4,14 +4,14 @@
  */
 import * as Effect from "effect/Effect"
 import { InspectJobs } from "@weft/domain/internal"
-import type { Problem, Queue } from "../../protocol/operators/AdminAnswers.ts"
+import type { Problem, Queue } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, some } from "../words.ts"
 import { unreadable } from "./items.ts"
 import type { Look } from "./Look.ts"
 import { hourMillis, recentMillis, usualRun, usualWait } from "./Past.ts"
 import {
   about,
-  type Answer,
+  type Finding,
   causeOf,
   fails,
   isLate,
@@ -73,10 +73,10 @@ const whyFailed = (queue: string, job: InspectJobs.Job) =>
  */
 const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined) {
   const [dead, failing] = [named(sample.dead, name), named(sample.failing, name)]
-  const answers: Array<Answer> = []
+  const findings: Array<Finding> = []
   if (dead.length > 0) {
     const message = counted(dead, sample.dead, queue.counts.dead, "dead job")
-    answers.push({
+    findings.push({
       kind: "failing",
       level: "error",
       list: "dead",
@@ -90,20 +90,20 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
     const often = `${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
     const message = `${jobs} ${times === 1 ? "have failed and are waiting for a retry" : often}`
     const level = times >= manyFailures ? "error" : "warning"
-    answers.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
+    findings.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
   }
   // The sample may lack the dead jobs with this name, if there are many with other names. In that case, judge the
   // reports by the stricter tolerance.
   const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job
   const reported = fails(past.of("queue", queue.name, name), tolerance, nowMillis)
-  if (answers.length > 0 || reported === undefined) return answers
+  if (findings.length > 0 || reported === undefined) return findings
   const failed = [...failing, ...named([sample.next ?? [], sample.active].flat(), name)].find(
     ({ metadata }) => metadata.failure
   )
   const { cause = reported.cause } = causeOf(failed?.metadata.failure)
   // The reports show this problem until a job with this name succeeds, even if an operator has removed the failed jobs.
   // So it is only a warning.
-  return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Answer]
+  return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Finding]
 })
 
 const processOf = ({ processNames }: Look, { metadata }: InspectJobs.Job) =>
@@ -152,7 +152,7 @@ export const usualWaitIn = ({ nowMillis, past }: Look, queue: string): number =>
 export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
   const { nowMillis, past, queue, sample } = facts
   const { counts, isPaused, name, oldestAgeMillis } = queue
-  const paused = (message: string, list: string): Answer => ({ kind: "paused", level: "warning", list, message })
+  const paused = (message: string, list: string): Finding => ({ kind: "paused", level: "warning", list, message })
   const groups = sample.pausedGroups.slice(0, 3).map((group) => JSON.stringify(group))
   const backlog = `${some(counts.waiting + counts.blocked, noun)} waiting, ${counts.active} active`
   const isLost = sample.active.length > 0 && (yield* facts.lostWorkers)?.queues.has(name) === true
@@ -218,7 +218,7 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
 })
 
 /** Reports the oldest job in the queue's outbox if it is late. A job that can't be relayed stays there for ever. */
-const ofOutbox = ({ nowMillis, sample }: JobFacts): Answer | undefined => {
+const ofOutbox = ({ nowMillis, sample }: JobFacts): Finding | undefined => {
   const late = sample.sent.filter(({ sentMillis }) => isLate(nowMillis - sentMillis))
   const [job] = late.toSorted((a, b) => a.sentMillis - b.sentMillis)
   if (job === undefined) return undefined
@@ -253,7 +253,7 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
     const subject = { subject: "job", collection, name } as const
     const active = named(sample.active, name).filter((job) => !told.has(job))
     problems.push(
-      ...(yield* failures(facts, name)).flatMap((answer) => about(subject, answer)),
+      ...(yield* failures(facts, name)).flatMap((finding) => about(subject, finding)),
       ...about(
         subject,
         yield* longRun(facts, active, "job"),

@@ -2,14 +2,14 @@
 import * as Effect from "effect/Effect"
 import { InspectCollections } from "@weft/domain/internal"
 import { some } from "../words.ts"
-import { about, type Answer } from "./questions.ts"
+import { about, type Finding } from "./questions.ts"
 
 /** So many collections, or so many dropped names, are a warning. They take about 4 MB, in each backup too. */
 export const manyNames = 10_000
 
 const useOneMap = "Instead of a collection per entity, use one map with the entity in its key"
 
-const warning = (message: string, detail: string): Answer => ({ kind: "failing", level: "warning", message, detail })
+const warning = (message: string, detail: string): Finding => ({ kind: "failing", level: "warning", message, detail })
 
 /** `living` is the number of the store's collections. Reads one cell. */
 export const nameProblems = (living: number) =>

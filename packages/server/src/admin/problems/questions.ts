@@ -11,12 +11,12 @@
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
-import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
+import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, roughly, some } from "../words.ts"
 import { dayMillis, gapsOf, hourMillis, recentMillis, sumOf, type Track, usualRun } from "./Past.ts"
 
 export type Subject = Pick<Problem, "collection" | "name" | "subject">
-export type Answer = Omit<Problem, keyof Subject>
+export type Finding = Omit<Problem, keyof Subject>
 
 /**
  * Turns the answers about one subject into problems. Of several answers of one kind ("failing", "overdue" or "paused"),
@@ -24,9 +24,9 @@ export type Answer = Omit<Problem, keyof Subject>
  */
 export const about = (
   subject: Subject,
-  ...answers: ReadonlyArray<Answer | false | undefined>
+  ...findings: ReadonlyArray<Finding | false | undefined>
 ): ReadonlyArray<Problem> => {
-  const given = answers.flatMap((answer) => answer || [])
+  const given = findings.flatMap((finding) => finding || [])
   return Array.from(Map.groupBy(given, ({ kind }) => kind).values(), ([first]) => ({ ...subject, ...first! }))
 }
 
@@ -86,7 +86,7 @@ export const lastFault = ({ total }: Track, nowMillis: number): Pick<Problem, "c
   }
 }
 
-export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis: number): Answer | undefined => {
+export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis: number): Finding | undefined => {
   if (track?.total.course?.fault === undefined) return undefined
   const { fault, lastMillis, streak } = track.total.course
   const { noun } = tolerance
@@ -111,15 +111,15 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
 export const recurs = (
   track: Track | undefined,
   least: number,
-  words: (count: number) => Omit<Answer, "kind" | "level">
-): Answer | undefined => {
+  words: (count: number) => Omit<Finding, "kind" | "level">
+): Finding | undefined => {
   const count = sumOf(track?.recent ?? [])?.calls ?? 0
   return count < least ? undefined : { kind: "failing", level: "warning", ...words(count) }
 }
 
 // Is it overdue? -------------------------------------------------------------------------------------------------------
 
-export const overdue = (message: string, rest?: Partial<Answer>): Answer => ({
+export const overdue = (message: string, rest?: Partial<Finding>): Finding => ({
   kind: "overdue",
   level: "warning",
   message,
@@ -159,7 +159,7 @@ export const hangs = (
   noun: string,
   nowMillis: number,
   firstMillis?: number
-): Answer | undefined => {
+): Finding | undefined => {
   const { course, running } = track?.total ?? {}
   if (running === undefined || !isLong(running.millis, usualRun(track), firstMillis)) return undefined
   const isRunning = nowMillis - running.atMillis < heardMillis
@@ -186,7 +186,7 @@ const paceOf = ({ recent, total }: Track, nowMillis: number) => {
 
 const earlier = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
 
-export const isSlow = (track: Track, nowMillis: number): Answer | undefined => {
+export const isSlow = (track: Track, nowMillis: number): Finding | undefined => {
   const pace = paceOf(track, nowMillis)
   if (pace?.before === undefined || pace.calls < slow.calls || pace.median < slow.millis) return undefined
   return overdue(`calls take ${roughly(pace.median)}`, { detail: earlier(pace.before) })
@@ -210,7 +210,7 @@ const regular = { days: 3, deviation: 0.05 }
 const weekendMillis = 3 * dayMillis + 2 * hourMillis
 
 /** Reports a subject that used to run regularly and has stopped, as when a cron job outside of Weft is lost. */
-export const isSilent = (track: Track | undefined, nowMillis: number): Answer | undefined => {
+export const isSilent = (track: Track | undefined, nowMillis: number): Finding | undefined => {
   if (track?.total.course === undefined) return undefined
   const { firstMillis, gapMillis, lastMillis } = track.total.course
   const gaps = gapsOf(track).toSorted((a, b) => a - b)

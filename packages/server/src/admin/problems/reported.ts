@@ -7,7 +7,7 @@ import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import { otherNames } from "@weft/domain/core/reports/Stats"
 import { InspectCollections } from "@weft/domain/internal"
-import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
+import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { hotKeysOf } from "../reports.ts"
 import { minutes, some } from "../words.ts"
 import type { Look } from "./Look.ts"
@@ -15,16 +15,16 @@ import { dayMillis, recentMillis, type Track } from "./Past.ts"
 import { about, fails, hangs, isSilent, isSlow, lastFault, lasts, overdue, recurs, tolerances } from "./questions.ts"
 
 /** How many lost conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
-const least = { losses: 50, refusals: 10 }
+const least = { conflicts: 50, refusals: 10 }
 
 /** The most problems that are listed for each combination of subject, kind and level. */
 const maxListed = 20
 
 const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: Look) {
-  if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < least.losses) return []
+  if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < least.conflicts) return []
   return hotKeysOf(recent, yield* InspectCollections.kindsAndIndexes).flatMap(({ collection, key, losers }) => {
     const worst = losers.filter(({ share }) => share > 0.5)
-    if (worst.reduce((all, { lost }) => all + lost, 0) < least.losses) return []
+    if (worst.reduce((all, { lost }) => all + lost, 0) < least.conflicts) return []
     const shares = worst.slice(0, 3).map(({ name, share }) => `${name} loses ${Math.round(100 * share)} %`)
     return about(
       { subject: "key", collection, name: key },

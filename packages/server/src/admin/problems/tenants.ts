@@ -1,5 +1,5 @@
 /** Words the problems that only a tenant can have, for `weft problems --module`. */
-import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
+import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { minutes } from "../words.ts"
 
 /** The subjects whose work a wake-up gets done. */

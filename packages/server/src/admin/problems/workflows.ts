@@ -7,7 +7,7 @@ import * as Workflows from "@weft/domain/internal/Workflows"
 import { minutes, some } from "../words.ts"
 import { type JobFacts, longRun, ofQueue } from "./jobs.ts"
 import { dayMillis, usualRun } from "./Past.ts"
-import { about, type Answer, causeOf, isLong, isSilent, overdue, tolerances, usually } from "./questions.ts"
+import { about, type Finding, causeOf, isLong, isSilent, overdue, tolerances, usually } from "./questions.ts"
 
 type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
 
@@ -48,7 +48,7 @@ const sinceLastSleep = ({ id, metadata }: JobFacts["sample"]["active"][number]) 
 
 const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, firstFailed, worstStall }: Summary) {
   const defects = yield* Workflows.recentDefects(found)
-  const answers: ReadonlyArray<Omit<Answer, "kind"> | undefined> = [
+  const findings: ReadonlyArray<Omit<Finding, "kind"> | undefined> = [
     firstFailed && {
       level: "error",
       list: "failed",
@@ -69,7 +69,7 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
       detail: `Execution ${defects.id}${defects.step === undefined ? "" : `, in the step ${JSON.stringify(defects.step)}`}. Its worker's log has the stack trace`
     }
   ]
-  return answers.map((answer): Answer | undefined => answer && { kind: "failing", ...answer })
+  return findings.map((finding): Finding | undefined => finding && { kind: "failing", ...finding })
 })
 
 export const workflowProblems = Effect.fnUntraced(function* (
@@ -92,6 +92,6 @@ export const workflowProblems = Effect.fnUntraced(function* (
   ]
   return [
     ...about(subject, ...(yield* ofQueue(facts, "execution")), isSilent(past.of("queue", queue.name), nowMillis)),
-    ...ofExecutions.flatMap((answer) => about(subject, answer))
+    ...ofExecutions.flatMap((finding) => about(subject, finding))
   ]
 })

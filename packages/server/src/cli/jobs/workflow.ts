@@ -15,7 +15,7 @@ import {
   type ExecutionDetail,
   type ExecutionEvent,
   ExecutionState
-} from "../../protocol/operators/AdminAnswers.ts"
+} from "../../protocol/operators/AdminResponses.ts"
 import { readable } from "../collections.ts"
 import { defaultStore, inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"

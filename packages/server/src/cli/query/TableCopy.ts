@@ -75,7 +75,7 @@ export class TableCopy {
     const before = this.bytes
     for (let i = 0; i < row.length; i++) {
       const column = (this.column = this.columns[i]!)
-      this.append(column.type, this.fitting(column.type, ownOf(column, row[i]!)))
+      this.append(column.type, this.conform(column.type, ownOf(column, row[i]!)))
     }
     if (row.length === 0) this.appender.appendNull()
     this.appender.endRow()
@@ -109,7 +109,7 @@ export class TableCopy {
   }
 
   /** Returns NULL for a value that a type does not take. */
-  private fitting(type: SqlType, value: Plain): Plain {
+  private conform(type: SqlType, value: Plain): Plain {
     if (value === null || type.is === "any") return value
     const kind = kindOf(value)
     if (value === hidden || type.is === "hidden") return this.report("hidden")
@@ -148,7 +148,7 @@ export class TableCopy {
 
   /** Returns the JSON that DuckDB casts to `type`. */
   private jsonOf(type: SqlType, value: Plain): string {
-    const below = (inner: SqlType, part: Plain) => this.jsonOf(inner, this.fitting(inner, part))
+    const below = (inner: SqlType, part: Plain) => this.jsonOf(inner, this.conform(inner, part))
     const entry = (name: string, inner: SqlType, part: Plain) =>
       `${JSON.stringify(name.toWellFormed())}:${below(inner, part)}`
     if (value === null) return "null"

@@ -73,7 +73,7 @@ const withTags = (member: Member): Tagged => ({
 const textOfTag = (value: unknown) =>
   typeof value === "bigint" ? `"${value}"` : Predicate.isObjectOrArray(value) ? "" : JSON.stringify(value)
 
-const fittingOf = (all: ReadonlyArray<Tagged>, json: object): ReadonlyArray<Tagged> =>
+const matchingOf = (all: ReadonlyArray<Tagged>, json: object): ReadonlyArray<Tagged> =>
   all.filter(({ tags }) => tags.every(([name, tag]) => textOfTag((json as Schema.JsonObject)[name]) === tag))
 
 export class ValueReader {
@@ -138,9 +138,9 @@ export class ValueReader {
    * "NaN".
    */
   private typeOfText(): Member["type"] | undefined {
-    const fitting = this.members.filter(({ form }) => form === "string" || form === "any")
-    if (fitting.some(({ type }) => type === "text" || type === "any")) return "text"
-    return fitting[0]?.type ?? (this.has("real") ? "real" : undefined)
+    const matching = this.members.filter(({ form }) => form === "string" || form === "any")
+    if (matching.some(({ type }) => type === "text" || type === "any")) return "text"
+    return matching[0]?.type ?? (this.has("real") ? "real" : undefined)
   }
 
   private readTagged(typeTag: string, value: Schema.Json): Plain {
@@ -154,31 +154,31 @@ export class ValueReader {
     const decimal = this.has("decimal", "array") ? decimalOfKey(array) : Option.none()
     if (Option.isSome(decimal)) return decimal.value as BigDecimal.BigDecimal
     // Two arrays in a union always have different tags.
-    const [fitting] = fittingOf(this.arrays, array).toSorted((a, b) => b.tags.length - a.tags.length)
-    if (fitting === undefined) return array.map((element) => this.reader("[", () => []).read(element))
-    const { elements, rest } = fitting.member.shape as ShapeOf<"array">
+    const [matching] = matchingOf(this.arrays, array).toSorted((a, b) => b.tags.length - a.tags.length)
+    if (matching === undefined) return array.map((element) => this.reader("[", () => []).read(element))
+    const { elements, rest } = matching.member.shape as ShapeOf<"array">
     const shapes = [...elements.map((element) => element.shape), ...rest]
-    const choice = this.arrays.indexOf(fitting)
+    const choice = this.arrays.indexOf(matching)
     return array.map((element, i) => {
       // In a tuple with a rest, the first shape of `rest` is that of the repeated elements. Its further shapes are those of
       // the last elements of the array.
       const at = i < elements.length ? i : Math.max(elements.length, shapes.length - (array.length - i))
-      return this.reader(`[${choice}.${at}`, () => membersOf(fitting.member, shapes[at]!)).read(element)
+      return this.reader(`[${choice}.${at}`, () => membersOf(matching.member, shapes[at]!)).read(element)
     })
   }
 
   private readObject(object: Schema.JsonObject, only?: ReadonlyArray<string>): Plain {
-    const fitting = fittingOf(this.structs, object)
+    const matching = matchingOf(this.structs, object)
     // A struct of the application may have a `_tag` such as "Some", too. It must not be read as Effect's type.
-    const isOwn = fitting.some(({ tags }) => tags.length > 0)
+    const isOwn = matching.some(({ tags }) => tags.length > 0)
     const tag = !isOwn && typeof object["_tag"] === "string" ? object["_tag"] : ""
     if (this.has("option") && (tag === "Some" || tag === "None")) {
       const inner = this.reader("?", () => this.members.filter(({ type }) => type === "option").flatMap(inOption))
       return inner.read(object["value"], only)
     }
     if (this.has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return ofDuration(object)
-    const structs = fitting.map(({ member }) => member)
-    return this.readFields(object, structs, fitting.map((struct) => this.structs.indexOf(struct)).join(), only)
+    const structs = matching.map(({ member }) => member)
+    return this.readFields(object, structs, matching.map((struct) => this.structs.indexOf(struct)).join(), only)
   }
 
   /** `choice` names the `structs` among all of this reader. */

@@ -97,15 +97,15 @@ export const move = Command.make(
           : refuse("Name the new location. Nothing was changed.")
       const to = given.value
       yield* refuseUnusedTls([from, to], credentials)
-      const places = {
+      const locations = {
         from: yield* open({ ...credentials, store: from }),
         to: yield* open({ ...credentials, store: to, create: true })
       }
       const name = locationName(Option.getOrElse(knownAs, () => to))
       const names = { from: locationName(from), to: name }
-      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel({ ...places, name }) }])
+      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel({ ...locations, name }) }])
       const summary = yield* showProgress.pipe(
-        Effect.flatMap((onProgress) => Move.run({ ...places, name, force, onProgress })),
+        Effect.flatMap((onProgress) => Move.run({ ...locations, name, force, onProgress })),
         Effect.scoped,
         Effect.onInterrupt(() => Console.error(notComplete)),
         Effect.catchIf(

@@ -13,7 +13,7 @@ import { isOutage } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../callTimeouts.ts"
 import type { Call, Connected } from "./connection.ts"
-import { notAnswered } from "./retry.ts"
+import { noResponse } from "./retry.ts"
 
 /** One write in steps. */
 export interface Steps {
@@ -69,7 +69,7 @@ export class HeldWrites {
 
   private untilTurn(pipeline: string, tag: string, { cutOff, isMutation, steps }: Write) {
     const { clock, later, timeoutMillis } = this.connection
-    const notSent = Effect.failSync(() => notAnswered(tag, "it could not be sent in time"))
+    const notSent = Effect.failSync(() => noResponse(tag, "it could not be sent in time"))
     const turn = Effect.callback<void, StoreError>((resume) => {
       if (steps?.end !== undefined) return resume(Effect.void)
       const sinceMillis = steadyMillis(clock)

@@ -33,7 +33,7 @@ export class Signatures {
   /** The members whose signature the present server need not see again. */
   private readonly accepted = new Set<string>()
   /** Whether a signature or a call has turned out not to fit the server of the present connection. */
-  private hasMisfit = false
+  private hasMismatch = false
 
   constructor(members: Iterable<{ readonly tag: string; readonly signature: (() => Signature) | undefined }>) {
     for (const { signature, tag } of members) if (signature !== undefined) this.own.set(tag, signature())
@@ -44,13 +44,13 @@ export class Signatures {
     return this.accepted.has(tag) ? undefined : this.own.get(tag)?.text
   }
 
-  noteMisfit(): void {
-    this.hasMisfit = true
+  noteMismatch(): void {
+    this.hasMismatch = true
     this.publish()
   }
 
   noteError(error: unknown): void {
-    if (hasCode(error, "Outdated") || hasCode(error, "OtherStore")) this.noteMisfit()
+    if (hasCode(error, "Outdated") || hasCode(error, "OtherStore")) this.noteMismatch()
   }
 
   /** Compares on each new connection, until the scope ends. */
@@ -59,7 +59,7 @@ export class Signatures {
     const restart = () => {
       comparing?.interruptUnsafe()
       this.accepted.clear()
-      this.hasMisfit = false
+      this.hasMismatch = false
       if (isConnected()) comparing = client.fork(Effect.map(this.compareAll(client), () => this.publish()))
     }
     // A transport of the application does not say when it reconnects, so any call may reach another server. Then
@@ -78,9 +78,9 @@ export class Signatures {
     if (this.own.size === 0) return Effect.void
     const digests = Array.from(this.own, ([tag, { digest }]) => [tag, digest])
     const compare = (tag: string) =>
-      Effect.map(ask(`${tag}.compare`, { text: this.textFor(tag) }), (fit) => {
-        if (fit !== "none") this.accepted.add(tag)
-        if (fit !== "all") this.noteMisfit()
+      Effect.map(ask(`${tag}.compare`, { text: this.textFor(tag) }), (compatibility) => {
+        if (compatibility !== "none") this.accepted.add(tag)
+        if (compatibility !== "all") this.noteMismatch()
       })
     return Effect.flatMap(ask(`${signaturesTag}.differing`, { digests }), (differing: ReadonlyArray<string>) => {
       for (const tag of this.own.keys()) if (!differing.includes(tag)) this.accepted.add(tag)
@@ -89,8 +89,8 @@ export class Signatures {
   }
 
   private publish(): void {
-    if (this.isOutdated === this.hasMisfit) return
-    this.isOutdated = this.hasMisfit
+    if (this.isOutdated === this.hasMismatch) return
+    this.isOutdated = this.hasMismatch
     this.onChange()
   }
 }

@@ -6,7 +6,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { hasCode } from "@weft/domain/internal/errors"
 import { steadyMillis } from "../callTimeouts.ts"
-import { denialOf, hasLostStore, isAnswer, refusalForNow, wasNotSent, whyUnanswered } from "./retry.ts"
+import { denialOf, hasLostStore, isResponse, refusalForNow, wasNotSent, whyNoResponse } from "./retry.ts"
 
 /** Returns the payload by which a stream goes on after its element `last`. */
 export type Resume<P, A> = (payload: P, last: A) => P
@@ -17,7 +17,7 @@ export interface Resumption<P, A> {
    * Whether the stream outlasts any outage once it has had an element. Otherwise it fails after the time limit of a call,
    * and as soon as its only server refuses it. That suits the engine, which has retries of its own.
    */
-  readonly isPatient: boolean
+  readonly keepsTrying: boolean
 }
 
 interface Options {
@@ -34,7 +34,7 @@ interface Options {
 export const resuming = <P, A, E>(
   open: (payload: P) => Stream.Stream<A, E>,
   payload: P,
-  { isPatient, resume }: Resumption<P, A>,
+  { keepsTrying, resume }: Resumption<P, A>,
   { clock, leave, onRetry, retry, timeoutMillis }: Options
 ): Stream.Stream<A, E> =>
   Stream.suspend(() => {
@@ -55,15 +55,15 @@ export const resuming = <P, A, E>(
       const now = steadyMillis(clock)
       // Usually an element ends an outage. But a stream that is not patient may have no element for hours. So for such
       // a stream, each broken connection begins a new outage.
-      if (outageMillis === undefined || !(isPatient || isAnswer(cause) || wasNotSent(cause))) outageMillis = now
-      if (!(isPatient && hasBegun) && now - outageMillis > timeoutMillis()) return false
-      if (!isAnswer(cause)) return denialOf(cause) === undefined
+      if (outageMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause))) outageMillis = now
+      if (!(keepsTrying && hasBegun) && now - outageMillis > timeoutMillis()) return false
+      if (!isResponse(cause)) return denialOf(cause) === undefined
       const refusal = refusalForNow(cause)
       const isTransient = refusal !== undefined && !hasCode(refusal, "ServerFault")
-      return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : isPatient && isTransient
+      return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : keepsTrying && isTransient
     }
     const report = ({ input: cause }: { readonly input: Cause.Cause<E> }) =>
-      Effect.sync(() => onRetry(whyUnanswered(cause)))
+      Effect.sync(() => onRetry(whyNoResponse(cause)))
     const schedule: Schedule.Schedule<unknown, Cause.Cause<E>> = retry
     return Stream.catchCause(copy, (cause) => Stream.fail(cause)).pipe(
       Stream.retry(Schedule.tap(Schedule.while(schedule, goesOn), report)),

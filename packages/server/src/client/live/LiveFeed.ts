@@ -40,7 +40,7 @@ import { type SentMutation, SentMutations } from "./SentMutations.ts"
 const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valuePrefix): Shown => {
   if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
   const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isOfApplication(text)
-  return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, misfit: exit }
+  return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, mismatch: exit }
 }
 
 /**
@@ -85,7 +85,7 @@ export class OwnCall {
   readonly onArrival: (() => void) | undefined
   /** Opens after the listeners have heard of the snapshot with the change. */
   readonly arrived = Latch.makeUnsafe()
-  isAnswered = false
+  hasResponse = false
   /** The name of the stream for which the server knows of this call already, so that the client need not tell it. */
   knownTo: string | undefined
 
@@ -205,8 +205,8 @@ export class LiveFeed {
     if (this.calls.has(call.number)) this.mutations.add(call, mutation)
   }
 
-  answered(call: OwnCall): void {
-    call.isAnswered = true
+  recordResponse(call: OwnCall): void {
+    call.hasResponse = true
     if (call.knownTo !== this.name || this.state !== "open") this.schedule()
   }
 
@@ -276,7 +276,7 @@ export class LiveFeed {
     if (!this.hasQueries) {
       this.mutations.forgetFrame()
       this.stop()
-      const calls = this.takeAnswered()
+      const calls = this.takeCompleted()
       if (unused.length + calls.length > 0) this.publish(calls)
       return
     }
@@ -291,8 +291,8 @@ export class LiveFeed {
     if (isTold) this.removed.push(id)
   }
 
-  private takeAnswered(): ReadonlyArray<OwnCall> {
-    const calls = [...this.calls.values()].filter(({ isAnswered }) => isAnswered)
+  private takeCompleted(): ReadonlyArray<OwnCall> {
+    const calls = [...this.calls.values()].filter(({ hasResponse }) => hasResponse)
     for (const call of calls) this.forget(call)
     return calls
   }
@@ -304,7 +304,7 @@ export class LiveFeed {
   private news(): Omit<Change, "removed"> {
     const { name } = this
     const entries = [...this.entries.values()].filter(({ isTold }) => !isTold)
-    const calls = [...this.calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
+    const calls = [...this.calls.values()].filter(({ hasResponse, knownTo }) => hasResponse && knownTo !== name)
     for (const entry of entries) entry.isTold = true
     for (const call of calls) call.knownTo = name
     const signed = new Set<string>()
@@ -381,7 +381,7 @@ export class LiveFeed {
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
       const exit =
         text === entry.text
-          ? (entry.shown?.misfit ?? entry.shown?.exit)
+          ? (entry.shown?.mismatch ?? entry.shown?.exit)
           : entry.query["~request"].decode(text, entry.shown?.exit)
       entry.text = text
       entry.isSilent = state === storeIsSilent
@@ -409,7 +409,7 @@ export class LiveFeed {
       entry.isSilent = false
       entry.shown = shownAfter(entry.shown, Exit.fail(error), true)
     }
-    this.publish(isRetryable ? [] : this.takeAnswered())
+    this.publish(isRetryable ? [] : this.takeCompleted())
     return isRetryable
   }
 }

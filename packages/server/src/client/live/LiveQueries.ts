@@ -16,7 +16,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import { headerOf, liveHeader } from "../../protocol/live/liveFrames.ts"
 import type { Client } from "../calls/calls.ts"
 import type { Headers } from "../calls/connection.ts"
-import { notAnswered } from "../calls/retry.ts"
+import { noResponse } from "../calls/retry.ts"
 import { belongsTo, ofOtherConnection, type ApiIdentity } from "../apiIdentity.ts"
 import type { Servers } from "../Servers.ts"
 import { LiveFeed, type OwnCall } from "./LiveFeed.ts"
@@ -153,8 +153,8 @@ export class LiveQueries implements LiveClient {
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
       // A query that no longer fits the server (`misfit`) keeps its old result in the snapshot, marked as not current.
       // A stream has no such flag, so it fails instead. The cast is safe, because this query has decoded the failure.
-      const misfit = this.feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
-      const exit = misfit ?? this.latestSnapshot.latest(query)
+      const mismatch = this.feedOf(store).entries.get(query.key)?.shown?.mismatch as Exit.Exit<A, E> | undefined
+      const exit = mismatch ?? this.latestSnapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
       changed.closeUnsafe()
       return Effect.andThen(changed.await, next)
@@ -170,7 +170,7 @@ export class LiveQueries implements LiveClient {
       return this.untilArrived(feed, feed.begin())
     })
     const pull = Effect.flatMap(Effect.andThen(subscribed, caughtUp), (isInTime) =>
-      isInTime ? Effect.succeed(next) : Effect.fail(notAnswered(`${tag}.live`, "it timed out"))
+      isInTime ? Effect.succeed(next) : Effect.fail(noResponse(`${tag}.live`, "it timed out"))
     )
     return Stream.scoped(Stream.fromPull(pull))
   }
@@ -218,7 +218,7 @@ export class LiveQueries implements LiveClient {
    */
   private untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
     if (this.isClosed || call.arrived.isOpen()) return Effect.succeed(!this.isClosed)
-    feed.answered(call)
+    feed.recordResponse(call)
     if (call.onArrival !== undefined) return Effect.as(call.arrived.await, true)
     let isInTime = true
     const giveUp = Effect.sync(() => {
@@ -261,7 +261,7 @@ export class LiveQueries implements LiveClient {
 
   private isOutdated(): boolean {
     for (const { entries } of this.feeds.values())
-      for (const { shown } of entries.values()) if (shown?.misfit !== undefined) return true
+      for (const { shown } of entries.values()) if (shown?.mismatch !== undefined) return true
     return this.client.signatures.isOutdated
   }
 

@@ -40,7 +40,7 @@ export interface Shown {
   readonly exit: Exit.Exit<unknown, unknown>
   readonly isCurrent: boolean
   /** The failure of a query that the server declares differently. `exit` is then the last result that did fit, if any. */
-  readonly misfit?: Exit.Exit<unknown, unknown> | undefined
+  readonly mismatch?: Exit.Exit<unknown, unknown> | undefined
 }
 
 /** The results of all live queries of a client. It is immutable. */

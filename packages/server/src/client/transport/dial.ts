@@ -138,7 +138,7 @@ export const dial = <L extends Link>(
     // client with one address opens a second connection. Pages never do, because they are many, and would double the
     // logins of a busy server.
     const triesTwice = servers.length === 1 && page === undefined
-    const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
+    const keepTrying = (server: Server, hasResponded: Latch.Latch) =>
       attempt(server, (heard) => transport.connect(server, sockets, heard), timeouts, triesTwice).pipe(
         Effect.catch((error) => Effect.succeed(error)),
         Effect.map((outcome) => {
@@ -147,7 +147,7 @@ export const dial = <L extends Link>(
           if (before !== undefined && !(before instanceof Error)) before.socket.destroy()
           outcomes.set(server, outcome)
           decide()
-          if (!Deferred.isDoneUnsafe(result)) hasAnswered.openUnsafe()
+          if (!Deferred.isDoneUnsafe(result)) hasResponded.openUnsafe()
         }),
         Effect.andThen(Effect.sleep(checkMillis)),
         Effect.forever
@@ -155,9 +155,9 @@ export const dial = <L extends Link>(
     const tryAll = Effect.gen(function* () {
       if (prepare !== undefined) yield* Effect.timeout(prepare, callMillis)
       for (const server of servers) {
-        const hasAnswered = Latch.makeUnsafe()
-        yield* Effect.forkChild(keepTrying(server, hasAnswered))
-        yield* Effect.timeoutOption(hasAnswered.await, checkMillis)
+        const hasResponded = Latch.makeUnsafe()
+        yield* Effect.forkChild(keepTrying(server, hasResponded))
+        yield* Effect.timeoutOption(hasResponded.await, checkMillis)
       }
       yield* Effect.sleep(settleMillis)
       isSettling = true

@@ -45,19 +45,19 @@ const protocolOptions = {
  * A client with only one address checks its connection less often, by this factor. It could only connect to the same
  * address again, so it gains little by giving up early.
  */
-const patienceWhenAlone = 2
+const factorWhenAlone = 2
 
 /**
  * The same factor for a web page with one address. It is higher, because there are many pages, and their links are
  * slow.
  */
-const patienceOfPage = 5
+const factorOfPage = 5
 
 /**
  * An idle page with one address skips its pings for so many checks, which is 10 seconds by default. With a ping after
  * each silent check, 1,000 idle pages kept their server busy for 30 ms of each second.
  */
-const restingChecksOfPage = 8
+const idleChecksOfPage = 8
 
 /** How many times `#departures` can double the silence that the client tolerates. */
 const maxDoublings = 4
@@ -71,7 +71,7 @@ const roundTripsToOpen = 6
  * Before its first connection, a client does not know its round trip, and so can't tell a slow link from an outage. So
  * after an attempt to connect has timed out, the next one gets so many times as long.
  */
-const patienceAfterTimeout = 3
+const factorAfterTimeout = 3
 
 class Failover<L extends Link> {
   current: Connection<L> | undefined
@@ -114,7 +114,7 @@ class Failover<L extends Link> {
   get #timeouts(): Timeouts {
     const timeouts = timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
     // After timeouts, only every second attempt gets more time. The short ones notice sooner that an outage has ended.
-    const guessed = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? patienceAfterTimeout : 1)
+    const guessed = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? factorAfterTimeout : 1)
     return { ...timeouts, connectMillis: Math.max(guessed, roundTripsToOpen * (this.current?.roundTripMillis ?? 0)) }
   }
 
@@ -178,10 +178,10 @@ class Failover<L extends Link> {
     leaseMillis: number
   ): Effect.Effect<void> {
     const timeouts = this.#timeouts
-    const patience = this.#transport.page === undefined ? patienceWhenAlone : patienceOfPage
+    const slowdown = this.#transport.page === undefined ? factorWhenAlone : factorOfPage
     // With one address, the checks are further apart. That factor shrinks if the lease is shorter than the default,
     // because the client must then notice a dead connection sooner.
-    const factor = Math.max(1, (patience * leaseMillis) / timeoutsOf().leaseMillis)
+    const factor = Math.max(1, (slowdown * leaseMillis) / timeoutsOf().leaseMillis)
     // On a slow link, the answer to a ping could take several checks. A page would take that for silence, reconnect and
     // log in again. So its checks are at least half a round trip apart.
     const minCheckMillis = this.#transport.page === undefined ? 0 : roundTripMillis / 2
@@ -190,17 +190,17 @@ class Failover<L extends Link> {
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let heardChecks = 0
     let [received, sent] = [socket.bytesRead, socket.bytesWritten]
-    const maxRest = this.#transport.page !== undefined && this.#servers.length === 1 ? restingChecksOfPage : 0
+    const maxIdleChecks = this.#transport.page !== undefined && this.#servers.length === 1 ? idleChecksOfPage : 0
     // How many more checks an idle page skips before it pings.
-    let rest = maxRest
+    let idleChecks = maxIdleChecks
     // Progress is measured in bytes, not messages, because a long message may take minutes. Bytes that have arrived but
     // are not read yet count too: that delay is the client's, not the server's.
     const hasHeard = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
     const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
     const check = Effect.sync(() => {
       const isWanted = this.backoff.reset() || socket.bytesWritten > sent
-      rest = isWanted ? 0 : hasHeard() ? maxRest : Math.max(0, rest - 1)
-      silentChecks = hasHeard() || rest > 0 ? 0 : silentChecks + 1
+      idleChecks = isWanted ? 0 : hasHeard() ? maxIdleChecks : Math.max(0, idleChecks - 1)
+      silentChecks = hasHeard() || idleChecks > 0 ? 0 : silentChecks + 1
       received = socket.bytesRead
       if (silentChecks === 0 && ++heardChecks >= checksPerSilence) this.#departures = 0
       if (silentChecks > 0 && socket.writable && socket.writableLength === 0) socket.write(ping)

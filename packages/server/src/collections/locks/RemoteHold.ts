@@ -34,7 +34,7 @@ import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { ClientSession } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../../client/fences.ts"
 import { over, type OwnConnection } from "../../client/ownConnection.ts"
-import { beginWait } from "../../client/patiently.ts"
+import { beginWait } from "../../client/retryingInOutages.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/calls/callId.ts"
 import type { FenceName } from "../../protocol/calls/sessionHeaders.ts"
@@ -81,7 +81,7 @@ export interface Options extends Lock.RequestOptions {
  * Whether a request waits without any limit. Such a request also survives an outage that ends its session, or that
  * keeps the session from opening: it asks again under a new one.
  */
-const isPatient = ({ ifFree, timeout }: Options): boolean => !ifFree && timeout === undefined
+const retriesInOutages = ({ ifFree, timeout }: Options): boolean => !ifFree && timeout === undefined
 
 /** How many sessions a request tries, if the store says of each that it has ended. */
 const maxSessions = 3
@@ -137,7 +137,7 @@ const askInTime = <A>(connection: OwnConnection, ask: Ask<A>, request: LockReque
       Effect.flatMap(
         Effect.timeoutOption(afterReleases(connection, ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
         Option.match({
-          onNone: () => deadline.failUnanswered,
+          onNone: () => deadline.failNoResponse,
           onSome: (last) => (Option.isSome(last) ? Effect.succeed(last) : deadline.failWaiting)
         })
       )
@@ -186,7 +186,7 @@ export const request = <A>(
       onFailure: (error): ReturnType<typeof request<A>> => {
         if (!SessionLost.is(error)) return Effect.fail(error)
         if (remote.outages.owner.isClosed()) return Effect.fail(closedError())
-        const mayAskAgain = session.isEndedByStore ? sessions < maxSessions : isPatient(options)
+        const mayAskAgain = session.isEndedByStore ? sessions < maxSessions : retriesInOutages(options)
         // The session has ended, so ask again under a new one. Not at a barrier, where the first arrival may have
         // counted.
         return mayAskAgain && queue.kind !== "barrier"
@@ -194,7 +194,7 @@ export const request = <A>(
           : Effect.fail(lockLost(queue.label, queue.nodes))
       }
     })
-  }).pipe((self) => (isPatient(options) ? beginWait(queue.connection, self) : self))
+  }).pipe((self) => (retriesInOutages(options) ? beginWait(queue.connection, self) : self))
 
 /** A lock that a client holds. */
 export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements RemoteFence {

@@ -7,28 +7,28 @@ import { type Member, rpc, type ServerCall } from "../Kind.ts"
 import { RequestId } from "./fields.ts"
 
 /** These calls and releases are idempotent, check permissions by themselves, and are not refused under overload. */
-export const upkeep = { runs: "standalone", permission: "own", isUpkeep: true } as const
+export const keepAlive = { runs: "standalone", permission: "own", isKeepAlive: true } as const
 
 const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite })
 const State = Schema.Literals(["open", "gone", "outdated"])
 
 const sessionTable = () => ({
   /** See `protocol/store/storeIdentity.ts`. */
-  identity: rpc("read", {}, Identified, (_, { sessions }) => sessions.identity, upkeep),
+  identity: rpc("read", {}, Identified, (_, { sessions }) => sessions.identity, keepAlive),
   /** `owner` is the client's `Sessions.Owner`. The session keeps only its first `maxNameLength` characters. */
   open: rpc(
     "read",
     { session: Name, leaseMillis: omittable(Schema.Number), owner: omittable(Schema.String) },
     Opened,
     (p, { sessions }) => sessions.open(p.session, p.leaseMillis, p.owner),
-    upkeep
+    keepAlive
   ),
   renew: rpc(
     "read",
     { session: Name, version: Schema.Int },
     State,
     (p, { sessions }) => sessions.renew(p.session, p.version),
-    upkeep
+    keepAlive
   ),
   /** `isStopped`: the client ends in good order, so its jobs and items lose no attempt. */
   close: rpc(
@@ -36,13 +36,19 @@ const sessionTable = () => ({
     { session: Name, isStopped: Schema.optional(Schema.Boolean) },
     Schema.Void,
     (p, { sessions }) => sessions.close(p.session, p.isStopped),
-    upkeep
+    keepAlive
   )
 })
 
 /** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */
 export const releaseCall = () =>
-  rpc("read", { kind: RequestKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release(p.kind, p.id), upkeep)
+  rpc(
+    "read",
+    { kind: RequestKind, id: RequestId },
+    Schema.Void,
+    (p, { locks }) => locks.release(p.kind, p.id),
+    keepAlive
+  )
 
 type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never
 

@@ -28,7 +28,7 @@ import type * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import { over } from "../../client/ownConnection.ts"
-import { beginWait } from "../../client/patiently.ts"
+import { beginWait } from "../../client/retryingInOutages.ts"
 import type { Remote } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/calls/callId.ts"
 import { RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
@@ -44,7 +44,7 @@ import {
   type Queue,
   type RemoteHold
 } from "./RemoteHold.ts"
-import { handlersIn, releaseCall, upkeep } from "./sessionTable.ts"
+import { handlersIn, releaseCall, keepAlive } from "./sessionTable.ts"
 
 const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
 type WirePaths = Schema.Struct.Type<typeof pathFields>
@@ -66,7 +66,7 @@ const treeTable = (d: TreeDescription) => {
   return {
     acquire: rpc("wait", { ...pathFields, ...requestFields }, Schema.Option(Grant), by("acquire"), requesting),
     upgrade: rpc("wait", { ...changeFields, holding: requestFields.holding }, Schema.Int, by("upgrade"), requesting),
-    downgrade: rpc("read", downgrade, Schema.Void, by("downgrade"), { ...upkeep, error: LockError }),
+    downgrade: rpc("read", downgrade, Schema.Void, by("downgrade"), { ...keepAlive, error: LockError }),
     release: releaseCall(),
     status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnPermissions)
   }

@@ -20,7 +20,7 @@ import { byLength } from "@weft/tuplespace/internal/client"
 import { forClients, type LeasedTuple, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
 import type { DeadLetter, TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
-import { beginWait, patiently } from "../../client/patiently.ts"
+import { beginWait, retryingInOutages } from "../../client/retryingInOutages.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import { omittable, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
@@ -228,7 +228,11 @@ const waitingTakes = (
           const { end, id, item, release, session } = yield* acquire(leases(p, "waiter"), restore)
           // This sets `UnderSession` instead of using `session.run`, so that the end of the session does not interrupt
           // the call. Only its response tells whether the tuple was removed or has gone back.
-          const receive = Effect.provideService(patiently(connection, send("receive", { id })), UnderSession, session)
+          const receive = Effect.provideService(
+            retryingInOutages(connection, send("receive", { id })),
+            UnderSession,
+            session
+          )
           const received = yield* Effect.exit(
             restore(Effect.catchIf(receive, hasNoSession, () => Effect.succeed(false)))
           )

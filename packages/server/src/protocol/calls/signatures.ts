@@ -51,8 +51,8 @@ export const signatureOf = (kind: Shapes["kind"], { error = Schema.Never, payloa
 }
 
 /** How many of a client's calls can work. With `some`, a payload, a result or an error may not fit the other side. */
-export const Fit = Schema.Literals(["all", "some", "none"])
-export type Fit = typeof Fit.Type
+export const Compatibility = Schema.Literals(["all", "some", "none"])
+export type Compatibility = typeof Compatibility.Type
 
 /** The reason may quote a whole payload, and the server stores the error. */
 const maxReasonLength = 500

@@ -1,6 +1,6 @@
 /**
  * RPCs for people who look after a store: what is wrong, its jobs and its data, who holds locks, and its load. The web
- * page uses them. `AdminAnswers.ts` has the responses about the contents of a store.
+ * page uses them. `AdminResponses.ts` has the responses about the contents of a store.
  *
  * Values are shown as JSON. The store has a description of their Schemas, so the server can decode them without the
  * code of the applications that wrote them. A call that the caller's permissions don't allow fails with `Denied`.
@@ -9,11 +9,11 @@ import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { StoreError } from "@weft/domain/StoreError"
-import * as Answers from "./AdminAnswers.ts"
-import * as Reports from "./ReportAnswers.ts"
+import * as Responses from "./AdminResponses.ts"
+import * as Reports from "./ReportResponses.ts"
 
-export * from "./AdminAnswers.ts"
-export * from "./ReportAnswers.ts"
+export * from "./AdminResponses.ts"
+export * from "./ReportResponses.ts"
 
 /** A node of a Raft cluster, as one node sees it. */
 export const Member = Schema.Struct({
@@ -93,11 +93,11 @@ const id = Schema.String
 const cursor = Schema.optional(Schema.String)
 /** Unless this is `true`, each `Redacted` part of a value is `{ "$weft": "redacted" }`, and no search looks into it. */
 const reveal = Schema.optional(Schema.Boolean)
-const someJobs = { list: Answers.JobList, search: Schema.optionalKey(Answers.JobSearch), reveal }
+const someJobs = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
-  ask("Admin.status", Answers.Status),
+  ask("Admin.status", Responses.Status),
 
   /** What all processes have reported, of one `name` or of all. A user gets only the queues that it may read. */
   call(
@@ -113,19 +113,19 @@ export class AdminRpcs extends RpcGroup.make(
   /** For administrators: the keys on which most attempts of all processes have lost. */
   call("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),
 
-  call("Admin.jobs", { queue, ...someJobs, cursor }, Answers.Jobs),
+  call("Admin.jobs", { queue, ...someJobs, cursor }, Responses.Jobs),
   /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
-  call("Admin.changeJobs", { queue, ...someJobs, action: Answers.JobAction }, Schema.Number),
-  call("Admin.job", { queue, id, reveal }, Schema.NullOr(Answers.JobDetail)),
-  call("Admin.schedules", { queue, cursor, reveal }, Answers.Schedules),
+  call("Admin.changeJobs", { queue, ...someJobs, action: Responses.JobAction }, Schema.Number),
+  call("Admin.job", { queue, id, reveal }, Schema.NullOr(Responses.JobDetail)),
+  call("Admin.schedules", { queue, cursor, reveal }, Responses.Schedules),
   /** Returns whether there was such a job. */
-  call("Admin.changeJob", { queue, id, action: Answers.JobAction }, Schema.Boolean),
-  call("Admin.changeQueue", { queue, action: Answers.QueueAction }, Schema.Void),
+  call("Admin.changeJob", { queue, id, action: Responses.JobAction }, Schema.Boolean),
+  call("Admin.changeQueue", { queue, action: Responses.QueueAction }, Schema.Void),
 
   /** `queue` is that of a workflow. */
-  call("Admin.executions", { queue, state: Answers.ExecutionState, cursor, reveal }, Answers.Executions),
+  call("Admin.executions", { queue, state: Responses.ExecutionState, cursor, reveal }, Responses.Executions),
   /** `id` may also be the idempotency key. */
-  call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Answers.ExecutionDetail)),
+  call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Responses.ExecutionDetail)),
   /**
    * Returns whether there was such an execution to change. `steps` are those that a resume repeats. `failureId` is that
    * of the `ExecutionDetail` which the caller has seen. A resume repeats no later failure. `keepPayload` is as in
@@ -136,7 +136,7 @@ export class AdminRpcs extends RpcGroup.make(
     {
       queue,
       id,
-      action: Answers.ExecutionAction,
+      action: Responses.ExecutionAction,
       steps: Schema.optional(Schema.Array(Schema.String)),
       keepPayload: Schema.optional(Schema.Boolean),
       failureId: Schema.optional(Schema.String)
@@ -147,12 +147,12 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.resumeFailed", { queue }, Schema.Number),
 
   /** The sizes and sections of at most `pageRows` collections. Leaves out those that the caller may not read. */
-  call("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Answers.Collection)),
+  call("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Responses.Collection)),
   /**
    * One step of a search in the keys, indexes and values of a map. A step reads at most about 1,000 entries, so a caller
    * stops a search by asking for no further step.
    */
-  call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Answers.SearchStep),
+  call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Responses.SearchStep),
   /**
    * A page of rows of one section of a collection, such as its dead letters. The entries of a map are sorted by `by`,
    * or by their keys. `search` keeps those whose key or index key begins with it.
@@ -164,30 +164,30 @@ export class AdminRpcs extends RpcGroup.make(
       section: Schema.String,
       cursor,
       search: Schema.optional(Schema.String),
-      by: Schema.optional(Answers.By),
+      by: Schema.optional(Responses.By),
       reverse: Schema.optional(Schema.Boolean),
       reveal
     },
-    Answers.Rows
+    Responses.Rows
   ),
   /** Returns whether there was such a row. */
-  call("Admin.change", { collection, section: Schema.String, id, action: Answers.RowAction }, Schema.Boolean),
-  call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Answers.Entry)),
+  call("Admin.change", { collection, section: Schema.String, id, action: Responses.RowAction }, Schema.Boolean),
+  call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not fit its Schema, if it has a
    * mask in place of a secret, or if `version` is outdated.
    */
   call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
-  call("Admin.subscriptions", { collection }, Schema.Array(Answers.Subscription)),
+  call("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),
 
-  ask("Admin.locks", Answers.Locks),
-  ask("Admin.clients", Answers.Clients),
+  ask("Admin.locks", Responses.Locks),
+  ask("Admin.clients", Responses.Clients),
   /**
    * For administrators: ends a session, and releases all that it holds. With `stamp`, only if it still holds the lock of
    * that request. Returns whether it has ended the session.
    */
   call("Admin.endSession", { session: Schema.String, stamp: Schema.optional(Schema.Number) }, Schema.Boolean),
-  ask("Admin.spaces", Schema.Array(Answers.Space)),
+  ask("Admin.spaces", Schema.Array(Responses.Space)),
 
   /** For administrators: the states of the last 5 minutes that are newer than `afterMillis`, oldest first. */
   call("Admin.history", { afterMillis: Schema.Number }, Schema.Array(Overview)),

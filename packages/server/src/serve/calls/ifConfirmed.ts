@@ -12,7 +12,7 @@ export const ifConfirmed =
   (name: string): ServerCall["ifConfirmed"] =>
   ({ confirmed, reader }, signature, success, write) => {
     if (reader === undefined || reader === signature().digest) return write
-    if (typeof reader === "string" && verdictOn({ name, signature }, reader).fit === "all") return write
+    if (typeof reader === "string" && verdictOn({ name, signature }, reader).compatibility === "all") return write
     const codec = JsonCodec.of(wire<unknown>(success))
     const decode = (json: Schema.Json) => Effect.option(Schema.decodeEffect(codec)(json))
     return Effect.tap(

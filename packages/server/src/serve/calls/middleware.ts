@@ -19,7 +19,7 @@ import { reportDenial } from "../../auth/withRefusals.ts"
 import { orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
-import { answerWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
+import { respondWhenRead, chunksWhenRead } from "../limits/backpressure.ts"
 import type { Lane, Permit } from "../limits/Lane.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "../limits/Workload.ts"
 import type { PartitionWatch } from "../outages/PartitionWatch.ts"
@@ -65,7 +65,7 @@ type Guard<S> = (
 
 /** Returns the lane of a call. Nothing is known of a call without a target, so it counts as one that may wait. */
 const laneOf = (target: Target | undefined): LaneName => {
-  if (target?.isUpkeep === true) return "upkeep"
+  if (target?.isKeepAlive === true) return "upkeep"
   if (target === undefined || target.waits) return "wait"
   return target.isWrite ? "write" : "read"
 }
@@ -196,7 +196,7 @@ export const guards = (limits: WorkLimits): Guards => {
           if (caller._tag === "Administrator") return called
           return Effect.tapError(called, (error) => Effect.replicateEffect(reportError(error), calls))
         })
-        return withoutDefects(name, answerWhenRead(counted, isRead))
+        return withoutDefects(name, respondWhenRead(counted, isRead))
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call

@@ -12,26 +12,33 @@ import type { Shape } from "@weft/domain/core/values/Shape"
 import { jsonDifferences } from "@weft/domain/core/values/ShapeDifference"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Member } from "../../collections/Kind.ts"
-import { type Fit, outdated, type Shapes, type Signature } from "../../protocol/calls/signatures.ts"
+import { type Compatibility, outdated, type Shapes, type Signature } from "../../protocol/calls/signatures.ts"
 
 type Signed = Pick<Member, "name" | "signature">
 
-type Verdict = { readonly fit: Exclude<Fit, "none"> } | { readonly fit: "none"; readonly why: string }
+type Verdict =
+  | { readonly compatibility: Exclude<Compatibility, "none"> }
+  | { readonly compatibility: "none"; readonly why: string }
 
 const ofPart = (path: string, written: Shape, read: Shape, mayRefuseValues: boolean): Verdict => {
   const [why] = jsonDifferences(written, read, path)
-  if (why === undefined) return { fit: "all" }
-  return mayRefuseValues && jsonDifferences(read, written, path).length === 0 ? { fit: "some" } : { fit: "none", why }
+  if (why === undefined) return { compatibility: "all" }
+  return mayRefuseValues && jsonDifferences(read, written, path).length === 0
+    ? { compatibility: "some" }
+    : { compatibility: "none", why }
 }
 
 const ofShapes = (client: Shapes, server: Shapes): Verdict => {
-  if (client.kind !== server.kind) return { fit: "none", why: `it is a ${server.kind} on the server` }
+  if (client.kind !== server.kind) return { compatibility: "none", why: `it is a ${server.kind} on the server` }
   const parts = [
     ofPart("payload", client.payload, server.payload, true),
     ofPart("success", server.success, client.success, server.kind === "query"),
     ofPart("error", server.error, client.error, true)
   ]
-  return parts.find(({ fit }) => fit === "none") ?? parts.find(({ fit }) => fit === "some") ?? { fit: "all" }
+  return (
+    parts.find(({ compatibility }) => compatibility === "none") ??
+    parts.find(({ compatibility }) => compatibility === "some") ?? { compatibility: "all" }
+  )
 }
 
 /** A client can send any text. This bounds the work by the size of the server's own Schemas, in characters. */
@@ -46,14 +53,15 @@ const compare = (text: string, own: string): Verdict => {
   try {
     return ofShapes(JSON.parse(text), JSON.parse(own))
   } catch {
-    return { fit: "none", why: "the server can't read the client's description of it" }
+    return { compatibility: "none", why: "the server can't read the client's description of it" }
   }
 }
 
 export const verdictOn = ({ signature }: Signed, text: string): Verdict => {
   const own = signature?.()
-  if (own === undefined || text === own.text) return { fit: "all" }
-  if (text.length > maxSignatureLength(own.text)) return { fit: "none", why: "the client's Schemas are much larger" }
+  if (own === undefined || text === own.text) return { compatibility: "all" }
+  if (text.length > maxSignatureLength(own.text))
+    return { compatibility: "none", why: "the client's Schemas are much larger" }
   const known = verdictsOn(own)
   if (!known.has(text)) {
     if (known.size === maxVerdicts) known.clear()
@@ -66,8 +74,8 @@ export const verdictOn = ({ signature }: Signed, text: string): Verdict => {
  * Fails if no call of a client with this signature can work. Run it only for a caller with the permission to the
  * function or query, because the error shows its Schemas.
  */
-export const requireFit = (member: Signed, text: string | undefined): Effect.Effect<void, StoreError> =>
+export const requireCompatible = (member: Signed, text: string | undefined): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {
     const verdict = text === undefined ? undefined : verdictOn(member, text)
-    return verdict?.fit === "none" ? Effect.fail(outdated(member.name, verdict.why)) : Effect.void
+    return verdict?.compatibility === "none" ? Effect.fail(outdated(member.name, verdict.why)) : Effect.void
   })

@@ -72,15 +72,15 @@ export const readingAfter = (socket: Socket.Socket, untilRead: UntilRead): Socke
  * then held back until there is room again. The result of a read is dropped instead, to save memory, and the read runs
  * again later.
  */
-export const answerWhenRead = <A, E, R>(call: Effect.Effect<A, E, R>, isRead: boolean): Effect.Effect<A, E, R> =>
+export const respondWhenRead = <A, E, R>(call: Effect.Effect<A, E, R>, isRead: boolean): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     const untilRead = fiber.getRef(UntilRead)
     const waiting = untilRead()
-    if (waiting !== undefined) return Effect.andThen(waiting, answerWhenRead(call, isRead))
+    if (waiting !== undefined) return Effect.andThen(waiting, respondWhenRead(call, isRead))
     return Effect.flatMap(call, (result) => {
       const waiting = untilRead(result)
       if (waiting === undefined) return Effect.succeed(result)
-      return isRead ? answerWhenRead(call, isRead) : Effect.as(waiting, result)
+      return isRead ? respondWhenRead(call, isRead) : Effect.as(waiting, result)
     })
   })
 

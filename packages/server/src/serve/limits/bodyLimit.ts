@@ -23,7 +23,7 @@ const expiry = Effect.fnUntraced(function* <Id>(name: string, store: StoreKey<Id
   const { engine } = yield* store
   for (let millis = 0; millis < maxBodyMillis; millis += stepMillis) {
     yield* Effect.sleep(stepMillis)
-    yield* Effect.ignore(outsideTransactions(engine.patient.read({ keys: [], ranges: [] })))
+    yield* Effect.ignore(outsideTransactions(engine.retryingReads.read({ keys: [], ranges: [] })))
   }
   return yield* limitExceeded(
     `The body of function ${JSON.stringify(name)} did not end within ${maxBodyMillis} ms (maxBodyMillis). Nothing was written. Find out what it waits for, or give the function a timeout`,

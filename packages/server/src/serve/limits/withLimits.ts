@@ -7,7 +7,7 @@
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { ChangesRequest, CommitRequest } from "@weft/domain/core/commits/Commit"
-import { isUpkeepCommit, isUpkeepRead } from "@weft/domain/core/sessions/upkeep"
+import { isKeepAliveCommit, isKeepAliveRead } from "@weft/domain/core/sessions/keepAliveCalls"
 import { Open } from "../../protocol/calls/callLimits.ts"
 import { bytesOfCommit, bytesOfRanges } from "../../protocol/messageSize.ts"
 import { InFlight, type LaneName, type Workload } from "./Workload.ts"
@@ -41,7 +41,11 @@ export const withLimits = (
     read: (request) => {
       const { keys, ranges, turn } = request
       const bytes = bytesOfKeys(keys) + bytesOfKeys(turn?.keys ?? []) + bytesOfRanges(ranges)
-      const work = workOf("Store.read", turn !== undefined ? "wait" : isUpkeepRead(request) ? "upkeep" : "read", bytes)
+      const work = workOf(
+        "Store.read",
+        turn !== undefined ? "wait" : isKeepAliveRead(request) ? "upkeep" : "read",
+        bytes
+      )
       return workload.call(work, () => backend.read(request))
     },
     commit: (requests) => {
@@ -61,7 +65,7 @@ export const withLimits = (
 const bytesOfKeys = (keys: ReadonlyArray<string>): number => keys.reduce((sum, key) => sum + key.length, 0)
 
 const laneOf = (requests: ReadonlyArray<CommitRequest>): LaneName => {
-  if (requests.some(({ writes }) => isUpkeepCommit(writes))) return "upkeep"
+  if (requests.some(({ writes }) => isKeepAliveCommit(writes))) return "upkeep"
   // A commit without an id writes nothing. It only checks its reads.
   return requests.some(({ id }) => id !== undefined) ? "write" : "read"
 }

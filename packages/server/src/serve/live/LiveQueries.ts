@@ -12,7 +12,7 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
 import { requirePermissions } from "../../auth/permitted.ts"
-import type { Member, Place } from "../../collections/Kind.ts"
+import type { Member, PartitionRef } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { outdated } from "../../protocol/calls/signatures.ts"
 import { pusher } from "../../protocol/connection/pushes.ts"
@@ -28,7 +28,7 @@ import {
 import { progressTag } from "../../protocol/live/mutations.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
 import { progressQuery } from "../calls/Mutation.ts"
-import { requireFit } from "../calls/verdicts.ts"
+import { requireCompatible } from "../calls/verdicts.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { ifReadable, type MaySee } from "../errors/visibility.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
@@ -86,7 +86,7 @@ interface Served {
 /** What the live queries of a server with partitions need. */
 interface Partitions {
   readonly watches: PartitionWatches
-  readonly ofMutations: Effect.Effect<Place | undefined, StoreError, any>
+  readonly ofMutations: Effect.Effect<PartitionRef | undefined, StoreError, any>
 }
 
 /** Names the store of a run in the limits of the server. */
@@ -231,9 +231,9 @@ export class LiveQueries {
       maySee: ({ maySee }, error) => (caller._tag === "User" && watch ? watch.read(maySee(error)) : maySee(error)),
       admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
-        const open: Open = (place) => {
-          const found = (admission.subscription.watch = watch && this.watches!.of(place, ownStore))
-          return place === undefined ? Effect.undefined : found!.call(servicesOf(place))
+        const open: Open = (partition) => {
+          const found = (admission.subscription.watch = watch && this.watches!.of(partition, ownStore))
+          return partition === undefined ? Effect.undefined : found!.call(servicesOf(partition))
         }
         const admitted =
           served?.store === store.key
@@ -307,7 +307,7 @@ export class LiveQueries {
       storeKey: store,
       isApart: this.isApart(store)
     } as const
-    const decoded = Effect.andThen(requireFit({ name, signature: own }, signature), served.bodyOf(payload, open))
+    const decoded = Effect.andThen(requireCompatible({ name, signature: own }, signature), served.bodyOf(payload, open))
     const followed = Effect.flatMap(decoded, (body) =>
       Effect.flatMap(served.authorization?.bodyOf(payload, open) ?? Effect.undefined, (authorize) =>
         follow(served, body, authorize)

@@ -158,13 +158,13 @@ export class ResultText {
     while (tail > 0 && pieces[tail - 1] === old[tail - 1 - growth]) tail--
     const builder = new PatchBuilder()
     const find = finderOf(old)
-    let shift = 0
+    let offset = 0
     for (let i = 0; i < pieces.length; i++) {
       const piece = pieces[i]!
-      const found = i >= tail ? i - growth : piece === old[i + shift] ? i + shift : find(piece)
+      const found = i >= tail ? i - growth : piece === old[i + offset] ? i + offset : find(piece)
       if (found < 0) builder.add(piece)
       else {
-        shift = found - i
+        offset = found - i
         builder.copy(piece, earlier.starts[found]!)
       }
     }

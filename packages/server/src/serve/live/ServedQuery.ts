@@ -14,7 +14,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { withFramesOf } from "@weft/domain/internal/client"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
-import type { Place, QueryBody } from "../../collections/Kind.ts"
+import type { PartitionRef, QueryBody } from "../../collections/Kind.ts"
 import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
 import { errorPrefix, valuePrefix } from "../../protocol/live/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
@@ -38,7 +38,9 @@ export interface Body {
 }
 
 /** Returns the store and the services of a query's partition, or `undefined` for those of the server. */
-export type Open = (place: Place | undefined) => Effect.Effect<Context.Context<Store> | undefined, StoreError>
+export type Open = (
+  partition: PartitionRef | undefined
+) => Effect.Effect<Context.Context<Store> | undefined, StoreError>
 
 /**
  * The most characters of a result. A frame escapes the text, which can double its length. A frame that is too long

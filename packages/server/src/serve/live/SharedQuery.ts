@@ -208,13 +208,13 @@ export class SharedQuery {
       if (Exit.isFailure(exit) || exit.value === undefined) hasChanged()
       else if (exit.value > result.until) result.from = result.until = exit.value
     }
-    const answer = holdsAt(run)
-    if (Exit.isExit(answer)) {
-      learn(answer as Exit.Exit<number | undefined>) // it can't have failed
+    const response = holdsAt(run)
+    if (Exit.isExit(response)) {
+      learn(response as Exit.Exit<number | undefined>) // it can't have failed
       return undefined
     }
     const asked = (result.asked = Latch.makeUnsafe())
-    this.fork(answer).addObserver((exit) => {
+    this.fork(response).addObserver((exit) => {
       result.asked = undefined
       learn(exit)
       asked.openUnsafe()

@@ -100,7 +100,7 @@ export const keepAlive = Effect.fnUntraced(function* (
   // Answers the pings of pages directly. Each idle page pings, and with many pages, passing these through `effect/rpc`
   // would be most of the server's work.
   const [jsonPing, response] = [Buffer.from(pings[1]), String(jsonPong)]
-  const respondAtOnce = (message: Buffer) =>
+  const respondImmediately = (message: Buffer) =>
     jsonPing.equals(message) && state().isLate !== true ? response : undefined
   return (connection: Socket.Socket, socket: net.Socket, stream: MessageStream): Socket.Socket => {
     const counted = { socket, stream, read: socket.bytesRead, written: socket.bytesWritten }
@@ -111,7 +111,7 @@ export const keepAlive = Effect.fnUntraced(function* (
       watched.delete(counted)
     })
     if (stream !== socket) {
-      stream.respondAtOnce = respondAtOnce
+      stream.respondImmediately = respondImmediately
       socket.prependListener("data", () => {
         if (watched.has(counted) || !all.has(counted)) return
         counted.written = socket.bytesWritten

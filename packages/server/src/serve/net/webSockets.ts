@@ -100,7 +100,7 @@ export interface MessageStream extends Duplex {
    * A shortcut for pings. If it returns a response to a message, that is sent directly, and the message never enters
    * the stream. It is only tried while the stream is empty, so it overtakes nothing.
    */
-  respondAtOnce?: (message: Buffer) => string | undefined
+  respondImmediately?: (message: Buffer) => string | undefined
 }
 
 const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
@@ -130,7 +130,7 @@ const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
   webSocket.on("message", (bytes: Buffer) => {
     if (stream.destroyed) return
     const isIdle = !isWithinLine && stream.readableLength + stream.writableLength === 0
-    const response = isIdle ? stream.respondAtOnce?.(bytes) : undefined
+    const response = isIdle ? stream.respondImmediately?.(bytes) : undefined
     if (bytes.length > 0) isWithinLine = bytes.at(-1) !== newline
     if (response !== undefined && sendNow(webSocket, response)) return
     if (!stream.push(bytes)) webSocket.pause()

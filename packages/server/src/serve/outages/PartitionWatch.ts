@@ -16,7 +16,7 @@ import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Time
 import { isStoreFailure, unavailable } from "@weft/domain/internal/errors"
 import { Store, type StoreShape } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
-import type { Place } from "../../collections/Kind.ts"
+import type { PartitionRef } from "../../collections/Kind.ts"
 import { servicesOf } from "../partitions/partitionOf.ts"
 import { presentOf } from "./presentOf.ts"
 
@@ -161,16 +161,16 @@ export class PartitionWatches {
   }
 
   /** Returns the watch of a partition, or without a `place` that of the server's `own` store, which may be the same. */
-  of(place: Place | undefined, own: StoreShape): PartitionWatch {
-    if (place === undefined || place.partitions.stores.indexOf(own) === place.index) {
+  of(partition: PartitionRef | undefined, own: StoreShape): PartitionWatch {
+    if (partition === undefined || partition.partitions.stores.indexOf(own) === partition.index) {
       if (!this.ofStores.has(own)) this.ofStores.set(own, new PartitionWatch(Store.key, Effect.succeed(own), this))
       return this.ofStores.get(own)!
     }
-    const { index, name, partitions } = place
+    const { index, name, partitions } = partition
     if (!this.ofSets.has(partitions)) this.ofSets.set(partitions, [])
     return (this.ofSets.get(partitions)![index] ??= new PartitionWatch(
       `${index} ${name}`,
-      Effect.map(servicesOf(place), Context.get(Store)),
+      Effect.map(servicesOf(partition), Context.get(Store)),
       this
     ))
   }

@@ -5,7 +5,7 @@ import type { StoreKey } from "@weft/domain/unstable"
 import { indexOf } from "@weft/domain/Partitions"
 import type { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
-import type { Place } from "../../collections/Kind.ts"
+import type { PartitionRef } from "../../collections/Kind.ts"
 import type { Partition } from "../../collections/serverFunction.ts"
 
 /** Whether a function or a query of an API runs in partitions. */
@@ -13,7 +13,7 @@ export const hasPartitions = (collections: Readonly<Record<string, any>>): boole
   Object.values(collections).some((member) => member["~serverFunction"]?.partition ?? member["~serverQuery"]?.placeOf)
 
 /** Returns the partition of a call. Does not wait for its store. */
-export const placeOf = <P>({ by, of }: Partition<P>, payload: P): Effect.Effect<Place, StoreError, any> =>
+export const locate = <P>({ by, of }: Partition<P>, payload: P): Effect.Effect<PartitionRef, StoreError, any> =>
   Effect.gen(function* () {
     const given = Effect.isEffect(by) ? by : by(payload)
     const key = Effect.isEffect(given) ? yield* given : given
@@ -23,12 +23,12 @@ export const placeOf = <P>({ by, of }: Partition<P>, payload: P): Effect.Effect<
   })
 
 /** Returns the store of a partition, and the services of its Layer. */
-export const servicesOf = ({ index, partitions }: Place): Effect.Effect<Context.Context<Store>, StoreError> =>
+export const servicesOf = ({ index, partitions }: PartitionRef): Effect.Effect<Context.Context<Store>, StoreError> =>
   // A client has no Schema for the other errors of a partition's backend or Layer.
   Effect.catch(partitions.servicesAt(index), (error) => (StoreError.is(error) ? error : Effect.die(error)))
 
 export const partitionOf = <P>(partition: Partition<P>, payload: P) =>
-  Effect.flatMap(placeOf(partition, payload), servicesOf)
+  Effect.flatMap(locate(partition, payload), servicesOf)
 
 /** Makes a function or a query run in its partition, if it has one. Throws `RangeError` if it also has a named store. */
 export const inPartition = <P, A, E>(

@@ -14,7 +14,7 @@ export interface Options {
   /** Only probes of one kind take turns. */
   readonly kind: string
   /** Sends the probe. If it returns `false`, it is sent again after `checkMillis`. */
-  readonly isAnswered: Effect.Effect<boolean>
+  readonly send: Effect.Effect<boolean>
   readonly timeouts: Timeouts
   /** See `Capabilities.connections`. */
   readonly connections: () => object | undefined
@@ -51,7 +51,7 @@ export class Probe {
     Effect.gen({ self: this }, function* () {
       const { inUse } = this.options
       yield* inUse.await
-      yield* this.untilAnswered(undefined)
+      yield* this.untilResponse(undefined)
       while (inUse.isOpen()) yield* this.takeTurn()
       this.isCurrent.closeUnsafe()
     })
@@ -75,22 +75,22 @@ export class Probe {
     return Effect.flatMap(Effect.raceFirst(Effect.as(turn, true), Effect.as(rota.alarm.await, false)), (isOwnTurn) => {
       // The probe that has raised the alarm has missed one check, and that counts for all.
       if (!isOwnTurn) this.missCheck()
-      return this.untilAnswered(isOwnTurn ? rota : undefined)
+      return this.untilResponse(isOwnTurn ? rota : undefined)
     })
   }
 
   /** Raises the alarm of `rota` at the first missed check. */
-  private untilAnswered(rota: Rota | undefined): Effect.Effect<void> {
-    const { isAnswered, timeouts } = this.options
+  private untilResponse(rota: Rota | undefined): Effect.Effect<void> {
+    const { send, timeouts } = this.options
     const miss = Effect.suspend(() => {
       this.missCheck()
       return rota !== undefined && this.missedChecks === 1 ? rota.alarm.release : Effect.void
     })
-    const ask: Effect.Effect<void> = Effect.flatMap(isAnswered, (yes) =>
+    const ask: Effect.Effect<void> = Effect.flatMap(send, (yes) =>
       yes ? Effect.void : Effect.delay(ask, timeouts.checkMillis)
     )
-    const answered = Effect.raceFirst(ask, Effect.forever(Effect.delay(miss, timeouts.checkMillis)))
-    return Effect.map(Effect.ignoreCause(answered), () => {
+    const responded = Effect.raceFirst(ask, Effect.forever(Effect.delay(miss, timeouts.checkMillis)))
+    return Effect.map(Effect.ignoreCause(responded), () => {
       this.missedChecks = 0
       this.isCurrent.openUnsafe()
     })

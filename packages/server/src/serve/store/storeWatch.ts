@@ -62,7 +62,7 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   const reads = new Probe({
     ...common,
     kind: "read",
-    isAnswered: Effect.match(probe, {
+    send: Effect.match(probe, {
       onSuccess: hasLeader,
       onFailure: (error) => {
         hasStopped = endsWaits(error)
@@ -75,7 +75,7 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   const emptyCommit = Effect.flatMap(read, ({ version }) =>
     backend.commit([{ id: undefined, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }])
   )
-  const commits = new Probe({ ...common, kind: "commit", isAnswered: Effect.as(Effect.ignore(emptyCommit), true) })
+  const commits = new Probe({ ...common, kind: "commit", send: Effect.as(Effect.ignore(emptyCommit), true) })
   for (const each of [reads, commits]) yield* Effect.forkScoped(each.run)
   const lost = () => (reads.missedChecks >= checksPerSilence ? refusal : undefined)
   const unlessLost = <A>(call: () => Effect.Effect<A, StoreError>) =>

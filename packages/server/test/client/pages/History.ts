@@ -24,7 +24,7 @@ import { Page } from "./Page.ts"
 import { type Fault, type Plan, serverNames, type Step } from "./plan.ts"
 
 /** Longest wait for something that must happen after all faults have healed, in milliseconds. */
-const patienceMillis = 120_000
+const timeoutMillis = 120_000
 
 class History implements Stage {
   readonly world: World
@@ -167,7 +167,7 @@ class History implements Stage {
           found.push(`${host.name} says that ${pending} mutations wait`)
       }
       if (found.length === 0) return
-      if (millis > patienceMillis) return yield* Effect.fail(`progress: ${found.join("; ")}`)
+      if (millis > timeoutMillis) return yield* Effect.fail(`progress: ${found.join("; ")}`)
     }
   })
 }

@@ -120,16 +120,16 @@ function* checkScreens(versions: Versions, visit: Visit): Generator<string> {
         yield `error: ${where} has ${textOf(shown)}`
     }
     const current = screen.results.filter(({ error, isCurrent }) => isCurrent && (error ?? "NotMember") === "NotMember")
-    const fits = (state: State) => current.every((shown) => holds(state, user, shown))
-    const found = past.findIndex((state, n) => n >= oldest && fits(state) && !wrongUpdates(state, visit, screen))
+    const matches = (state: State) => current.every((shown) => holds(state, user, shown))
+    const found = past.findIndex((state, n) => n >= oldest && matches(state) && !wrongUpdates(state, visit, screen))
     if (found >= 0) {
       oldest = found
       for (const { view } of current) oldestOf.set(view, found)
       continue
     }
-    const nearest = past.slice(oldest).findLast(fits)
+    const nearest = past.slice(oldest).findLast(matches)
     if (nearest) yield `updates: ${where} is of version ${nearest.version}, but ${wrongUpdates(nearest, visit, screen)}`
-    else yield `one version: ${where} ${past.some(fits) ? "is older than an earlier one" : "is of no version"}`
+    else yield `one version: ${where} ${past.some(matches) ? "is older than an earlier one" : "is of no version"}`
   }
 }
 

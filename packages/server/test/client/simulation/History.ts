@@ -37,7 +37,7 @@ import { World } from "./World.ts"
 const stormMillis = 1500
 
 /** Longest wait for something that must happen after all faults have healed, in milliseconds. */
-const patienceMillis = 40_000
+const timeoutMillis = 40_000
 
 /** Some stores keep only so many commits for streams. */
 const shortLog = 32
@@ -117,7 +117,7 @@ class History implements Stage {
     if (this.recentCommits === shortLog) yield* this.reconnectInBusyStore
     if (world.prng.chance(0.2)) yield* this.revokeAll
     // An item may still be leased to a session that has ended. Servers look for those at the pace of their own, longer lease.
-    yield* this.expect(() => checkCalls(this.ledger), patienceMillis, this.readQueue)
+    yield* this.expect(() => checkCalls(this.ledger), timeoutMillis, this.readQueue)
   })
 
   private readonly revokeAll = Effect.gen({ self: this }, function* () {
@@ -219,7 +219,7 @@ class History implements Stage {
   /** Waits until `look` finds no violation, and reports those that last. */
   private expect(
     look: () => ReadonlyArray<string>,
-    maxMillis = patienceMillis,
+    maxMillis = timeoutMillis,
     prepare: Effect.Effect<unknown, unknown, Store> = Effect.void
   ) {
     return Effect.gen({ self: this }, function* () {

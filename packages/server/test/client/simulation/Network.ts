@@ -38,7 +38,7 @@ class Endpoint extends Duplex {
   readonly remoteAddress = "127.0.0.1"
   readonly remotePort: number
   /** The name of its host, and the process that has it. */
-  readonly place: string
+  readonly hostName: string
   host: Host | undefined
   peer!: Endpoint
   /** What it has sent, and has not arrived. */
@@ -48,9 +48,9 @@ class Endpoint extends Duplex {
   isDead = false
   readonly #send: (from: Endpoint, segment: Segment) => void
 
-  constructor(place: string, port: number, send: (from: Endpoint, segment: Segment) => void) {
+  constructor(hostName: string, port: number, send: (from: Endpoint, segment: Segment) => void) {
     super({ allowHalfOpen: false })
-    this.place = place
+    this.hostName = hostName
     this.remotePort = port
     this.#send = send
     this.on("error", () => {})
@@ -100,7 +100,9 @@ export class Network {
 
   /** Opens a connection. If no server listens when its first bytes arrive, it is reset. */
   connect(host: Host, server: string): net.Socket {
-    const [near, far] = [host.name, server].map((place) => new Endpoint(place, this.#endpoints.length, this.#send))
+    const [near, far] = [host.name, server].map(
+      (hostName) => new Endpoint(hostName, this.#endpoints.length, this.#send)
+    )
     Object.assign(near!, { peer: far, host })
     far!.peer = near!
     this.#endpoints.push(near!, far!)
@@ -189,7 +191,7 @@ export class Network {
 
   /** Returns the server of a host's oldest connection. */
   serverOf(host: Host): string | undefined {
-    return this.#endpoints.find((endpoint) => endpoint.host === host && !endpoint.destroyed)?.peer.place
+    return this.#endpoints.find((endpoint) => endpoint.host === host && !endpoint.destroyed)?.peer.hostName
   }
 
   /** Closes the port and the connections of a process that has died. */
@@ -237,7 +239,7 @@ export class Network {
     if (!world.isCalm && typeof segment !== "string") {
       const roll = prng.unit()
       const what = this.isOfServer(from) ? "response" : "request"
-      const where = `${from.place} to ${from.peer.place}`
+      const where = `${from.hostName} to ${from.peer.hostName}`
       if (roll < this.#rates.loss) {
         from.isLosing = true
         const isSilent = prng.chance(0.3)
@@ -249,7 +251,7 @@ export class Network {
         world.note(`fault: delayed ${what}`, `${where}, by ${Math.round(millis)} ms`)
       }
     }
-    millis += this.latencies.get(from.place) ?? this.latencies.get(from.peer.place) ?? 0
+    millis += this.latencies.get(from.hostName) ?? this.latencies.get(from.peer.hostName) ?? 0
     if (from.outgoing.push({ segment, dueMillis: sim.elapsedMillis + millis }) === 1) this.#awaitNext(from)
   }
 
@@ -266,16 +268,18 @@ export class Network {
       this.#awaitNext(from)
     }
     const arrive = () => {
-      const host = to.isDead ? undefined : (to.host ?? this.#ports.get(to.place)?.host)
+      const host = to.isDead ? undefined : (to.host ?? this.#ports.get(to.hostName)?.host)
       if (host === undefined) deliver()
       else host.whenRunning(deliver)
     }
-    sim.after(Math.max(0, next.dueMillis - sim.elapsedMillis), () => this.whenReachable(from.place, to.place, arrive))
+    sim.after(Math.max(0, next.dueMillis - sim.elapsedMillis), () =>
+      this.whenReachable(from.hostName, to.hostName, arrive)
+    )
   }
 
   #deliver(to: Endpoint, segment: Segment): void {
     if (to.host === undefined && !to.isDead) {
-      const port = this.#ports.get(to.place)
+      const port = this.#ports.get(to.hostName)
       to.host = port?.host
       if (port === undefined || typeof segment === "string") to.isDead = true
       else port.accept(to)

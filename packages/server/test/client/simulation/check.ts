@@ -69,13 +69,13 @@ function* items(ledger: Ledger): Generator<string> {
   const lost: Array<string> = []
   for (const offer of calls.filter(({ op }) => op.includes("offer"))) {
     const { op, outcome } = offer
-    const places = [...polls.map(({ result }) => result), ...left].filter((item) => item === op).length
+    const copies = [...polls.map(({ result }) => result), ...left].filter((item) => item === op).length
     const runs = holds.filter(({ of }) => of === op)
     const last = Math.max(...runs.map(({ rank }) => rank))
-    if (places > 1) yield `outcome: ${op} is in ${places} places`
-    if (outcome !== "ok" && !mayHaveWritten(offer, ledger) && places + runs.length > 0)
+    if (copies > 1) yield `outcome: ${op} is in ${copies} places`
+    if (outcome !== "ok" && !mayHaveWritten(offer, ledger) && copies + runs.length > 0)
       yield `outcome: ${op} has taken effect, but its caller was told ${outcome}`
-    if (outcome === "ok" && places === 0 && !runs.some((run) => run.rank === last && run.outcome === "succeeded"))
+    if (outcome === "ok" && copies === 0 && !runs.some((run) => run.rank === last && run.outcome === "succeeded"))
       lost.push(op)
   }
   // An interrupted `poll` has taken nothing, unless its client has logged that it does not know. Without a lease,

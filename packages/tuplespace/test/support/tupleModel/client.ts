@@ -128,10 +128,10 @@ export const onCommitted = (before: ClientFocus, kind: CommitKind, value: unknow
     case "out":
       return startNextAction(focus)
     case "register":
-      if (clientOf(focus).isEnding) return requeueAll(focus)
+      if (clientOf(focus).isClosing) return requeueAll(focus)
       return value === true ? send(withChanges(focus, { built: undefined }), "index") : scheduleAction(focus)
     case "index":
-      if (clientOf(focus).isEnding) return requeueAll(focus)
+      if (clientOf(focus).isClosing) return requeueAll(focus)
       return value === undefined
         ? scheduleAction(focus)
         : send(withChanges(focus, { built: value as BuildProgress }), "index")
@@ -166,7 +166,7 @@ const withConsumed = (focus: ClientFocus, id: number): ClientFocus => ({
 /** Continues after the first search of a take. */
 const onFirstSearch = (focus: ClientFocus, taken: Taken<Tuple> | undefined): State => {
   if (taken !== undefined) return onTuple(focus, taken)
-  if (clientOf(focus).isEnding) return requeueAll(focus)
+  if (clientOf(focus).isClosing) return requeueAll(focus)
   return currentAction(clientOf(focus)).act === "takeIfPresent"
     ? startNextAction(focus)
     : withChanges(focus, { phase: "follow" }).state
@@ -174,19 +174,19 @@ const onFirstSearch = (focus: ClientFocus, taken: Taken<Tuple> | undefined): Sta
 
 /** Continues with a tuple that the client got. It keeps it, unless it was cancelled in the meantime. */
 const onTuple = (focus: ClientFocus, taken: Taken<Tuple>): State => {
-  if (clientOf(focus).isEnding) return requeueAll(withChanges(focus, { taken, taking: undefined }))
+  if (clientOf(focus).isClosing) return requeueAll(withChanges(focus, { taken, taking: undefined }))
   return startNextAction(withConsumed(focus, taken.tuple[1]))
 }
 
 /** If the tuple of an offer has gone, the client goes on waiting. */
 const onOfferTaken = (focus: ClientFocus, taken: Taken<Tuple> | "leased" | undefined): State => {
   if (typeof taken === "object") return onTuple(focus, taken)
-  if (clientOf(focus).isEnding) return requeueAll(focus)
+  if (clientOf(focus).isClosing) return requeueAll(focus)
   return withChanges(focus, taken === "leased" ? { phase: "hold", taking: undefined } : { phase: "await" }).state
 }
 
 const retryAction = (focus: ClientFocus): State => {
-  if (clientOf(focus).isEnding) return requeueAll(focus)
+  if (clientOf(focus).isClosing) return requeueAll(focus)
   return scheduleAction(
     withChanges(focus, { round: clientOf(focus).round + 1, taking: undefined, cleanupKey: undefined })
   )
@@ -209,7 +209,7 @@ const onSessionOpened = (focus: ClientFocus): State => {
     sid: sessionName(client.process, sessionNumber)
   })
   const next = { ...focus, state: { ...focus.state, processes } }
-  return client.isEnding ? requeueAll(next) : scheduleAction(next)
+  return client.isClosing ? requeueAll(next) : scheduleAction(next)
 }
 
 const onTicketStored = (
@@ -217,15 +217,15 @@ const onTicketStored = (
   value: { readonly prefix: Key; readonly index: number } | undefined,
   version: Version
 ): State => {
-  if (value === undefined) return clientOf(focus).isEnding ? requeueAll(focus) : openNewSession(focus)
-  if (clientOf(focus).isEnding) return requeueAll(focus)
+  if (value === undefined) return clientOf(focus).isClosing ? requeueAll(focus) : openNewSession(focus)
+  if (clientOf(focus).isClosing) return requeueAll(focus)
   const stamp = stampBytes(version, value.index)
   const cleanupKey = takesPrefix(clientOf(focus).taking!.sid) + stamp
   return withChanges(focus, { phase: "await", cleanupKey, ticketKey: value.prefix + stamp }).state
 }
 
 const onLeaseSearched = (focus: ClientFocus, value: "gone" | "none" | "taken"): State => {
-  if (clientOf(focus).isEnding) return value === "taken" ? release(focus) : requeueAll(focus)
+  if (clientOf(focus).isClosing) return value === "taken" ? release(focus) : requeueAll(focus)
   if (value === "gone") return openNewSession(focus)
   return withChanges(focus, value === "taken" ? { phase: "hold" } : { phase: "follow", cleanupKey: undefined }).state
 }
@@ -286,7 +286,7 @@ export const searchAsReader = (focus: ClientFocus): State => {
 /** Starts the next action of the script, or ends. */
 export const startNextAction = (focus: ClientFocus): State => {
   const client = clientOf(focus)
-  if (client.isEnding) return requeueAll(focus)
+  if (client.isClosing) return requeueAll(focus)
   const rest = {
     taking: undefined,
     cleanupKey: undefined,
@@ -322,7 +322,7 @@ export const searchFirst = (focus: ClientFocus): State => {
 
 /** Ends a cancelled client. Its tuple or ticket goes back. */
 export const requeueAll = (before: ClientFocus): State => {
-  const focus = withChanges(before, { isEnding: true, watch: undefined })
+  const focus = withChanges(before, { isClosing: true, watch: undefined })
   const { taken, taking, cleanupKey } = clientOf(focus)
   if (taking !== undefined) return send(focus, "cancel")
   if (cleanupKey !== undefined && currentAction(clientOf(focus)).act === "lease") return release(focus)
@@ -333,5 +333,5 @@ export const requeueAll = (before: ClientFocus): State => {
 const uninterruptible: ReadonlyArray<CommitKind> = ["first", "leaseFirst", "receive", "cancel", "requeue", "release"]
 
 /** Whether the client sends a commit again after a conflict. */
-export const shouldResend = ({ isEnding }: Client, kind: CommitKind): boolean =>
-  !isEnding || uninterruptible.includes(kind)
+export const shouldResend = ({ isClosing }: Client, kind: CommitKind): boolean =>
+  !isClosing || uninterruptible.includes(kind)

@@ -97,7 +97,7 @@ export interface Client {
   /** Whether there was a tuple that a waiting reader should have got. */
   readonly hasMissedTuple: boolean
   /** Whether it was cancelled, and still removes its ticket or requeues its tuple. */
-  readonly isEnding: boolean
+  readonly isClosing: boolean
 }
 
 /** A tuple that was added or requeued, as a watcher sees it. */

@@ -60,9 +60,9 @@ const addClientSteps = (
   }
   const offered = phase === "await" ? offerTuple(setup, state, i) : undefined
   if (offered !== undefined) found.push({ name: `${name} is offered a tuple`, to: offered })
-  if (state.cancels === 0 || phase === "done" || phase === "idle" || client.isEnding) return
+  if (state.cancels === 0 || phase === "done" || phase === "idle" || client.isClosing) return
   const next =
-    client.sent === undefined ? Clients.requeueAll(focus) : Clients.withClient(state, i, { ...client, isEnding: true })
+    client.sent === undefined ? Clients.requeueAll(focus) : Clients.withClient(state, i, { ...client, isClosing: true })
   found.push({ isOptional: true, name: `${name} is cancelled`, to: { ...next, cancels: state.cancels - 1 } })
 }
 

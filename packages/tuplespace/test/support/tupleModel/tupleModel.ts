@@ -67,7 +67,7 @@ const makeClient = (name: string, process: number, script: Client["script"]): Cl
   taken: undefined,
   snapshot: 0,
   hasMissedTuple: false,
-  isEnding: false
+  isClosing: false
 })
 
 /** Prepares the private templates of a process, which only that process can match. */
@@ -245,7 +245,7 @@ const addClient = (each: Client, words: Words): void => {
   const {
     at,
     built,
-    isEnding,
+    isClosing,
     hasMissedTuple,
     sessionNumber,
     offer,
@@ -259,7 +259,7 @@ const addClient = (each: Client, words: Words): void => {
     cleanupKey
   } = each
   words.push(
-    `${at}.${round}.${sessionNumber}${phase}${isEnding ? "e" : ""}${hasMissedTuple ? "o" : ""}${pendingMark(watch)}${sent?.kind ?? ""}${pendingMark(sent?.pending)}${taking?.sid ?? ""}`
+    `${at}.${round}.${sessionNumber}${phase}${isClosing ? "e" : ""}${hasMissedTuple ? "o" : ""}${pendingMark(watch)}${sent?.kind ?? ""}${pendingMark(sent?.pending)}${taking?.sid ?? ""}`
   )
   if (phase === "listen") words.push(snapshot)
   if (cleanupKey !== undefined) words.push(...describeKey(cleanupKey))

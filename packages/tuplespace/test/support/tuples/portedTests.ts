@@ -178,7 +178,7 @@ export const workerTests = ({ test }: Helpers): void => {
     test("a worker reads a tuple and answers, and both tuples are there", (space, _, made) =>
       Effect.gen(function* () {
         const workers = yield* makeSupervisor(made)
-        yield* workers.start(Suite.readsAndAnswers, undefined)
+        yield* workers.start(Suite.readsAndReplies, undefined)
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(yield* space.take(["four", 5, 6, 7, 8]), ["four", 5, 6, 7, 8])
         assert.deepStrictEqual(yield* space.take(["four", 1, 2, 3, 4]), ["four", 1, 2, 3, 4])
@@ -187,7 +187,7 @@ export const workerTests = ({ test }: Helpers): void => {
     test("a worker takes and answers", (space, _, made) =>
       Effect.gen(function* () {
         const workers = yield* makeSupervisor(made)
-        const { ended } = yield* workers.start(Suite.takesAndAnswers, undefined)
+        const { ended } = yield* workers.start(Suite.takesAndReplies, undefined)
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(yield* space.take(["four", 7, 8, 9, 10]), ["four", 7, 8, 9, 10])
         assert.isTrue(yield* ended)
@@ -220,9 +220,9 @@ export const workerTests = ({ test }: Helpers): void => {
           Effect.gen(function* () {
             const workers = yield* makeSupervisor(made)
             const all = [
-              yield* workers.start(Suite.takesAndAnswers, undefined),
-              yield* workers.start(Suite.takesAndAnswers, undefined),
-              yield* workers.start(Suite.readsAndAnswers, undefined)
+              yield* workers.start(Suite.takesAndReplies, undefined),
+              yield* workers.start(Suite.takesAndReplies, undefined),
+              yield* workers.start(Suite.readsAndReplies, undefined)
             ]
             yield* until(Effect.map(space.interests, (all) => all.filter(({ takes }) => takes).length === 2))
             return all

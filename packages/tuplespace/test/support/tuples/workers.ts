@@ -17,13 +17,13 @@ export const addsTuple = Worker.make("outs", {
 })
 
 /** Waits to read a tuple, then adds another one. */
-export const readsAndAnswers = Worker.make("reads", {
+export const readsAndReplies = Worker.make("reads", {
   input: Schema.Void,
   run: () => inSpace((space) => Effect.andThen(space.read(["four", 1, 2, 3, 4]), space.out(["four", 5, 6, 7, 8])))
 })
 
 /** Waits to take a tuple, then adds another one. */
-export const takesAndAnswers = Worker.make("takes", {
+export const takesAndReplies = Worker.make("takes", {
   input: Schema.Void,
   run: () => inSpace((space) => Effect.andThen(space.take(["four", 1, 2, 3, 4]), space.out(["four", 7, 8, 9, 10])))
 })
@@ -60,4 +60,4 @@ export const addsToSum: Worker.Worker<"folds", number, never, WorkerSpace | Work
     })
 })
 
-export const suiteWorkers = [addsTuple, readsAndAnswers, takesAndAnswers, givesUp, fails, addsToSum]
+export const suiteWorkers = [addsTuple, readsAndReplies, takesAndReplies, givesUp, fails, addsToSum]

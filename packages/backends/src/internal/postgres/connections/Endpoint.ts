@@ -101,7 +101,7 @@ class WatchedSocket {
   readonly socket: Socket
   private readonly watch: Watch
   /** How many bytes had been written to the socket before the last call began. */
-  private answeredBytes = 0
+  private acknowledgedBytes = 0
   private hasCalled = false
 
   constructor(socket: Socket, { abandon, onSilence, watchdog }: Shared, ping: (() => void) | undefined) {
@@ -110,7 +110,7 @@ class WatchedSocket {
     this.watch = watchdog.watch({
       tag,
       bytesRead: () => socket.bytesRead ?? 0,
-      unansweredBytes: () => (socket.bytesWritten ?? 0) - this.answeredBytes,
+      pendingBytes: () => (socket.bytesWritten ?? 0) - this.acknowledgedBytes,
       ping,
       drop: (why) => {
         for (const listener of onSilence) listener()
@@ -141,7 +141,7 @@ class WatchedSocket {
     let hasBegun = false
     const begun = Effect.suspend(() => {
       hasBegun = this.hasCalled = true
-      this.answeredBytes = this.socket.bytesWritten ?? 0
+      this.acknowledgedBytes = this.socket.bytesWritten ?? 0
       this.watch.begin()
       return call
     })

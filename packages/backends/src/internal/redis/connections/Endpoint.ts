@@ -5,7 +5,14 @@
 import type { Probe } from "../../shared/Prober.ts"
 import { type Options, type Watch, Watchdog } from "../../shared/Watchdog.ts"
 import { ignore, isResponse, NotSent } from "../redisError.ts"
-import { type Args, type Command, connectLightly, type SendAtOnce, sendingAtOnce, socketOf } from "./clientInternals.ts"
+import {
+  type Args,
+  type Command,
+  connectLightly,
+  type SendImmediately,
+  sendingImmediately,
+  socketOf
+} from "./clientInternals.ts"
 import type { Subscriber } from "./Subscriptions.ts"
 
 export type { Args, Command }
@@ -85,7 +92,7 @@ const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
  * While fewer calls than this are in flight, a call is written to the socket at once. With more, the server has enough
  * work. Further calls then wait for the end of this iteration of the event loop, and share one system call.
  */
-const maxCallsAtOnce = 2
+const maxImmediateCalls = 2
 
 /** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */
 const bytesAsBuffers = { typeMapping: { 36: Buffer } }
@@ -97,8 +104,8 @@ export class WatchedClient {
   readonly ready: Promise<unknown>
   readonly close: () => void
   private readonly watch: Watch
-  private readonly sendAtOnce: SendAtOnce
-  private unansweredBytes = 0
+  private readonly sendImmediately: SendImmediately
+  private pendingBytes = 0
   /** Why the watchdog has closed the connection, if it has. */
   private silence: Error | undefined
 
@@ -110,10 +117,10 @@ export class WatchedClient {
         "This version of @redis/client hides its socket, so a large response on a slow link may count as silence. Use version 6.3, or a newer Weft."
       )
     this.client = client
-    this.sendAtOnce = sendingAtOnce(client, socket)
+    this.sendImmediately = sendingImmediately(client, socket)
     this.watch = watchdog.watch({
       bytesRead: () => bytesRead,
-      unansweredBytes: () => this.unansweredBytes,
+      pendingBytes: () => this.pendingBytes,
       ping: () => void this.watched(client.sendCommand(["PING"])).catch(ignore),
       drop: (why) => {
         this.silence = new Error(why)
@@ -133,13 +140,13 @@ export class WatchedClient {
     if (!("head" in command))
       return this.watched(this.client.sendCommand(command, options), command.at(-1)!.length, blockMillis)
     const { head, last } = command
-    const sent = this.watch.calls < maxCallsAtOnce ? this.sendAtOnce(command, options) : undefined
+    const sent = this.watch.calls < maxImmediateCalls ? this.sendImmediately(command, options) : undefined
     return this.watched(sent ?? this.client.sendCommand([...head.args, last], options), last.length, blockMillis)
   }
 
   /** Waits for the response to a call of about `bytes`. */
   watched<A>(response: Promise<A>, bytes = 0, blockMillis = 0): Promise<A> {
-    this.unansweredBytes += bytes
+    this.pendingBytes += bytes
     this.watch.begin(blockMillis)
     return response.then(
       (result) => {
@@ -154,7 +161,7 @@ export class WatchedClient {
   }
 
   private end(bytes: number): void {
-    this.unansweredBytes -= bytes
+    this.pendingBytes -= bytes
     this.watch.end()
   }
 }

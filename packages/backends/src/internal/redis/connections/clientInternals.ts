@@ -95,9 +95,9 @@ const encode = (head: Uint8Array, last: Buffer): Buffer => {
 }
 
 /** Like `sendCommand` of a client that is ready, but writes at once. Returns `undefined` if it has sent nothing. */
-export type SendAtOnce = (command: Prepared, options?: object) => Promise<unknown> | undefined
+export type SendImmediately = (command: Prepared, options?: object) => Promise<unknown> | undefined
 
-export const sendingAtOnce = (client: object & Internals, socket: Socket | undefined): SendAtOnce => {
+export const sendingImmediately = (client: object & Internals, socket: Socket | undefined): SendImmediately => {
   const queue = client._getQueue?.()
   const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
   // `sendAtOnce` writes first, and queues afterwards. A queue with a limit could refuse a command that was already

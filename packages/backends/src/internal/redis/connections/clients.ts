@@ -80,24 +80,24 @@ export interface ClusterClients {
   readonly nodeAt: (address: string) => ClusterNode
 }
 
-interface Place {
+interface Endpoint {
   readonly host: string
   readonly port: number
 }
 
-const defaultPlace: Place = { host: "localhost", port: 6379 }
+const defaultEndpoint: Endpoint = { host: "localhost", port: 6379 }
 
-const placeOfUrl = (url: string): Place => {
+const endpointOfUrl = (url: string): Endpoint => {
   const { hostname, port } = new URL(url)
-  return { host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || defaultPlace.port) }
+  return { host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || defaultEndpoint.port) }
 }
 
-const placeOfAddress = (address: string): Place => {
+const endpointOfAddress = (address: string): Endpoint => {
   const colon = address.lastIndexOf(":")
   return { host: address.slice(0, colon), port: Number(address.slice(colon + 1)) }
 }
 
-const clusterNode = ({ host, port }: Place, create: () => NodeClient): ClusterNode => ({
+const clusterNode = ({ host, port }: Endpoint, create: () => NodeClient): ClusterNode => ({
   address: `${host}:${port}`,
   label: `the Redis node at ${host}:${port}`,
   kind: "clusterNode",
@@ -106,11 +106,14 @@ const clusterNode = ({ host, port }: Place, create: () => NodeClient): ClusterNo
 
 /** For the cluster that has these nodes. */
 export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, options: Options): ClusterClients => {
-  const nodeOf = (place: Place) => {
-    const host = `${isIP(place.host) === 6 ? `[${place.host}]` : place.host}:${place.port}`
-    return clusterNode(place, () => nodeClient(redis, Object.assign(new URL(urls[0]!), { host }).href, options))
+  const nodeOf = (endpoint: Endpoint) => {
+    const host = `${isIP(endpoint.host) === 6 ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`
+    return clusterNode(endpoint, () => nodeClient(redis, Object.assign(new URL(urls[0]!), { host }).href, options))
   }
-  return { seeds: urls.map((url) => nodeOf(placeOfUrl(url))), nodeAt: (address) => nodeOf(placeOfAddress(address)) }
+  return {
+    seeds: urls.map((url) => nodeOf(endpointOfUrl(url))),
+    nodeAt: (address) => nodeOf(endpointOfAddress(address))
+  }
 }
 
 interface OwnSettings {
@@ -120,7 +123,7 @@ interface OwnSettings {
   readonly keyPrefix?: string | Buffer
   readonly defaults?: OwnSettings
   readonly rootNodes?: ReadonlyArray<OwnSettings>
-  readonly nodeAddressMap?: Readonly<Record<string, Place>> | ((address: string) => Place | undefined)
+  readonly nodeAddressMap?: Readonly<Record<string, Endpoint>> | ((address: string) => Endpoint | undefined)
 }
 
 /** The settings with which the user has created a client or a cluster. */
@@ -144,18 +147,18 @@ export const copyOfClient = (own: OwnClient): NodeClient => {
 /** Like `clusterOf`, with the addresses and the credentials of the user's client of a cluster. */
 export const copyOfCluster = (redis: typeof Redis, own: OwnClient): ClusterClients => {
   const { defaults, nodeAddressMap, rootNodes = [] } = settingsOfOwn(own)
-  const nodeOf = (place: Place, node: OwnSettings) =>
-    clusterNode(place, () =>
+  const nodeOf = (endpoint: Endpoint, node: OwnSettings) =>
+    clusterNode(endpoint, () =>
       bareClient(redis, { ...defaults, ...node, ...settingsOf({ ...defaults?.socket, ...node.socket }) })
     )
   return {
     seeds: rootNodes.map((node) =>
-      nodeOf(node.url === undefined ? { ...defaultPlace, ...node.socket } : placeOfUrl(node.url), node)
+      nodeOf(node.url === undefined ? { ...defaultEndpoint, ...node.socket } : endpointOfUrl(node.url), node)
     ),
     nodeAt: (address) => {
-      const place = placeOfAddress(address)
+      const endpoint = endpointOfAddress(address)
       const mapped = typeof nodeAddressMap === "function" ? nodeAddressMap(address) : nodeAddressMap?.[address]
-      return nodeOf(place, { socket: mapped ?? place })
+      return nodeOf(endpoint, { socket: mapped ?? endpoint })
     }
   }
 }

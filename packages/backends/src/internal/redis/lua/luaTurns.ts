@@ -42,7 +42,7 @@ end
 `
 
 /** Runs the read of the ticket `t`, and publishes the response. Sets `isHeard` to whether its client is listening. */
-const answerLua = String.raw`
+const respondLua = String.raw`
 ${argumentsLua(ticket.argument)}
 local version, kept = ${meta.version}, ${meta.kept}
 if ${argument.history} == ${meta.history} then
@@ -63,7 +63,7 @@ if hasNewTickets then
     for _, k in ipairs(${ticket.keys}) do isFree = isFree and not wanted[k] end
     if isFree then
       isHeard = false
-      ${answerLua}
+      ${respondLua}
       ${ticket.argument}, ${ticket.endMillis} = false, now + ${turnLeaseMillis}
     end
     if isHeard then

@@ -142,9 +142,9 @@ class Cluster implements Topology {
     const rotated = [...members.slice(first), ...members.slice(0, first)].map(clients.nodeAt)
     const targets = [...rotated, ...clients.seeds.filter(({ address }) => !members.includes(address))]
     targets.sort((a, b) => Number(a.address === suspect) - Number(b.address === suspect))
-    const answered = new AbortController()
+    const found = new AbortController()
     const asked = targets.map(async (target, index) => {
-      const signal = AbortSignal.any([answered.signal, this.closing.signal])
+      const signal = AbortSignal.any([found.signal, this.closing.signal])
       await sleep(index * checkMillis, undefined, { signal })
       const ranges = (await askOnce(target, this.options, ["CLUSTER", "SLOTS"], signal)) as SlotRanges
       if (ranges.length === 0) throw new NotSent(`${target.address} knows no slots`)
@@ -153,7 +153,7 @@ class Cluster implements Topology {
     const { namedBy, ranges } = await Promise.any(asked).catch(({ errors }: AggregateError) => {
       throw errors.find((error) => !isTransient(failureOf(error))) ?? errors[0]
     })
-    answered.abort()
+    found.abort()
     this.adopt(ranges, namedBy)
   }
 

@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { Pool } from "pg"
 import type { SqlCall } from "@weft/domain/DJobs"
-import { patientMillis } from "@weft/domain/test/patience"
+import { generousMillis } from "@weft/domain/test/timeouts"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 
 export interface Client<T = any> {
@@ -108,7 +108,7 @@ const opening = {
       import("./prismaClient.ts")
     ])
     const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max, connectionTimeoutMillis: waitMillis }))
-    return client(PostgresTx.prisma(prisma, { maxWait: waitMillis ?? patientMillis, timeout: patientMillis }), {
+    return client(PostgresTx.prisma(prisma, { maxWait: waitMillis ?? generousMillis, timeout: generousMillis }), {
       pool: prisma,
       insert: (tx, name) => tx.users.create({ data: { name } }),
       call: (tx, { strings, values }) => tx.$queryRaw(strings, ...values),

@@ -10,7 +10,7 @@ import { onPgBouncer, onPostgres, type OnPostgres } from "../../../services/onPo
 import { query } from "../../../services/postgres.ts"
 import { untilRow } from "../../operations/support.ts"
 import type { Fate } from "../rowsAndJobsWorker.ts"
-import { placeAt, storeLayer } from "../support.ts"
+import { locationAt, storeLayer } from "../support.ts"
 import { clientNames } from "./clients.ts"
 import { type ClientLoad, jobs, runWithFaults } from "./withFaults.ts"
 
@@ -95,7 +95,7 @@ const register = (on: OnPostgres): void => {
           if (isFullScale && i % 1000 === 509) return i < 1000 ? "killed" : "killedInCommit"
           return i % 2 === 0 ? "commit" : isFullScale ? random.pick(weightedFaults) : faults[i % faults.length]!
         }
-        const place = placeAt(on.url())
+        const place = locationAt(on.url())
         const transactions = Array.from({ length: count }, (_, i) => [`${i} of ${place.namespace}`, fateOf(i)] as const)
         return Effect.provide(Effect.scoped(match(on, { place, client, way, transactions })), storeLayer(place))
       })

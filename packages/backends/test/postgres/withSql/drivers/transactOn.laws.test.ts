@@ -8,7 +8,7 @@ import * as PostgresTx from "../../../../src/PostgresTx.ts"
 import { onPostgres, type OnPostgres } from "../../../services/onPostgres.ts"
 import { query as ask } from "../../../services/postgres.ts"
 import { sessionOf } from "../../operations/support.ts"
-import { bothLayers, elsewhere, makeTable, names, placeAt, refusal, startProxy } from "../support.ts"
+import { bothLayers, elsewhere, makeTable, names, locationAt, refusal, startProxy } from "../support.ts"
 import { type ClientName, clientNames, openClient, send } from "./clients.ts"
 
 type Query = PostgresTx.Query<unknown>
@@ -36,7 +36,7 @@ const setUp = Effect.fnUntraced(function* (on: OnPostgres, name: ClientName) {
   }
 })
 
-type Kit = Effect.Success<ReturnType<typeof setUp>> & { readonly place: ReturnType<typeof placeAt> }
+type Kit = Effect.Success<ReturnType<typeof setUp>> & { readonly location: ReturnType<typeof locationAt> }
 type Steps = Generator<Effect.Effect<unknown, unknown, Store | SqlClient | Scope.Scope>, void, never>
 type Test = (name: string, body: (kit: Kit) => Steps) => void
 
@@ -44,10 +44,10 @@ const testWith =
   (on: OnPostgres, client: ClientName): Test =>
   (name, body) =>
     it.live(name, () => {
-      const place = placeAt(on.url())
-      return Effect.flatMap(setUp(on, client), (kit) => Effect.gen(() => body({ ...kit, place }))).pipe(
+      const location = locationAt(on.url())
+      return Effect.flatMap(setUp(on, client), (kit) => Effect.gen(() => body({ ...kit, location }))).pipe(
         Effect.scoped,
-        Effect.provide(bothLayers(place))
+        Effect.provide(bothLayers(location))
       )
     })
 
@@ -77,7 +77,7 @@ const ofEachClient = (test: Test): void => {
     const body = Effect.fnUntraced(function* (query: Query) {
       const { number } = yield* Tx.attempt
       yield* Effect.andThen(names.get("flag"), t.write(query, `attempt ${number}`))
-      if (number === 1) yield* elsewhere(t.place, names.set("flag", 1))
+      if (number === 1) yield* elsewhere(t.location, names.set("flag", 1))
       if (number === 2) yield* Effect.orDie(t.send(query, raise("40P01")))
       if (number === 3) yield* Effect.ignore(t.send(query, raise("40001")))
     })
@@ -213,17 +213,17 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     const body = Effect.fnUntraced(function* (query: Query) {
       yield* t.send(query, "set local bytea_output = escape")
       yield* Effect.andThen(names.get("flag"), files.set("'\\ $2", value))
-      if ((yield* Tx.attempt).number === 1) yield* elsewhere(t.place, names.set("flag", 1))
+      if ((yield* Tx.attempt).number === 1) yield* elsewhere(t.location, names.set("flag", 1))
     })
     yield* t.transact(body)
-    for (const get of [files.get("'\\ $2"), elsewhere(t.place, files.get("'\\ $2"))])
+    for (const get of [files.get("'\\ $2"), elsewhere(t.location, files.get("'\\ $2"))])
       assert.deepStrictEqual(yield* get, Option.some(value))
     assert.include(on.server().log(), "commit_with_sql")
     assert.notInclude(on.server().log(), Buffer.from("secret value").toString("hex"))
   })
 
   test("a body that returns a promise does not compile, and commits nothing", function* (t) {
-    const { write, written } = yield* makeTable(t.place)
+    const { write, written } = yield* makeTable(t.location)
     // Such are the queries of Drizzle and Prisma, if the body forgets to wait for one.
     const unsent: PromiseLike<void> = { then: (...next) => Promise.resolve().then(...next) }
     const bodies: ReadonlyArray<Effect.Effect<unknown, unknown, Store | SqlClient>> = [
@@ -245,7 +245,7 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     )
     yield* t.transact((query) => Effect.andThen(isolation(query), t.send(query, "set transaction read only")))
     const write = t.transact((query) => t.write(query, "a"))
-    const { sql } = yield* makeTable(t.place)
+    const { sql } = yield* makeTable(t.location)
     assert.include(yield* refusal(Tx.transact(write)), "inside Tx.transact")
     assert.include(yield* refusal(PostgresTx.transact(write)), "second connection")
     assert.include(yield* refusal(PostgresTx.transactOn({ ...t.client.driver }, () => write)), "second connection")

@@ -21,7 +21,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import { listenable } from "../../../stm/waiting/listen.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { despiteOutages } from "../../../stm/context/patiently.ts"
+import { despiteOutages } from "../../../stm/context/retryingInOutages.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
 import { schemaContextOf } from "../../../stm/engine/Engine.ts"
@@ -284,7 +284,7 @@ export const commits = <C>(
         : Effect.flatMap(onPosition(change._tag === "Commit" ? change.version - 1 : change.version), () =>
             convert(change)
           )
-    return engine.patient
+    return engine.retryingReads
       .changes({ from, ranges, values: true, progress: onPosition === undefined ? false : undefined })
       .pipe(Stream.mapEffect(step), Stream.flattenIterable)
   })

@@ -34,13 +34,13 @@ import type { Engine } from "../../../stm/engine/Engine.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyOutside, waitInstead } from "../../../stm/context/onlyOutside.ts"
-import { despiteOutages } from "../../../stm/context/patiently.ts"
+import { despiteOutages } from "../../../stm/context/retryingInOutages.ts"
 import type { Followed } from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { FollowedCopy, type Row, type RowChange } from "./FollowedCopy.ts"
 
 /** The most entries or changes that one operation decodes. Between two such operations, new changes can arrive. */
-const decodedAtOnce = 1024
+const decodeBatchSize = 1024
 
 /** The queue of changes has at least so many places. */
 const minQueuedChanges = 64
@@ -80,8 +80,10 @@ class Follower<K, V> {
   /** Streams one snapshot and its changes. Ends at a gap in the changes. */
   readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
     Effect.gen({ self: this }, function* () {
-      const { backend, patient } = this.engine
-      const scanned = yield* scanToEnd(patient, this.span, storeNow(backend), (entries, at) => this.decode(entries, at))
+      const { backend, retryingReads } = this.engine
+      const scanned = yield* scanToEnd(retryingReads, this.span, storeNow(backend), (entries, at) =>
+        this.decode(entries, at)
+      )
       if (scanned === undefined) return Stream.empty
       const { changed, nowMillis, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
@@ -98,7 +100,7 @@ class Follower<K, V> {
       // seconds. It would receive no changes in that time, and a busy store would forget them.
       for (const chunk of mergedChunks(rows, changed, newRows.toSorted(byKey))) {
         chunks.push(copy.begin(chunk, version, nowMillis))
-        if (rows.length > decodedAtOnce) yield* Effect.yieldNow
+        if (rows.length > decodeBatchSize) yield* Effect.yieldNow
       }
       const entries = joined(chunks.map((chunk) => chunk.entries))
       const unreadable = joined(chunks.map((chunk) => chunk.unreadable))
@@ -108,7 +110,7 @@ class Follower<K, V> {
   )
 
   private changesAfter(from: Version): Stream.Stream<StoredChange, StoreError> {
-    const { clientId, patient } = this.engine
+    const { clientId, retryingReads } = this.engine
     const { end, start } = this.span
     const changesOf = (change: Change): ReadonlyArray<StoredChange> => {
       if (change._tag !== "Commit") return []
@@ -125,7 +127,7 @@ class Follower<K, V> {
           commit: { version, index, origin, isLocal, ...flag, atMillis }
         }))
     }
-    return patient
+    return retryingReads
       .changes({ from, ranges: [...this.base.upkeepRanges, this.span], values: true, progress: false })
       .pipe(
         Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
@@ -151,7 +153,7 @@ class Follower<K, V> {
             Effect.as(Queue.peek(queue), true),
             Effect.as(sleepUntil(backend, nextExpiry), false)
           ))
-        const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
+        const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodeBatchSize) : []
         if (this.mayBeDropped) yield* this.checkNotDropped()
         const changes = hasChange ? yield* this.decodeChanges(stored) : []
         if (changes.some((change) => this.isOutdated(change))) return yield* Cause.done()
@@ -159,7 +161,7 @@ class Follower<K, V> {
         // A change that still waits in the queue may extend the life of an entry. So entries expire only up to the
         // commit time of the last change that was handled here.
         const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity
-        elements.push(...copy.expire(Math.min(handledMillis, yield* storeNow(backend)), decodedAtOnce))
+        elements.push(...copy.expire(Math.min(handledMillis, yield* storeNow(backend)), decodeBatchSize))
         if (Arr.isArrayNonEmpty(elements)) return elements
       }
     })
@@ -191,8 +193,8 @@ class Follower<K, V> {
     entries: ReadonlyArray<Entry>,
     version: Version
   ): Effect.Effect<ReadonlyArray<Row<K, V>>, StoreError, any> {
-    const chunks = Array.from({ length: Math.ceil(entries.length / decodedAtOnce) }, (_, i) =>
-      entries.slice(i * decodedAtOnce, (i + 1) * decodedAtOnce)
+    const chunks = Array.from({ length: Math.ceil(entries.length / decodeBatchSize) }, (_, i) =>
+      entries.slice(i * decodeBatchSize, (i + 1) * decodeBatchSize)
     )
     const decodeChunk = (chunk: ReadonlyArray<Entry>) =>
       despiteOutages(
@@ -243,9 +245,9 @@ function* mergedChunks<R extends { readonly at: Key }>(
   newRows: ReadonlyArray<R>
 ): Generator<ReadonlyArray<R>> {
   let next = 0
-  for (let from = 0; from < rows.length; from += decodedAtOnce) {
+  for (let from = 0; from < rows.length; from += decodeBatchSize) {
     const chunk: Array<R> = []
-    for (const row of rows.slice(from, from + decodedAtOnce)) {
+    for (const row of rows.slice(from, from + decodeBatchSize)) {
       while (next < newRows.length && newRows[next]!.at <= row.at) chunk.push(newRows[next++]!)
       if (!changed.has(row.at)) chunk.push(row)
     }

@@ -1,13 +1,13 @@
 /** The names of the options of collections, for `knownOptions.ts`. Declarations of an API and remote handles use them, too. */
 
 /** Of every collection. Bytes and a counter have no others. */
-export const placeOptionNames = { store: true, partitionBy: true }
+export const locationOptionNames = { store: true, partitionBy: true }
 
-export const countersOptionNames = { ...placeOptionNames, key: true, timeToLive: true }
+export const countersOptionNames = { ...locationOptionNames, key: true, timeToLive: true }
 
-export const setOptionNames = { ...placeOptionNames, value: true, timeToLive: true }
+export const setOptionNames = { ...locationOptionNames, value: true, timeToLive: true }
 
-export const listOptionNames = { ...placeOptionNames, value: true, migrations: true }
+export const listOptionNames = { ...locationOptionNames, value: true, migrations: true }
 
 export const docOptionNames = { ...listOptionNames, initial: true }
 

@@ -144,7 +144,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     return Effect.gen({ self: this }, function* () {
       const { engine }: StoreShape = yield* this.#base.store
       const ranges = [{ start: count, end: successor(count) }]
-      const changes = engine.patient.changes({ from: version - 1, ranges, values: true })
+      const changes = engine.retryingReads.changes({ from: version - 1, ranges, values: true })
       const head = Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
       // The addition is committed. An error of this read, such as `Unavailable`, would tell the caller that nothing was
       // written. So it is dropped, and the caller gets the error below.

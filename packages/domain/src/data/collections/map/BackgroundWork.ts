@@ -15,11 +15,11 @@ import { inBackground } from "../../../backend/time/timers.ts"
 import { AwaitedBy } from "../../../stm/contention/inheritance.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
-import { patiently } from "../../../stm/context/patiently.ts"
+import { retryingInOutages } from "../../../stm/context/retryingInOutages.ts"
 import type { Work } from "./indexPass.ts"
 
 /** A chore begins after this time, so that the request which has caused it comes first. */
-const choreDelayMillis = 100
+const cleanupDelayMillis = 100
 
 export class BackgroundWork {
   private readonly engine: Engine
@@ -27,7 +27,7 @@ export class BackgroundWork {
   /** The result of each work that `join` has started and that still runs, by its name. */
   private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
   /** The chores that run. A chore is `true` if it must run once more. */
-  private readonly chores = new Map<string, boolean>()
+  private readonly cleanupTasks = new Map<string, boolean>()
   /** The callers that wait in `join`. One work may wait for another, so each inherits the priority of all callers. */
   private readonly callers = new Set<{ readonly awaitedBy: AwaitedBy }>()
   private readonly awaitedBy: AwaitedBy = () => [...this.callers].flatMap(({ awaitedBy }) => awaitedBy())
@@ -74,18 +74,18 @@ export class BackgroundWork {
 
   /** Starts a *chore*: work for which no caller waits, and which outlives outages. If it is running, it runs again afterwards. */
   schedule(name: string, work: Work<unknown>): void {
-    const chores = this.chores
-    const isRunning = chores.has(name)
-    chores.set(name, true)
+    const cleanupTasks = this.cleanupTasks
+    const isRunning = cleanupTasks.has(name)
+    cleanupTasks.set(name, true)
     if (isRunning) return
-    const once = Effect.ignore(patiently(this.store, work))
+    const once = Effect.ignore(retryingInOutages(this.store, work))
     const run = Effect.gen(function* () {
-      while (chores.get(name) === true) {
-        yield* Effect.sleep(choreDelayMillis)
-        chores.set(name, false)
+      while (cleanupTasks.get(name) === true) {
+        yield* Effect.sleep(cleanupDelayMillis)
+        cleanupTasks.set(name, false)
         yield* once
       }
-      chores.delete(name)
+      cleanupTasks.delete(name)
     })
     this.engine.fork(inBackground(this.withStore(run)))
   }

@@ -126,22 +126,22 @@ export const areKept = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape
   roots?.every((name) => Shape.keptFields(a, b).includes(name)) === true
 
 /** Whether the values of `a` read the same under `b`, as a whole or in these fields. */
-const fitsIn = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape, b: Shape.Shape): boolean =>
-  ShapeOrder.fits(a, b) ||
+const isCompatibleIn = (roots: ReadonlyArray<string> | undefined, a: Shape.Shape, b: Shape.Shape): boolean =>
+  ShapeOrder.isCompatible(a, b) ||
   roots?.every((name) => {
     const [old, next] = [Shape.fieldOf(a, name), Shape.fieldOf(b, name)]
     const only = (field: Shape.Field): Shape.Shape => ({ t: "struct", fields: { [name]: field }, index: [] })
     // A recursive field refers to its ancestors, so it can't be compared without them.
     if (old === undefined || next === undefined || JSON.stringify([old, next]).includes('"t":"ref"'))
       return areKept([name], a, b)
-    return ShapeOrder.fits(only(old), only(next))
+    return ShapeOrder.isCompatible(only(old), only(next))
   }) === true
 
 /**
  * Whether a stored definition gives each entry the same index keys as this process's definition. The Schemas of the
  * values may differ by a compatible change, and by migrations that keep the fields `roots`.
  */
-const fits = (stored: Definition, own: Definition, roots: Declared<any, any>["roots"]): boolean => {
+const isCompatible = (stored: Definition, own: Definition, roots: Declared<any, any>["roots"]): boolean => {
   const addsNoChange = (a: Definition, b: Definition) => {
     const isShared = ShapeOrder.isAmong(b.migrations)
     return a.migrations.every((from) => isShared(from) || areKept(roots, from, a.value))
@@ -150,7 +150,7 @@ const fits = (stored: Definition, own: Definition, roots: Declared<any, any>["ro
     isDeclaredAlike(stored, own) &&
     addsNoChange(stored, own) &&
     addsNoChange(own, stored) &&
-    (fitsIn(roots, stored.value, own.value) || fitsIn(roots, own.value, stored.value))
+    (isCompatibleIn(roots, stored.value, own.value) || isCompatibleIn(roots, own.value, stored.value))
   )
 }
 
@@ -269,7 +269,7 @@ export class IndexRegistry {
     const roots = fields && rootsOf(fields)
     const wasKnown = ShapeOrder.isAmong(migrations)
     return this.base.registration.migrations
-      .filter(({ shape }) => !wasKnown(shape) && fitsIn(roots, value, shape))
+      .filter(({ shape }) => !wasKnown(shape) && isCompatibleIn(roots, value, shape))
       .filter(({ shape }) => isTotal === true || !areKept(roots, shape, this.base.codec!.shape))
   }
 
@@ -282,15 +282,15 @@ export class IndexRegistry {
       named.map(({ id }) => this.definitionKey(id)),
       []
     )
-    const fitting = named.filter(({ id }) => {
+    const compatible = named.filter(({ id }) => {
       const stored = this.definitionOf(tx, id)
-      return stored !== undefined && fits(stored, own, roots)
+      return stored !== undefined && isCompatible(stored, own, roots)
     })
     // Only a complete generation can show whether a changed default matters. If this process joined a build, it could
     // spoil the cells for the release that has begun it.
     return (
-      fitting.find(({ id }) => this.changedDefaults(tx, id, declared).length === 0) ??
-      fitting.find(({ state }) => state === "ready")
+      compatible.find(({ id }) => this.changedDefaults(tx, id, declared).length === 0) ??
+      compatible.find(({ state }) => state === "ready")
     )
   }
 

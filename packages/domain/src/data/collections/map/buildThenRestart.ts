@@ -9,7 +9,7 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Attempt } from "../../../stm/kernel/Attempt.ts"
-import type { Restart } from "../../../stm/kernel/Ending.ts"
+import type { Restart } from "../../../stm/kernel/AbortReason.ts"
 import { contenderIn } from "../../../stm/contention/Contender.ts"
 import { inAttempt } from "../../../stm/context/currentAttempt.ts"
 
@@ -18,8 +18,9 @@ type Build = Effect.Effect<void, StoreError, any>
 export const buildThenRestart = ({ root, transaction }: Attempt, build: Build, reason: string): Build => {
   // A build may take minutes, so other writers must not wait for it. But if they have outdated the index again, the
   // transaction keeps its priority. Otherwise it might never catch up with them.
-  const { lastEnding } = transaction
-  if (lastEnding?._tag !== "Restart" || lastEnding.reason !== reason) contenderIn(transaction)?.pausePriority()
+  const { lastAbortReason } = transaction
+  if (lastAbortReason?._tag !== "Restart" || lastAbortReason.reason !== reason)
+    contenderIn(transaction)?.pausePriority()
   // If another fiber aborts the attempt, the end of the body interrupts the wait for the build. So `first` goes on
   // waiting before the next attempt. If the build fails, that attempt runs into the error itself.
   const restart: Restart = { _tag: "Restart", reason, first: Effect.ignore(build) }

@@ -119,11 +119,11 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
   const { base, declared, registry } = map
   if (declared.length === 0 && base.registration.migrations.length === 0) return []
   const all = yield* Effect.forEach(declared, (each) => inspect(map, each))
-  const fitting = (isWanted: (each: (typeof all)[number]) => boolean) =>
+  const matching = (isWanted: (each: (typeof all)[number]) => boolean) =>
     all.filter((each) => each.index.mismatch === undefined && isWanted(each)).map(({ index }) => index)
-  const doubted = fitting(({ isDoubted }) => isDoubted)
+  const doubted = matching(({ isDoubted }) => isDoubted)
   const differences = yield* findDifferences(map, doubted, verification)
-  const incomplete = fitting(({ isComplete }) => !isComplete)
+  const incomplete = matching(({ isComplete }) => !isComplete)
   const dry = yield* dryBuild(map, incomplete, verification)
   const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
   const problems: Array<IndexProblem> = []

@@ -14,7 +14,7 @@ import { type Page, scan } from "../../../stm/store/scan.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { countWork } from "../../../stm/operations/countWork.ts"
-import { despiteOutages } from "../../../stm/context/patiently.ts"
+import { despiteOutages } from "../../../stm/context/retryingInOutages.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { RangeSlice } from "../base/inPages.ts"
 import { liveItems, sizeUnlessExpired } from "../base/Items.ts"
@@ -87,7 +87,7 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
       return { passed: earlier + live.length, entries: decodeEntries({ base, key }, tx, items) }
     })
   let passed = 0
-  const { past, patient: backend } = engine
+  const { past, retryingReads: backend } = engine
   return scan([{ start, end }], { name: `${base.name}.stream`, backend, past, reverse, firstPageItems: limit }).pipe(
     Stream.mapEffect((page) =>
       Effect.map(despiteOutages(base.store, decode(page, passed)), (decoded) => {

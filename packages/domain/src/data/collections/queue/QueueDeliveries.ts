@@ -18,7 +18,7 @@ import type { LeasedItem, ItemProvider, Unreadable } from "../../leases/LeasedHa
 import { forReader } from "../../leases/readers.ts"
 import { deliveryEndOf } from "../../leases/redelivery.ts"
 import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
-import type { QueueAllotments } from "./QueueAllotments.ts"
+import type { QueueTwoPhaseTakes } from "./QueueTwoPhaseTakes.ts"
 import type { Delivery } from "./QueueTypes.ts"
 import { UnreadableItems } from "./UnreadableItems.ts"
 
@@ -43,7 +43,7 @@ interface Queue<A> {
 }
 
 /** Takes items under a session. */
-export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments): ItemProvider<InFlight<A>> => {
+export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseTakes): ItemProvider<InFlight<A>> => {
   const { base, cells } = queue
   const unreadable = new UnreadableItems(base, cells)
   const deliver = (tx: TxView, items: ReadonlyArray<Item>, session: Sessions.Session, reader?: number) =>
@@ -69,7 +69,7 @@ export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments):
       return items.length > 0 && left === undefined ? deliver(tx, items, session, reader) : [{ isPrepared: true }]
     },
     awaitItem: (tx, _, reader) => void find(tx, 1, reader),
-    allotting: { allotments, collect: deliver },
+    twoPhase: { twoPhaseTakes, collect: deliver },
     cancel
   }
 }

@@ -25,7 +25,7 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyOutside, takeInstead } from "../../../stm/context/onlyOutside.ts"
-import { patiently } from "../../../stm/context/patiently.ts"
+import { retryingInOutages } from "../../../stm/context/retryingInOutages.ts"
 import { joinWaitQueue, mayWait } from "../../../stm/operations/waits.ts"
 import * as Changes from "../base/Changes.ts"
 import type { Collection } from "../base/Collection.ts"
@@ -39,7 +39,7 @@ import { LeasedHandlers, type Leasing, takeFrom } from "../../leases/LeasedHandl
 import type { GraceOptions } from "../../leases/leasedRuns.ts"
 import { checkLimit, DeadLetters, maxBulkItems, toUndelivered } from "../../leases/DeadLetters.ts"
 import type { QueueCells } from "./QueueCells.ts"
-import { QueueAllotments, type TakeRequest } from "./QueueAllotments.ts"
+import { QueueTwoPhaseTakes, type TakeRequest } from "./QueueTwoPhaseTakes.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions } from "./QueueTypes.ts"
 
@@ -67,7 +67,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly deadLetters: DeadLetters<A>["list"]
   readonly retryDeadLetters: DeadLetters<A>["retry"]
   readonly removeDeadLetters: DeadLetters<A>["remove"]
-  readonly #allotments: QueueAllotments
+  readonly #allotments: QueueTwoPhaseTakes
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
   readonly #leasing: Leasing<Deliveries.InFlight<A>>
   #clientLeases: QueueForClients<A> | undefined
@@ -77,13 +77,13 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.base = base
     this.cells = cells
     this.#strategy = strategy
-    this.#allotments = new QueueAllotments(base, cells)
+    this.#allotments = new QueueTwoPhaseTakes(base, cells)
     const one = this.#takeRequest("take", 1, true)
     const takes = new GroupTakes<TakenItem<A>>(base, {
       take: (wanted, found) => this.#allotments.take({ ...one, wanted, found }),
       requeue: one.requeue
     })
-    this.take = Effect.map(patiently(base.store, takes.takeOne), ({ value }) => value)
+    this.take = Effect.map(retryingInOutages(base.store, takes.takeOne), ({ value }) => value)
     const provider = Deliveries.itemProviderOf(this, this.#allotments)
     this.#handlers = new LeasedHandlers(provider)
     const takeItem = takeFrom(provider, this.#handlers)
@@ -246,9 +246,9 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       byRead: (tx, max) => this.#takeItems(tx, min, max, isShared),
       // If an allotted item is unreadable, take nothing, so that all items go back to the queue. The take then falls
       // back to a normal read, which reports the error.
-      collect: (tx, allotted) =>
+      collect: (tx, reserved) =>
         Result.getOrElse(
-          tryRead(() => this.#decodeNext(tx, allotted, isShared)),
+          tryRead(() => this.#decodeNext(tx, reserved, isShared)),
           () => []
         ).map(({ item, value }) => {
           cells.remove(tx, item)
@@ -292,7 +292,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   readonly takeN = (count: number) =>
-    patiently(
+    retryingInOutages(
       this.base.store,
       this.base.operation("takeN", (tx) => {
         checkCount("The number to take", count, 0)
@@ -301,7 +301,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     )
 
   readonly takeBetween = (min: number, max: number) =>
-    min === 0 ? this.#takeBetween(min, max) : patiently(this.base.store, this.#takeBetween(min, max))
+    min === 0 ? this.#takeBetween(min, max) : retryingInOutages(this.base.store, this.#takeBetween(min, max))
 
   #takeBetween(min: number, wanted: number) {
     const max = Math.min(wanted, maxBulkItems)
@@ -373,7 +373,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const ranges = [
       { start: cells.items, end: cells.itemsEnd },
       { start: cells.delayed, end: prefixEnd(cells.delayed) },
-      { start: cells.allotted, end: prefixEnd(cells.allotted) }
+      { start: cells.reservedItems, end: prefixEnd(cells.reservedItems) }
     ]
     return Items.clearInSteps(this.base, {
       size: (tx) => cells.size(tx),

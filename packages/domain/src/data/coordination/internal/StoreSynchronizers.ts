@@ -38,7 +38,7 @@ import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { onlyInStep } from "../../../stm/context/inWorkflow.ts"
 import { onlyOutside, waitInstead } from "../../../stm/context/onlyOutside.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
-import { patiently } from "../../../stm/context/patiently.ts"
+import { retryingInOutages } from "../../../stm/context/retryingInOutages.ts"
 import { type Barrier, type Election, type Latch, type Passage, type Term } from "../CoordinationTypes.ts"
 import * as modeOps from "./modeOps.ts"
 
@@ -59,7 +59,7 @@ export class StoreLatch<Id> implements Latch<Id> {
     const key = Cells.latchKey(name)
     const remaining = (tx: TxView): number => Math.max(0, count - tx.counter(key))
     this.count = Operation.make(store, `latch.${name}.count`, remaining)
-    this.await = patiently(
+    this.await = retryingInOutages(
       store,
       Operation.make(store, `latch.${name}.await`, (tx) => {
         if (remaining(tx) > 0) throw retry
@@ -107,7 +107,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
         label,
         // If the session is lost, the arrival may have counted already. So `await` then fails, instead of arriving
         // again in a new session.
-        { restore, patience: "session" },
+        { restore, outagePolicy: "session" },
         (requester) => {
           let passage: Passage | undefined
           const arrival = enqueue(store, `${label}.arrive`, requester, (tx) => {
@@ -207,7 +207,7 @@ export class StoreElection<Id> implements Election<Id> {
     )
     this.terms = Stream.unfold(-1, (last: number) =>
       Effect.map(
-        patiently(
+        retryingInOutages(
           store,
           Operation.make(store, `election.${name}.terms`, (tx) => {
             const term = this.currentTerm(tx)
@@ -249,7 +249,7 @@ export class StoreElection<Id> implements Election<Id> {
           if (before === undefined) remind(tx, this.store, key, tx.nowMillis() + Cells.keepUnusedMillis)
           return term
         })
-        return Effect.flatMap(patiently(this.store, begin), (term) => {
+        return Effect.flatMap(retryingInOutages(this.store, begin), (term) => {
           electedIn = undefined
           return self(term)
         })

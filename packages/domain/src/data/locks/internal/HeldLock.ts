@@ -8,7 +8,7 @@
  * merges that into the lock.
  */
 import * as Effect from "effect/Effect"
-import { asPatient } from "../../../backend/Outages.ts"
+import { withOutageRetries } from "../../../backend/Outages.ts"
 import type * as StoreError from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import * as Cells from "../../../core/locks/LockCells.ts"
@@ -192,7 +192,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
         if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.actionKey, this.nodes)
       })
       return outsideLocks(
-        Effect.onExit(asPatient(steps), (exit) => {
+        Effect.onExit(withOutageRetries(steps), (exit) => {
           // A server takes nothing back for a client. The client does that itself.
           if (exit._tag === "Success" || client !== undefined) return Effect.void
           this.nodes = before

@@ -10,7 +10,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { Grace } from "../../../stm/client/Grace.ts"
 import type { LockError } from "../LockTree.ts"
-import { timedOut, unanswered } from "./lockErrors.ts"
+import { timedOut, noResponse } from "./lockErrors.ts"
 
 export class RequestDeadline {
   private readonly clock: Clock.Clock
@@ -18,13 +18,13 @@ export class RequestDeadline {
   /** Fails a request that has waited for other holders. */
   readonly failWaiting: Effect.Effect<never, LockError>
   /** Fails a request to which the store has not responded. */
-  readonly failUnanswered: Effect.Effect<never, LockError>
+  readonly failNoResponse: Effect.Effect<never, LockError>
 
   constructor(label: string, timeoutMillis: number, clock: Clock.Clock) {
     this.clock = clock
     this.endMillis = monotonicMillis(clock) + timeoutMillis
     this.failWaiting = Effect.failSync(() => timedOut(label, timeoutMillis))
-    this.failUnanswered = Effect.failSync(() => unanswered(label, timeoutMillis))
+    this.failNoResponse = Effect.failSync(() => noResponse(label, timeoutMillis))
   }
 
   get leftMillis(): number {
@@ -39,7 +39,7 @@ export class RequestDeadline {
    */
   limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {
     const over = Effect.andThen(this.passed, grace.waitUnlessDown(Effect.never))
-    return Effect.raceFirst(calls, Effect.andThen(over, this.failUnanswered))
+    return Effect.raceFirst(calls, Effect.andThen(over, this.failNoResponse))
   }
 }
 

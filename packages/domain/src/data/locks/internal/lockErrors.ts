@@ -22,13 +22,14 @@ const pathOf = (node: Key): string => `/${KeyDecode.decode(node).join("/")}`
 export const namedNodes = (nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> =>
   nodes.filter(({ mode }) => mode >= S).map(({ node }) => node)
 
-const placeOf = (what: string, nodes: ReadonlyArray<Key>): string => `${nodes.map(pathOf).join(", ")} in the ${what}`
+const describePaths = (what: string, nodes: ReadonlyArray<Key>): string =>
+  `${nodes.map(pathOf).join(", ")} in the ${what}`
 
 /** `what` is the name of the lock, such as `lock tree "desk"`. `nodes` are those that it held, if it is a tree lock. */
 export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${nodes.length === 0 ? what : `lock on ${placeOf(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Nothing that ran under it after that was committed. Take it again`
+      message: `The ${nodes.length === 0 ? what : `lock on ${describePaths(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Nothing that ran under it after that was committed. Take it again`
     })
   })
 
@@ -51,7 +52,7 @@ export const deadlock = (what: string, owners: ReadonlyArray<string>): Lock.Lock
 /** The caller would wait for itself. `nodes` are those it holds, if it is a tree lock. */
 export const alreadyHeld = (what: string, nodes: ReadonlyArray<NodeMode> = []): Lock.LockError => {
   const named = namedNodes(nodes)
-  const held = named.length === 0 ? `the ${what}` : placeOf(what, named)
+  const held = named.length === 0 ? `the ${what}` : describePaths(what, named)
   const message = `This caller already holds ${held}, and locks are not re-entrant. Nothing was taken, and what is held stays held. Take the lock once around all of the work`
   return new Lock.LockError({ reason: new Lock.AlreadyHeld({ message }) })
 }
@@ -70,7 +71,7 @@ export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string)
 }
 
 /** The time of a request has ended while the store was silent. The lock may be free. */
-export const unanswered = (what: string, timeoutMillis: number): Lock.LockError => {
+export const noResponse = (what: string, timeoutMillis: number): Lock.LockError => {
   const message = `The ${what} was not granted within ${timeoutMillis} ms, because the store did not respond. Nothing was taken`
   return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis, wasWaiting: false }) })
 }

@@ -51,7 +51,7 @@ export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number
   const index = tx.nextIndex()
   const value = sidValue(session.id)
   tx.append(Cells.actionPrefix(session.id), index, "", cleanupValue(cleanup))
-  for (const node of cleanup.nodes) tx.append(Cells.placeOf(cleanup.tree, node).prefix, index, "", value)
+  for (const node of cleanup.nodes) tx.append(Cells.ticketRangesOf(cleanup.tree, node).prefix, index, "", value)
   return index
 }
 
@@ -76,7 +76,7 @@ export const request = (
  */
 export const conflictRanges = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Range> => {
   const ranges: Array<Range> = []
-  for (const node of nodes) for (const range of Cells.placeOf(tree, node).conflictRanges) ranges.push(range)
+  for (const node of nodes) for (const range of Cells.ticketRangesOf(tree, node).conflictRanges) ranges.push(range)
   return ranges
 }
 
@@ -145,10 +145,10 @@ export const ticketsAhead = (
 export const isSurelyGranted = (tx: TxView, actionKey: Key, tree: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
   const ranges: Array<Range> = []
   for (const node of nodes) {
-    const place = Cells.placeOf(tree, node)
+    const ticketRanges = Cells.ticketRangesOf(tree, node)
     // X is the last mode, so only later requests follow the request's own ticket of that mode.
-    for (const range of place.conflictRanges)
-      ranges.push(node.mode === Rules.X ? { ...range, end: place.prefix + Cells.stampOf(actionKey) } : range)
+    for (const range of ticketRanges.conflictRanges)
+      ranges.push(node.mode === Rules.X ? { ...range, end: ticketRanges.prefix + Cells.stampOf(actionKey) } : range)
   }
   return isFree(tx, ranges, actionKey) && tx.get(actionKey) !== undefined
 }

@@ -8,7 +8,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import { invalidInput } from "../../../backend/errors.ts"
-import { asPatient } from "../../../backend/Outages.ts"
+import { withOutageRetries } from "../../../backend/Outages.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import type { Version } from "../../../core/commits/Version.ts"
@@ -24,7 +24,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { refuseInWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { lockOutside, refuseInTransaction } from "../../../stm/context/onlyOutside.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
-import { despiteOutages } from "../../../stm/context/patiently.ts"
+import { despiteOutages } from "../../../stm/context/retryingInOutages.ts"
 import { withVersion } from "../../../stm/operations/withVersion.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import { LockError } from "../LockTree.ts"
@@ -139,7 +139,7 @@ export const limitWait = <E, R>(
       isWaiting.openUnsafe()
       tellCaller?.()
     }
-    const fail = () => (engine.outages.isDown ? deadline.failUnanswered : deadline.failWaiting)
+    const fail = () => (engine.outages.isDown ? deadline.failNoResponse : deadline.failWaiting)
     const timedOut = isWaiting.await.pipe(Effect.andThen(deadline.passed), Effect.andThen(fail))
     return Effect.raceFirst(Effect.provideService(granted, OnWait, onWait), timedOut)
   })
@@ -157,7 +157,7 @@ export interface Waiting {
    *   because it may have had its effect.
    * - `always`: it goes on waiting. If its session ends, it queues again under a new session.
    */
-  readonly patience: "bounded" | "session" | "always"
+  readonly outagePolicy: "bounded" | "session" | "always"
   readonly deadline?: RequestDeadline | undefined
 }
 
@@ -172,7 +172,7 @@ export interface Asking {
 export const waitingOf = ({ deadline, ifFree, restore }: Asking): Waiting => ({
   restore,
   deadline,
-  patience: ifFree === true || deadline !== undefined ? "bounded" : "always"
+  outagePolicy: ifFree === true || deadline !== undefined ? "bounded" : "always"
 })
 
 /**
@@ -188,8 +188,8 @@ export const requestUnderSession = <A, E, Id>(
   makeRequest: (requester: Requester, fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A | undefined, E, Id>,
   cancelRequest: (tx: TxView, requester: Requester) => void
 ): Effect.Effect<A, E | LockError | StoreError, Id> => {
-  const { deadline, patience, restore } = waiting
-  const isPatient = patience !== "bounded"
+  const { deadline, outagePolicy, restore } = waiting
+  const retriesInOutages = outagePolicy !== "bounded"
   const requestUnder = (session: Sessions.Session, fiber: Fiber.Fiber<unknown, unknown>) => {
     const { context } = fiber
     const { engine } = Context.getUnsafe(context, store)
@@ -208,7 +208,7 @@ export const requestUnderSession = <A, E, Id>(
       )
     // A request whose session is lost queues again under a new session. A server does not do that for a client, which
     // makes its next request itself.
-    const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
+    const mustQueueAgain = () => outagePolicy === "always" && client === undefined && session.isLost()
     // Whether a failure only means that the request has lost its place in the queue, so that it should queue again.
     // That includes a store that closes: the next request then fails with the right error. If a commit was in flight at
     // that moment, the end of its session removes it.
@@ -217,7 +217,7 @@ export const requestUnderSession = <A, E, Id>(
         ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
         : LockError.is(error) &&
           error.reason._tag === "LockLost" &&
-          ((session.isOutdated() && patience !== "session") || engine.isClosing || mustQueueAgain())
+          ((session.isOutdated() && outagePolicy !== "session") || engine.isClosing || mustQueueAgain())
     const queueAgain = () =>
       Effect.andThen(
         Sessions.renew(store, session),
@@ -229,22 +229,25 @@ export const requestUnderSession = <A, E, Id>(
         Effect.onExitPrimitive(steps, (exit) => void (exitOfSteps = exit)),
         engine.grace
       ) ?? steps
-    return Effect.matchCauseEffect(restore(isPatient && engine.sync === undefined ? asPatient(limited) : limited), {
-      // A lost session stays in the store for a while, and its request may still be granted. Such a grant is worthless,
-      // so the request queues again. The cleanup of the lost session releases the old grant.
-      onSuccess: (found): Effect.Effect<A, E | LockError | StoreError, Id> =>
-        found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
-      onFailure: (cause): Effect.Effect<A, E | LockError | StoreError, Id> => {
-        requester.local?.leave()
-        const failed = Effect.failCause(cause)
-        const undone = client === undefined ? Effect.onExit(failed, undo) : failed
-        // Only a lost position leads to `queueAgain`. Any other failure is passed on.
-        return undone.pipe(
-          Effect.catchIf(hasLostPosition, () => Effect.void),
-          Effect.flatMap(queueAgain)
-        )
+    return Effect.matchCauseEffect(
+      restore(retriesInOutages && engine.sync === undefined ? withOutageRetries(limited) : limited),
+      {
+        // A lost session stays in the store for a while, and its request may still be granted. Such a grant is worthless,
+        // so the request queues again. The cleanup of the lost session releases the old grant.
+        onSuccess: (found): Effect.Effect<A, E | LockError | StoreError, Id> =>
+          found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
+        onFailure: (cause): Effect.Effect<A, E | LockError | StoreError, Id> => {
+          requester.local?.leave()
+          const failed = Effect.failCause(cause)
+          const undone = client === undefined ? Effect.onExit(failed, undo) : failed
+          // Only a lost position leads to `queueAgain`. Any other failure is passed on.
+          return undone.pipe(
+            Effect.catchIf(hasLostPosition, () => Effect.void),
+            Effect.flatMap(queueAgain)
+          )
+        }
       }
-    })
+    )
   }
   const request = Effect.withFiber((fiber) => {
     const refused =
@@ -256,5 +259,5 @@ export const requestUnderSession = <A, E, Id>(
       : restore(deadline?.limitCalls(current, Context.getUnsafe(fiber.context, store).engine.grace) ?? current)
     return Effect.flatMapEager(opened, (session) => requestUnder(session, fiber))
   })
-  return isPatient ? despiteOutages(store, request) : request
+  return retriesInOutages ? despiteOutages(store, request) : request
 }

@@ -54,7 +54,7 @@ const optionOf = (ast: AST, options: Options | undefined): ((input: unknown) => 
   return (input) => {
     try {
       const parsed = parse(input)
-      return parsed === misfit ? Option.none() : Option.some(parsed)
+      return parsed === mismatch ? Option.none() : Option.some(parsed)
     } catch {
       return Option.none()
     }
@@ -62,7 +62,7 @@ const optionOf = (ast: AST, options: Options | undefined): ((input: unknown) => 
 }
 
 /** The result for an input that Effect is sure to refuse. A union then tries its next member. */
-const misfit: unknown = {}
+const mismatch: unknown = {}
 
 /** Returns the output or `misfit`. If in doubt, it throws, which declines the whole value. */
 type Parser = (input: any) => unknown
@@ -77,7 +77,7 @@ const andThen = (first: Parser, second: Parser): Parser =>
     ? second
     : (input) => {
         const parsed = first(input)
-        return parsed === misfit ? misfit : second(parsed)
+        return parsed === mismatch ? mismatch : second(parsed)
       }
 
 /** Returns a node without its own transformations and checks. */
@@ -91,7 +91,7 @@ const withChecks = (parse: Parser, ast: AST): Parser => {
   if (before === undefined && after === undefined) return parse
   return (input) => {
     const parsed = parse(input)
-    return parsed === misfit || before?.(input) === false || after?.(parsed) === false ? misfit : parsed
+    return parsed === mismatch || before?.(input) === false || after?.(parsed) === false ? mismatch : parsed
   }
 }
 
@@ -139,21 +139,21 @@ class Compiler {
       case "Unknown":
         return identity
       case "String":
-        return (input) => (typeof input === "string" ? input : misfit)
+        return (input) => (typeof input === "string" ? input : mismatch)
       case "Number":
-        return (input) => (typeof input === "number" ? input : misfit)
+        return (input) => (typeof input === "number" ? input : mismatch)
       case "Boolean":
-        return (input) => (typeof input === "boolean" ? input : misfit)
+        return (input) => (typeof input === "boolean" ? input : mismatch)
       case "BigInt":
-        return (input) => (typeof input === "bigint" ? input : misfit)
+        return (input) => (typeof input === "bigint" ? input : mismatch)
       case "Null":
-        return (input) => (input === null ? input : misfit)
+        return (input) => (input === null ? input : mismatch)
       case "Undefined":
-        return (input) => (input === undefined ? input : misfit)
+        return (input) => (input === undefined ? input : mismatch)
       case "Literal": {
         const { literal } = ast
         // 0 and -0 are equal, so Effect decides which of them results.
-        return literal === 0 ? this.byEffect(ast) : (input) => (input === literal ? input : misfit)
+        return literal === 0 ? this.byEffect(ast) : (input) => (input === literal ? input : mismatch)
       }
       case "Objects":
         return this.container(ast, () => (ast.indexSignatures.length === 0 ? this.struct(ast) : this.record(ast)))
@@ -176,7 +176,7 @@ class Compiler {
     return (input) => {
       const exit = parse(input)
       if (!Exit.isExit(exit)) return decline()
-      return Exit.isSuccess(exit) ? exit.value : exit.cause.reasons.every(Cause.isFailReason) ? misfit : decline()
+      return Exit.isSuccess(exit) ? exit.value : exit.cause.reasons.every(Cause.isFailReason) ? mismatch : decline()
     }
   }
 
@@ -188,11 +188,11 @@ class Compiler {
   private declaration(ast: SchemaAST.Declaration): Parser {
     switch (typeIdOf(ast)) {
       case "effect/schema/Date":
-        return (input) => (input instanceof Date && !Number.isNaN(input.getTime()) ? input : misfit)
+        return (input) => (input instanceof Date && !Number.isNaN(input.getTime()) ? input : mismatch)
       case "effect/schema/Option":
         return this.container(ast, () => {
           const some = andThen(this.parserOf(ast.typeParameters[0]!), Option.some)
-          return (input) => (!Option.isOption(input) ? misfit : Option.isSome(input) ? some(input.value) : input)
+          return (input) => (!Option.isOption(input) ? mismatch : Option.isSome(input) ? some(input.value) : input)
         })
       default:
         return this.byEffect(ast)
@@ -206,9 +206,9 @@ class Compiler {
     return (input) => {
       for (let i = 0; i < members.length; i++) {
         const parsed = members[i]!(input)
-        if (parsed !== misfit) return parsed
+        if (parsed !== mismatch) return parsed
       }
-      return misfit
+      return mismatch
     }
   }
 
@@ -216,12 +216,12 @@ class Compiler {
     if (rest.length > 1 || elements.some(SchemaAST.isOptional)) return decline()
     const [first, [others]] = [elements.map(this.parserOf), rest.map(this.parserOf)]
     return (input) => {
-      if (!Array.isArray(input) || input.length < first.length) return misfit
-      if (others === undefined && input.length > first.length) return misfit
+      if (!Array.isArray(input) || input.length < first.length) return mismatch
+      if (others === undefined && input.length > first.length) return mismatch
       const items: Array<unknown> = []
       for (let i = 0; i < input.length; i++) {
         const item = (i < first.length ? first[i]! : others!)(input[i])
-        if (item === misfit) return misfit
+        if (item === mismatch) return mismatch
         items.push(item)
       }
       return items
@@ -240,17 +240,17 @@ class Compiler {
     const names = new Set(fields.map(({ name }) => name))
     const isStrict = this.options.onExcessProperty === "error"
     return (input) => {
-      if (!Predicate.isObject(input)) return misfit
+      if (!Predicate.isObject(input)) return mismatch
       // The tags come first, so that a union wastes no time on the fields of the wrong members.
-      for (const { literal, name } of tags) if (input[name] !== literal) return misfit
-      if (isStrict) for (const name of keysOf(input)) if (!names.has(name)) return misfit
+      for (const { literal, name } of tags) if (input[name] !== literal) return mismatch
+      if (isStrict) for (const name of keysOf(input)) if (!names.has(name)) return mismatch
       const struct: Record<string, unknown> = {}
       for (const { isOptional, name, parse } of fields) {
         const given = input[name]
         const isAbsent = given === undefined && !(name in input)
         if (isAbsent && isOptional) continue
-        const field = isAbsent ? misfit : parse(given)
-        if (field === misfit) return misfit
+        const field = isAbsent ? mismatch : parse(given)
+        if (field === mismatch) return mismatch
         struct[name] = field
       }
       return struct
@@ -263,11 +263,11 @@ class Compiler {
     if (propertySignatures.length + indexSignatures.length > 1 || !isOfAnyString) return decline()
     const parse = this.parserOf(type)
     return (input) => {
-      if (!Predicate.isObject(input)) return misfit
+      if (!Predicate.isObject(input)) return mismatch
       const entries: Array<readonly [string, unknown]> = []
       for (const name of keysOf(input)) {
         const value = parse(input[name])
-        if (value === misfit) return misfit
+        if (value === mismatch) return mismatch
         entries.push([name, value])
       }
       return Object.fromEntries(entries)

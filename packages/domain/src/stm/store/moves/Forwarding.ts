@@ -167,16 +167,16 @@ class Forwarding {
     if (last === undefined || last._tag === "Refused") return Effect.succeed(replies)
     for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.ownClients.add(id.client)
     const where = this.where
-    const answers = Effect.sync(() => {
+    const finalReplies = Effect.sync(() => {
       const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.location.readableAt, 0), versionWatermark: 0 }
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
     })
     // The wait below may fail, and an error would tell the engine that nothing was applied. So if some requests have
     // committed, this answers at once, and the next attempts of the others wait instead.
-    if (replies.some(isCommitted)) return answers
+    if (replies.some(isCommitted)) return finalReplies
     return Effect.andThen(
       where.lookUntil((found) => found === "open" && where.location.readableAt >= last.version),
-      answers
+      finalReplies
     )
   }
 

@@ -188,7 +188,7 @@ export class Whereabouts {
     location.readableAt = version
     if (fence?.state === "fenced" || fence?.state === "closed") return fence.state
     if (fence?.state === "copying" && cell!.version !== location.check.version)
-      yield* this.answerRollCall(fence, cell!.version, version)
+      yield* this.respondToRollCall(fence, cell!.version, version)
     location.check = { key: Cells.fence, version: cell?.version ?? 0 }
     return "open"
   })
@@ -252,7 +252,7 @@ export class Whereabouts {
    * the move, and withdraws it when this process has opened the target. The objection is written before the next commit
    * of this process. So once the mover has seen a heartbeat, it knows that the process has answered.
    */
-  private answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
+  private respondToRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { location } = this
       const writer = yield* DirectWriter.make(location.backend)

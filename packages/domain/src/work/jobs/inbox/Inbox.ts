@@ -142,10 +142,10 @@ export class Inbox {
     return Effect.suspend(() => {
       const held = new Set<string>()
       const mayGo = (row: Row): boolean => {
-        const fits = Result.isSuccess(row.job)
-        if (state === "refused" || (fits && held.size === 0)) return fits
+        const isValid = Result.isSuccess(row.job)
+        if (state === "refused" || (isValid && held.size === 0)) return isValid
         const orders = ordersOf(row)
-        if (fits && !orders.some((order) => held.has(order))) return true
+        if (isValid && !orders.some((order) => held.has(order))) return true
         for (const order of orders) held.add(order)
         return false
       }

@@ -14,7 +14,7 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { adviceIn } from "../../../stm/context/advice.ts"
 import { needsCommit } from "../../../stm/operations/ownWrites.ts"
-import { patiently } from "../../../stm/context/patiently.ts"
+import { retryingInOutages } from "../../../stm/context/retryingInOutages.ts"
 import { positionsOf, rowOf } from "./inboxRows.ts"
 import { isDone } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
@@ -99,7 +99,8 @@ export const awaitResult = <A, B>(
     const message = `${nameOf(queue, id)} has completed, but its worker stored no result. Give all processes the option \`result\``
     throw undecodable(message, { key: id })
   }
-  const step = <C>(run: (tx: TxView) => C) => patiently(queue.base.store, queue.base.operation("awaitResult", run))
+  const step = <C>(run: (tx: TxView) => C) =>
+    retryingInOutages(queue.base.store, queue.base.operation("awaitResult", run))
   // The wait has two steps: find the serial of the newest job, then wait for the outcome of that serial. An attempt may
   // read an outdated state, and would then find an older job than the caller means. So the first step is a transaction
   // of its own, whose reads the store confirms. It returns the second step as an effect.

@@ -21,7 +21,7 @@ export const lookIntervalMillis = 15_000
  * After so many looks, which take five minutes, a challenge without an answer succeeds. Kubernetes waits up to that long
  * before it restarts a process that keeps crashing.
  */
-export const maxUnansweredLooks = 20
+export const maxUncontestedLooks = 20
 
 /** What a process has learned of its set. `challenge` is the number of the open challenge, unless the set is in force. */
 export const Standing = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
@@ -45,21 +45,21 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
         : `${label}: another process has declared different schedules. Those of this process take effect five minutes after the last such process has ended`
     )
   let last = yield* look(undefined)
-  let unanswered = 0
+  let uncontested = 0
   if (last.challenge !== undefined) yield* log(last)
   const again = Effect.gen(function* () {
     // If the wait fails, the look reports why.
     if (last.challenge === undefined) yield* Effect.ignore(untilContested(last.digest))
     yield* Effect.sleep(lookIntervalMillis)
     const before = last
-    last = yield* look({ ...before, isOverdue: unanswered + 1 >= maxUnansweredLooks })
-    unanswered = last.challenge !== undefined && last.challenge === before.challenge ? unanswered + 1 : 0
+    last = yield* look({ ...before, isOverdue: uncontested + 1 >= maxUncontestedLooks })
+    uncontested = last.challenge !== undefined && last.challenge === before.challenge ? uncontested + 1 : 0
     if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
   })
   // While the store is down, the other processes can't answer either. So the count begins anew. The next look is
   // the retry, and workers log the outage.
   const despiteErrors = Effect.catch(again, (error) => {
-    unanswered = 0
+    uncontested = 0
     if (error.isOutage) return Effect.void
     if (isNoSuchTenant(error) || error.reason._tag === "Closed") return Effect.never
     return Effect.logWarning(`${label}: could not check its declared schedules, and will retry. ${error.message}`)

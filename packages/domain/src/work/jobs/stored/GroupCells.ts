@@ -13,7 +13,7 @@ import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
-import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
+import { keysAfter, type SortKey, sortKeyOf, type StoredJob } from "./JobKeys.ts"
 
 /** The part of a transaction that writes derived cells. */
 export type Writes = Pick<TxView, "set" | "add" | "delete">
@@ -23,7 +23,7 @@ export interface Permit {
   readonly group: string
   readonly permit: number
   readonly id: string
-  readonly place: Place
+  readonly place: SortKey
   readonly concurrency: number
   readonly added: number
   /** Only set while the group's gate holds the job back. It is the time at which the job began to wait. */
@@ -32,7 +32,7 @@ export interface Permit {
 
 const permitOf = ({ id, metadata }: StoredJob): Omit<Permit, "group" | "permit"> => ({
   id,
-  place: placeOf(metadata),
+  place: sortKeyOf(metadata),
   concurrency: metadata.group!.concurrency,
   added: metadata.added,
   heldSince: metadata.isHeld === true ? metadata.since : undefined

@@ -30,8 +30,8 @@ import {
   isTaken,
   JobKeys,
   mayPass,
-  type Place,
-  placeOf,
+  type SortKey,
+  sortKeyOf,
   priorityPart,
   runSuffix,
   type StoredJob,
@@ -124,9 +124,9 @@ export interface WorkerName {
 
 /** Whether a job has the same locator before and after a change, under the same key. */
 const isLocatedAlike = (before: JobMetadata, after: JobMetadata): boolean => {
-  const place = placeOf(after)
+  const sortKey = sortKeyOf(after)
   const isSameKey = (before.follows === undefined) === (after.follows === undefined)
-  return isSameKey && placeOf(before).every((part, i) => part === place[i])
+  return isSameKey && sortKeyOf(before).every((part, i) => part === sortKey[i])
 }
 
 /** Moves the cell of a job in an index. Returns by how many cells the index grows. */
@@ -194,7 +194,7 @@ export class JobCells extends JobKeys {
   /** Returns the state of a job from its locator, which a take does not change. So an active job counts as waiting. */
   locatedState(tx: TxView, id: string): JobMetadata["state"] | undefined {
     const locator = tx.get(this.jobs + encodePart(id))
-    return locator && (jsonOf(locator) as Place)[0]
+    return locator && (jsonOf(locator) as SortKey)[0]
   }
 
   /** Returns a job without adding its entry to the read set. Returns `undefined` if it has no locator, or is active. */
@@ -222,7 +222,7 @@ export class JobCells extends JobKeys {
   private located(tx: TxView, prefix: Key, id: string): Key | undefined {
     const locator = tx.get(prefix + encodePart(id))
     // The cast is right, because only `replace` writes locators.
-    return locator && this.keyAt(id, jsonOf(locator) as Place)
+    return locator && this.keyAt(id, jsonOf(locator) as SortKey)
   }
 
   /** Returns the key that a job with a generated id has at its first position in the waiting list. */
@@ -348,7 +348,7 @@ export class JobCells extends JobKeys {
     tx.set(to, entryOf(after))
     if (before === undefined || !isLocatedAlike(before.metadata, after.metadata)) {
       if (before !== undefined && this.needsLocator(before)) tx.delete(this.locatorKey(before))
-      if (this.needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(placeOf(after.metadata)))
+      if (this.needsLocator(after)) tx.set(this.locatorKey(after), jsonValue(sortKeyOf(after.metadata)))
     }
     this.failures.trim(tx, after.id, before?.metadata.logged, after.metadata.logged)
     this.updateIndexes(tx, before, after)
@@ -382,7 +382,7 @@ export class JobCells extends JobKeys {
    * (`rebuildDerived.ts`).
    */
   writeDerived(tx: Writes, job: StoredJob): void {
-    if (this.needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(placeOf(job.metadata)))
+    if (this.needsLocator(job)) tx.set(this.locatorKey(job), jsonValue(sortKeyOf(job.metadata)))
     if (job.metadata.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)
     this.updateIndexes(tx, undefined, job)
     this.adjustCount(tx, job.metadata.state, 1)

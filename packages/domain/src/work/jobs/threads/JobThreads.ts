@@ -36,7 +36,7 @@ import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 import type { DJobs, Run } from "../types/JobTypes.ts"
-import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
+import { type Call, codecsOf, type Outcome, type FromThread, type Json, type ToThread } from "./messages.ts"
 import { callSite, Definition } from "../../../stm/interop/Definition.ts"
 
 /**
@@ -84,7 +84,7 @@ const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
 }
 
 /** Does what a thread has asked for. Returns the JSON of the answer, if there is one. */
-const answer = <R>(
+const handleCall = <R>(
   call: Call,
   run: ThreadRun<R, any>,
   checkpoints: Json
@@ -117,7 +117,7 @@ const runIn = Effect.fnUntraced(function* <R>(
   for (;;) {
     const message = yield* Queue.take(thread.inbox)
     if (message._tag === "Succeeded" || message._tag === "Failed") return message
-    const reply = yield* Effect.result(answer(message, run, checkpoints))
+    const reply = yield* Effect.result(handleCall(message, run, checkpoints))
     const fields =
       reply._tag === "Success" ? { value: reply.success } : { error: yield* encode(CallError, reply.failure) }
     yield* thread.send({ _tag: "Reply", call: message.call, ...fields })
@@ -174,13 +174,13 @@ export const handler = <A, B, F, C>(
       return thread !== undefined && idle.delete(thread) ? Effect.succeed(thread) : spawn
     })
     // A thread is reused only if it has reported the end of its handler, and is still alive. Otherwise it is ended.
-    const release = (thread: Thread, exit: Exit.Exit<Ending, unknown>) =>
+    const release = (thread: Thread, exit: Exit.Exit<Outcome, unknown>) =>
       Exit.isSuccess(exit) && thread.fiber.pollUnsafe() === undefined
         ? Effect.sync(() => void idle.add(thread))
         : Fiber.interrupt(thread.fiber)
-    const resultOf = (ending: Ending): Effect.Effect<B, F> => {
-      if (ending._tag === "Succeeded") return decode(codecs.result ?? Schema.Any, ending.result)
-      const { cause, error, message, name } = ending
+    const resultOf = (outcome: Outcome): Effect.Effect<B, F> => {
+      if (outcome._tag === "Succeeded") return decode(codecs.result ?? Schema.Any, outcome.result)
+      const { cause, error, message, name } = outcome
       const told = Context.make(RemoteFailure, { message, cause })
       const defect = Object.assign(new Error(message.replace(`${name}: `, "")), { name, stack: cause })
       return Effect.flatMap(
@@ -202,7 +202,7 @@ const decode = (codec: Json, json: unknown) => Effect.orDie(Schema.decodeEffect(
 
 const encode = (codec: Json, value: unknown) => Effect.orDie(Schema.encodeEffect(codec)(value))
 
-const endingOf = (errors: Json, cause: Cause.Cause<unknown>): Effect.Effect<Ending> => {
+const outcomeOf = (errors: Json, cause: Cause.Cause<unknown>): Effect.Effect<Outcome> => {
   const error = Cause.squash(cause)
   const typed = Cause.hasFails(cause) ? Effect.option(Schema.encodeEffect(errors)(error)) : Effect.succeedNone
   return Effect.map(typed, (json) => ({
@@ -267,9 +267,9 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
           const reply = Deferred.makeUnsafe<Reply>()
           replies.set(++calls, reply)
           runner.sendUnsafe(port, { ...request, call: calls })
-          const { error, value: answered } = yield* Deferred.await(reply)
+          const { error, value: result } = yield* Deferred.await(reply)
           return error === undefined
-            ? answered
+            ? result
             : yield* Effect.fail<LeaseLost | StoreError>(yield* decode(CallError, error))
         })
       const succeeded = Effect.gen(function* () {
@@ -286,13 +286,13 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
         })
         const result = yield* withoutPromise("handler", handled)
         const json = codecs.result && (yield* Schema.encodeEffect(codecs.result)(result))
-        return { _tag: "Succeeded", result: json } satisfies Ending
+        return { _tag: "Succeeded", result: json } satisfies Outcome
       })
       return Effect.flatMap(
-        Effect.catchCause(definition.around(succeeded), (cause) => endingOf(codecs.error, cause)),
-        (ending) => {
+        Effect.catchCause(definition.around(succeeded), (cause) => outcomeOf(codecs.error, cause)),
+        (outcome) => {
           hasEnded = true
-          return runner.send(port, ending)
+          return runner.send(port, outcome)
         }
       )
     }

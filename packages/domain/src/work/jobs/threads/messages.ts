@@ -28,7 +28,7 @@ export type Call =
   | { readonly _tag: "Checkpoint" | "Check" }
 
 /** How a handler has ended. `error` is there if the queue's `error` Schema fits it. */
-export type Ending =
+export type Outcome =
   | { readonly _tag: "Succeeded"; readonly result: unknown }
   | {
       readonly _tag: "Failed"
@@ -39,7 +39,7 @@ export type Ending =
       readonly cause: string
     }
 
-export type FromThread = Ending | (Call & { readonly call: number })
+export type FromThread = Outcome | (Call & { readonly call: number })
 
 /** Converts a value to JSON and back. */
 export type Json = Schema.Codec<any, unknown>

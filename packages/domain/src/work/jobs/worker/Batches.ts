@@ -210,15 +210,15 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {
       concurrency: "unbounded"
     })
-    return Effect.map(asked, (answers) => {
+    return Effect.map(asked, (results) => {
       for (const [i, member] of members.entries()) {
-        const answer = answers[i]!
-        if (Exit.isSuccess(answer) && answer.value !== null) {
+        const result = results[i]!
+        if (Exit.isSuccess(result) && result.value !== null) {
           member.recheckedMillis = monotonicMillis(this.clock)
-          member.dueMillis = Math.min(member.dueMillis, began + answer.value)
+          member.dueMillis = Math.min(member.dueMillis, began + result.value)
         } else if (this.gathered.delete(member)) {
           this.permits.release(1)
-          member.end(Exit.isFailure(answer) ? Exit.failCause(answer.cause) : Exit.interrupt())
+          member.end(Exit.isFailure(result) ? Exit.failCause(result.cause) : Exit.interrupt())
         }
       }
       this.plan()

@@ -59,7 +59,7 @@ import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { addHolderSession } from "../../../stm/client/cutOff.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
-import { despiteOutages } from "../../../stm/context/patiently.ts"
+import { despiteOutages } from "../../../stm/context/retryingInOutages.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import { transact } from "../../../stm/run/runTransaction.ts"
 import { type Versioned, versionedOf, versionedOperation } from "../../../stm/operations/withVersion.ts"
@@ -73,9 +73,9 @@ import { sweepLater } from "../stored/states/sweepLater.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
-import { LendPlace, LentPlaces } from "./LentPlaces.ts"
+import { LendSlot, LentSlots } from "./LentSlots.ts"
 import { type LocalWork, localWork } from "./LocalWork.ts"
-import type { Running, Shift } from "./runWorker.ts"
+import type { Running, ActivePeriod } from "./runWorker.ts"
 import { backlogJobs, countWaiting, mayRiskConflict, prefetchWithoutTicks } from "./readsWithoutTicks.ts"
 import type { SharedPermits } from "./SharedPermits.ts"
 import { TakeDelay } from "./TakeDelay.ts"
@@ -174,12 +174,12 @@ export class Dispatcher<A, B> {
   private readonly queue: Dispatched<A, B>
   private readonly concurrency: number
   private readonly running: Running
-  private readonly shift: Shift
+  private readonly period: ActivePeriod
   /** Without ticks: how many takes the shift has had, and how many of the jobs that it has seen should still wait. */
   private takes = 0
   private jobsLeft = 0
   /** The fibers of the runs that are being ended in transactions of their own. */
-  private readonly ending = new Set<Fiber.Fiber<unknown, unknown>>()
+  private readonly finishing = new Set<Fiber.Fiber<unknown, unknown>>()
   private readonly changed = Latch.makeUnsafe()
   private succeeded: Array<Succeeded<A, B>> = []
   private recalls: ReadonlyArray<Key> = []
@@ -202,7 +202,7 @@ export class Dispatcher<A, B> {
   private controls: Cell | undefined | "limited"
   /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
   private beganMillis: number | undefined
-  private readonly lent: LentPlaces
+  private readonly lent: LentSlots
   private readonly delay: TakeDelay
   /** Set in a tenant's store. */
   private readonly local: LocalWork | undefined
@@ -229,7 +229,7 @@ export class Dispatcher<A, B> {
     concurrency: number,
     running: Running,
     context: Context.Context<any>,
-    shift: Shift
+    period: ActivePeriod
   ) {
     const { base, limits } = queue
     // After an error that is no outage, the queue counts as closed. If the error lasts, the next dispatch reports it.
@@ -245,7 +245,7 @@ export class Dispatcher<A, B> {
       })
     const untilLimited = until((tx) => limits.isLimited(tx))
     const local = (this.local = localWork.get(Context.getUnsafe(context, base.store).engine))
-    this.lent = new LentPlaces({
+    this.lent = new LentSlots({
       notify: this.notifySoon,
       untilStopped: running.stopping.await,
       untilLimited: local ? Effect.raceFirst(untilLimited, local.takesStopped.await) : untilLimited,
@@ -253,7 +253,7 @@ export class Dispatcher<A, B> {
       isOpen: ask((tx) => !limits.isLimited(tx))
     })
     this.delay = new TakeDelay(Context.get(context, Clock.Clock))
-    const ofHandlers = withTimeSlices(Context.add(context, LendPlace, this.lent.lend))
+    const ofHandlers = withTimeSlices(Context.add(context, LendSlot, this.lent.lend))
     this.fork = Effect.runForkWith(context)
     this.forkUnder = memoize((session: Sessions.Session): Fork =>
       Effect.runForkWith(addHolderSession(ofHandlers, session))
@@ -261,22 +261,22 @@ export class Dispatcher<A, B> {
     this.queue = queue
     this.concurrency = concurrency
     this.running = running
-    this.shift = shift
+    this.period = period
   }
 
   /** Runs one dispatch, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
     if (this.isStopping) return Effect.never
     const [{ permits }, local] = [this.queue, this.local]
-    const hasTicks = this.shift.ticks.isOpen()
-    const hasNoRun = this.running.size + this.ending.size === 0
+    const hasTicks = this.period.ticks.isOpen()
+    const hasNoRun = this.running.size + this.finishing.size === 0
     if (!hasTicks && hasNoRun && this.succeeded.length === 0 && this.stopIfIdle())
-      return Effect.asVoid(this.shift.end.open)
+      return Effect.asVoid(this.period.end.open)
     if (this.state === "idle" && this.waiter === undefined) this.awaitJob()
     // The worker would stay behind busier ones. So the dispatch that completes its last job joins again.
     if (this.idleKey !== undefined && this.listedJobs > 0 && this.running.size === 0) this.waiter?.interruptUnsafe()
-    const places = this.lent.giveBack(this.concurrency - this.load, this.state !== "idle")
-    const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, places)
+    const slots = this.lent.giveBack(this.concurrency - this.load, this.state !== "idle")
+    const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, slots)
     const resumed = local?.takesStopped.isOpen() === true ? local.takesAllowed.await : undefined
     const free = resumed === undefined ? (permits?.reserve(this.notify, wanted) ?? wanted) : 0
     // The worker was woken for a job, but lenders have taken its places back, or this process has no free permit. Another
@@ -553,7 +553,7 @@ export class Dispatcher<A, B> {
       if (hasTicks && jobs.length > 0) this.delay.skip()
       if (!hasTicks) {
         this.jobsLeft = isFull ? (waiting ?? this.jobsLeft) - allowed : 0
-        if (Math.max(++this.takes, isFull ? (waiting ?? 0) : 0) >= backlogJobs) this.shift.ticks.openUnsafe()
+        if (Math.max(++this.takes, isFull ? (waiting ?? 0) : 0) >= backlogJobs) this.period.ticks.openUnsafe()
       } else if (this.state === "idle") this.awaitWakeUp(session, this.idleKey!)
       this.recall(this.recalls)
       return unreadable === undefined ? Effect.void : Effect.ignore(handlers.handleMissing(unreadable))
@@ -603,9 +603,9 @@ export class Dispatcher<A, B> {
   private endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
     const end = () => Effect.tap(this.queue.end(job, exit), () => Effect.sync(() => job.session.countJobs?.(-1)))
     const fiber = this.fork(this.queue.handlers.end(job, exit, end))
-    this.ending.add(fiber)
+    this.finishing.add(fiber)
     fiber.addObserver(() => {
-      this.ending.delete(fiber)
+      this.finishing.delete(fiber)
       this.notifySoon()
     })
   }
@@ -673,7 +673,7 @@ export class Dispatcher<A, B> {
     })
     const delayed = Effect.flatMap(startable, () => {
       if (!isNew) return Effect.void
-      if (this.delay.noteJob()) this.shift.ticks.openUnsafe()
+      if (this.delay.noteJob()) this.period.ticks.openUnsafe()
       return this.delay.wait(this.load)
     })
     this.idleUntil(undefined, this.recalls.length > 0 ? Effect.void : delayed)
@@ -755,7 +755,8 @@ export class Dispatcher<A, B> {
       })
       yield* releaseInBackground(base.store, leave)
     }
-    while (this.running.size + this.ending.size > 0) yield* Fiber.awaitAll([...this.running.keys(), ...this.ending])
+    while (this.running.size + this.finishing.size > 0)
+      yield* Fiber.awaitAll([...this.running.keys(), ...this.finishing])
     this.pin(undefined)
   })
 }

@@ -37,12 +37,12 @@ export class Pace {
   }
 
   /** Notes that a shift has ended, so many milliseconds after its last job. */
-  endShift(quietMillis: number): void {
+  endActivePeriod(quietMillis: number): void {
     this.pausedSinceMillis = monotonicMillis(this.clock) - quietMillis
   }
 
   /** Returns after how many leases without a job the shift ends. 0 for a brief shift. */
-  beginShift(leaseMillis: number): number {
+  beginActivePeriod(leaseMillis: number): number {
     const { longPauseLeases, maxShortPauses } = this.cost
     const isLong = monotonicMillis(this.clock) - this.pausedSinceMillis >= longPauseLeases * leaseMillis
     this.shortPauses = isLong ? 0 : this.shortPauses + 1

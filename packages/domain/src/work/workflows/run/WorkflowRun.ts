@@ -88,7 +88,7 @@ export class WorkflowRun implements RunState {
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
   /** `false` if the run has lent its place in the worker, and won't get it back. It then leaves, as at a stop. */
-  hasPlace = true
+  hasSlot = true
   /** Whether the run has suspended although it had more to do. The next run is then due at once. */
   hasLeftEarly = false
   /** Whether the run only replays, and starts and stores nothing (`bypassedPatches.ts`). */
@@ -164,7 +164,7 @@ export class WorkflowRun implements RunState {
   }
 
   get mustLeave(): boolean {
-    return this.stopped.isOpen() || !this.hasPlace
+    return this.stopped.isOpen() || !this.hasSlot
   }
 
   get lastEventMillis(): number {

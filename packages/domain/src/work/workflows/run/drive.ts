@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
-import { LendPlace } from "../../jobs/worker/LentPlaces.ts"
+import { LendSlot } from "../../jobs/worker/LentSlots.ts"
 import { tracked } from "../../jobs/worker/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
@@ -155,8 +155,8 @@ const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
   if (announcement.length > 0 || mustSave(run) || journal.hasUnsaved("later")) return storage.save(announcement)
   if (storage.inbox !== "watched") return watchInbox(run)
   const pinnedUntil = isPinned(run) ? asEngine(storage.untilInterrupted, run.shared) : undefined
-  const returned = fiber.getRef(LendPlace)(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
-  return Effect.map(tracked(Store, "sleeping", returned), (hasPlace) => void (run.hasPlace = hasPlace))
+  const returned = fiber.getRef(LendSlot)(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
+  return Effect.map(tracked(Store, "sleeping", returned), (hasSlot) => void (run.hasSlot = hasSlot))
 }
 
 const interruptFunction = (run: WorkflowRun): void => {

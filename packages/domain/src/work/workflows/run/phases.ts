@@ -124,7 +124,7 @@ const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Corouti
 })
 
 /** Returns the exit that the execution will have, or why it waits for a resume. Fails if the run must be retried. */
-const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
+const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   const { instance, journal } = run
   const { annotations } = instance.workflow
   const undo = journal.get("undo")
@@ -152,7 +152,7 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
  * or fail, and a later run may replay the function with mended code. If the function then went past its old failure, it
  * could ship an order that was already refunded.
  */
-const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit) {
+const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, finalExit: AnyExit) {
   const { instance, journal, owned } = run
   if (journal.has("undo")) return
   owned.releaseAll()
@@ -161,26 +161,26 @@ const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit
   // This code has not come to these steps. After a rollback, the old code must not run them between two compensations.
   for (const [name, { at }] of journal.all("begun"))
     if (isUnfinished(journal, name)) journal.put("begun", name, { at, value: "cutOff" }, "now")
-  journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, ending) }, "now")
+  journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, finalExit) }, "now")
 })
 
 /** Runs the finalizers, the last one first, and takes each from the list. If one fails, the others still run. */
 const finalize = Effect.fnUntraced(function* (
   run: WorkflowRun,
   finalizers: Array<Finalizer>,
-  ending: AnyExit,
+  finalExit: AnyExit,
   context: Context.Context<never>
 ) {
   const halts: Array<Halted> = []
   while (finalizers.length > 0) {
     const finalizer = finalizers.pop()!
     const [label] = run.compensationLog.labelsOf(finalizer)
-    if (label !== undefined && Exit.isSuccess(ending)) continue
+    if (label !== undefined && Exit.isSuccess(finalExit)) continue
     run.state = { _tag: "finalizing", undoes: label ?? labelOf("finalizers", `${finalizers.length}`) }
     // Forget the failures so far, so that a halt in this finalizer names only its own.
     run.failures.take(undefined)
     const coroutine = run.fork(
-      run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
+      run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(finalExit)),
       context
     )
     const exit = yield* exitOf(run, coroutine)
@@ -195,7 +195,7 @@ const finalize = Effect.fnUntraced(function* (
     else run.compensationLog.recordDone(finalizer)
   }
   const left =
-    Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.compensationLog.incomplete)
+    Exit.isSuccess(finalExit) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.compensationLog.incomplete)
   if (left !== "") {
     const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step, and give each wait inside it a time limit`
     halts.push(haltedFor(text, true))
@@ -283,26 +283,27 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   // The undoing has begun in an earlier run, but the function has not ended in this replay: mended code may go further
   // than the code that failed. So the function is stopped here.
   if (exit === undefined) yield* run.close
-  const ending = yield* endingOf(run, exit ?? Exit.void)
-  if (ending._tag === "Halted") return ending
+  const finalExit = yield* finalExitOf(run, exit ?? Exit.void)
+  if (finalExit._tag === "Halted") return finalExit
 
   run.state = { _tag: "unwinding" }
   instance.suspended = false
-  instance.interrupted = isInterruption(ending)
-  if (Exit.isFailure(ending)) {
+  instance.interrupted = isInterruption(finalExit)
+  if (Exit.isFailure(finalExit)) {
     if (compensationLog.missing.length > 0) {
-      const cause = exit?._tag === "Failure" ? exit.cause : ending.cause
+      const cause = exit?._tag === "Failure" ? exit.cause : finalExit.cause
       return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
     }
     // An earlier run has crashed or stalled, perhaps in a step without an entry. This one need not have come that far.
     if (run.job.attempts > 1) run.noteUnknownStep()
-    yield* beginUndo(run, ending)
+    yield* beginUndo(run, finalExit)
     if (!(yield* untilStopped(run))) return pauseOf(run, false)
   }
 
   compensationLog.countUnnamed()
-  finalizers.push(...takeFinalizers(instance.scope, ending))
+  finalizers.push(...takeFinalizers(instance.scope, finalExit))
   return (
-    (yield* finalize(run, finalizers, ending, context)) ?? (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: ending }
+    (yield* finalize(run, finalizers, finalExit, context)) ??
+    (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: finalExit }
   )
 }, Effect.scoped)

@@ -24,8 +24,8 @@ export type StoredReason = {
   readonly frames?: ReadonlyArray<readonly [name: string, site: string | null]>
 }
 
-export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
-export type Ending = typeof Ending.Type
+export const OutcomeKind = Schema.Literals(["success", "failure", "defect", "interrupted"])
+export type OutcomeKind = typeof OutcomeKind.Type
 
 /**
  * Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. `orphan` is set from the removal

@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import { encode } from "../../../core/keys/KeyCodec.ts"
-import type { Chore } from "../../../stm/client/DueWork.ts"
+import type { CleanupTask } from "../../../stm/client/DueWork.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { type Executions, now, together } from "./Executions.ts"
@@ -54,7 +54,7 @@ export const startExpiry = Effect.fnUntraced(function* (
   const clock = yield* Clock.Clock
   const hasAny = Effect.map(executions.ended.first(), Option.isSome)
   let runs = 0
-  const step: Chore["step"] = Effect.gen(function* () {
+  const step: CleanupTask["step"] = Effect.gen(function* () {
     if (isOver()) return undefined
     if (runs++ === 0 || engine.isClosing || (yield* hasAny)) return yield* expireSome(executions, keepMillis)
     const anyEnded = forever(Tx.transact(Effect.flatMap(hasAny, Tx.check)))

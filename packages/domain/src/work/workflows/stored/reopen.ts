@@ -88,7 +88,7 @@ const unfinished = (journal: Journal): Array<string> => {
  * Prepares the journal. If it can't tell which steps must run again, it changes nothing, and returns a question for an
  * operator. `answer` has the labels of the steps that the operator has named.
  */
-export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefined): Question | undefined => {
+export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefined): Question | undefined => {
   const {
     at,
     value: { isUndone }
@@ -112,7 +112,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   ]
   const isInDoubt = doubts.length > 0 && done.length > 0
   const isCauseUnclear = !isUndone && repair.forget.length === 0 && Object.keys(repair.choices).length > 0
-  if (answer === undefined && (isInDoubt || isCauseUnclear)) {
+  if (chosen === undefined && (isInDoubt || isCauseUnclear)) {
     const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
     for (const label of isInDoubt ? done : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
     const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step made it fail"
@@ -121,14 +121,14 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
       choices
     }
   }
-  const named = doubts.length === 0 ? [] : withRelatives(journal, answer ?? stay)
+  const named = doubts.length === 0 ? [] : withRelatives(journal, chosen ?? stay)
   const undone = new Set([...named, ...gone, ...undoing.keys()])
   if (undone.size > 0) beginGeneration(journal, undone)
   for (const [name, entry] of journal.all("owned"))
     if (gone.has(labelOf("owned", name)))
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
-  const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
-  markBypassed(journal, [...repair.forget, ...(answer ?? [])])
+  const failed = [...repair.forget, ...(chosen ?? []), labelOf("interrupt", "")]
+  markBypassed(journal, [...repair.forget, ...(chosen ?? [])])
   // A new payload has deleted the signals (`Executions.reopen`), but the history still has their events.
   const deleted = isUndone ? journal.paths.flat().filter((label) => !isWork(label) && !entryOf(label)) : []
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal), ...deleted])])

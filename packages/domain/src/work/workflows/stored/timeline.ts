@@ -23,7 +23,7 @@
  */
 import type * as Schema from "effect/Schema"
 import {
-  type Ending,
+  type OutcomeKind,
   isFailure,
   labelOf,
   type Outcome,
@@ -45,7 +45,7 @@ export interface Event {
    * `none`: it has no result, and nothing waits for one. Examples are a sleep that is over, and a child that is not
    * awaited.
    */
-  readonly outcome: Ending | "waiting" | "none"
+  readonly outcome: OutcomeKind | "waiting" | "none"
   readonly startMillis: number
   /** Only a sleep may end in the future. */
   readonly endMillis?: number | undefined
@@ -59,7 +59,7 @@ export interface Event {
 const { child: childPrefix, clock: clockPrefix, item: itemPrefix, race: racePrefix, retry: retryPrefix } = prefixes
 
 /** Returns the value of an outcome, or its errors and defects. */
-export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: Ending } => {
+export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: OutcomeKind } => {
   // The cast is right, because the entries of steps, signals and results have an outcome.
   const outcome = json as Outcome
   if ("value" in outcome) return { outcome: "success", value: outcome.value ?? undefined }

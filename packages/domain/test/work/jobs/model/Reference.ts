@@ -139,7 +139,8 @@ export class Reference {
     )
     if (limit > 1 || job.sharesId) return
     for (const other of this.jobs) {
-      if (other.queue !== job.queue || other.group !== job.group || other.n >= job.n || !keepsItsPlace(other)) continue
+      if (other.queue !== job.queue || other.group !== job.group || other.n >= job.n || !keepsItsPosition(other))
+        continue
       this.require(mayHaveEnded(other), job, `started before ${other.id} of its group was done`)
       // From now on, the earlier one is over.
       if (other.running === 0) other.notBefore = Number.POSITIVE_INFINITY
@@ -183,7 +184,7 @@ export class Reference {
 }
 
 /** Whether a job joins its group when it is added, and never again. */
-const keepsItsPlace = ({ children, isDelayed, sharesId, wasRetried }: Entry): boolean =>
+const keepsItsPosition = ({ children, isDelayed, sharesId, wasRetried }: Entry): boolean =>
   !isDelayed && !sharesId && !wasRetried && children.length === 0
 
 const mayHaveEnded = (job: Entry): boolean =>

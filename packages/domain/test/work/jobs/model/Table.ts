@@ -17,8 +17,8 @@ export interface Given {
 }
 
 /** A result, or why there is none. */
-export type Answer = number | "dead" | "cancelled" | "gone" | "refused"
-type Ending = "completed" | "dead" | "cancelled" | "removed"
+export type JobResult = number | "dead" | "cancelled" | "gone" | "refused"
+type Outcome = "completed" | "dead" | "cancelled" | "removed"
 
 interface Link {
   readonly parent: Job
@@ -29,19 +29,19 @@ interface Link {
 
 export interface Job extends Omit<Given, "keepsResult"> {
   keepsResult: boolean
-  phase: "ready" | "delayed" | "active" | Ending
+  phase: "ready" | "delayed" | "active" | Outcome
   failures: number
   interruptions: number
   mark: "cancelled" | "removed" | "putOff" | "woken" | undefined
   replaces: boolean
   /** Whether only its id or its result is kept. */
   isGone: boolean
-  waiters: Array<(answer: Answer) => void>
+  waiters: Array<(result: JobResult) => void>
 }
 
 const isDone = ({ phase }: Job) => phase !== "ready" && phase !== "delayed" && phase !== "active"
 
-const answerOf = ({ isGone, keepsResult, phase, value }: Job): Answer => {
+const resultOf = ({ isGone, keepsResult, phase, value }: Job): JobResult => {
   if (phase === "completed") return isGone && !keepsResult ? "gone" : value
   return phase === "dead" || phase === "cancelled" ? phase : "gone"
 }
@@ -137,10 +137,10 @@ export class Table {
     }
   }
 
-  private replace(old: Job, job: Job, keepsPlace: boolean): void {
+  private replace(old: Job, job: Job, keepsPosition: boolean): void {
     this.inherit(old, job)
     this.links = this.links.map((link) => (link.parent === old ? { ...link, parent: job } : link))
-    if (keepsPlace && old.group === job.group) this.joined = this.joined.map((each) => (each === old ? job : each))
+    if (keepsPosition && old.group === job.group) this.joined = this.joined.map((each) => (each === old ? job : each))
     else this.leave(old)
     this.join(job)
   }
@@ -183,25 +183,25 @@ export class Table {
     this.replace(job, next, false)
   }
 
-  private end(job: Job, ending: Ending): void {
+  private end(job: Job, outcome: Outcome): void {
     const others = this.jobsOf(job.id).filter((each) => each !== job)
     const next = this.first(job.id) === job ? others[0] : undefined
-    const stays = others.length === 0 && ending !== "removed" && (ending !== "completed" || this.keepsCompleted)
-    job.phase = ending
+    const stays = others.length === 0 && outcome !== "removed" && (outcome !== "completed" || this.keepsCompleted)
+    job.phase = outcome
     this.leave(job)
     const links = this.links.filter(({ child, seen }) => child === job && seen === "pending")
-    const told = links.filter(({ isOptional }) => ending !== "dead" || isOptional)
+    const told = links.filter(({ isOptional }) => outcome !== "dead" || isOptional)
     for (const link of told) link.seen = seenOf(job)
     for (const link of links) if (link.seen === "pending") link.child = next ?? job
     job.isGone = !stays && others.length === 0
-    for (const answer of job.waiters.splice(0)) answer(answerOf(job))
+    for (const resolve of job.waiters.splice(0)) resolve(resultOf(job))
     if (!stays) this.links = this.links.filter(({ parent }) => parent !== job)
-    const isUsed = job.isGone && ending === "completed" && (job.isUnique || job.keepsResult)
+    const isUsed = job.isGone && outcome === "completed" && (job.isUnique || job.keepsResult)
     this.byId.set(job.id, stays || isUsed ? [job] : others)
     if (next?.mark === "cancelled") this.endMarked(next)
     for (const { isOptional, parent } of told) {
       if (isDone(parent)) continue
-      if (ending !== "completed" && !isOptional) this.end(parent, "dead")
+      if (outcome !== "completed" && !isOptional) this.end(parent, "dead")
       else this.join(parent)
     }
   }
@@ -217,13 +217,13 @@ export class Table {
   stop(id: string, how: "cancelled" | "removed"): boolean {
     const [first, next] = this.jobsOf(id)
     if (first === undefined || (how === "cancelled" && isDone(first))) return false
-    const [wasGone, ending] = [first.isGone, first.mark === "removed" ? "removed" : how] as const
+    const [wasGone, outcome] = [first.isGone, first.mark === "removed" ? "removed" : how] as const
     if (next !== undefined) {
       first.waiters.push(...next.waiters.splice(0))
-      this.end(next, ending)
+      this.end(next, outcome)
     }
-    if (first.phase !== "active") this.end(first, ending)
-    else Object.assign(first, { mark: ending, isUnique: first.isUnique && ending !== "removed" })
+    if (first.phase !== "active") this.end(first, outcome)
+    else Object.assign(first, { mark: outcome, isUnique: first.isUnique && outcome !== "removed" })
     return !wasGone
   }
 
@@ -268,12 +268,12 @@ export class Table {
     return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.hasPermit(job) || isFollowed
   }
 
-  awaitResult(id: string, answer: (answer: Answer) => void): void {
+  awaitResult(id: string, resolve: (result: JobResult) => void): void {
     const job = this.newest(id)
-    if (job === undefined || isDone(job)) answer(job === undefined ? "gone" : answerOf(job))
-    else job.waiters.push(answer)
+    if (job === undefined || isDone(job)) resolve(job === undefined ? "gone" : resultOf(job))
+    else job.waiters.push(resolve)
   }
 }
 
 const seenOf = ({ isGone, keepsResult, phase, value }: Job): Link["seen"] =>
-  phase === "completed" && (!isGone || keepsResult) ? value : (phase as Ending)
+  phase === "completed" && (!isGone || keepsResult) ? value : (phase as Outcome)

@@ -15,7 +15,7 @@ import { expect, it } from "vitest"
 import { DJobs, Store } from "../../../../src/index.ts"
 import { states } from "../../../../src/work/jobs/types/JobSchemas.ts"
 import { chooseSeed, Prng } from "../../../../testing/Prng.ts"
-import { type Answer, type Given, type Job, Table } from "./Table.ts"
+import { type JobResult, type Given, type Job, Table } from "./Table.ts"
 import { isFullScale } from "../../../../testing/scale.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 5_000 : 25))
@@ -35,7 +35,7 @@ class Steps {
   private readonly jobs: DJobs.DJobs<string, number>
   private readonly ids = ["a", "b", "c"]
   private readonly running: Array<Running> = []
-  private waiters: Array<{ readonly fiber: Fiber.Fiber<Answer, unknown>; expected?: Answer }> = []
+  private waiters: Array<{ readonly fiber: Fiber.Fiber<JobResult, unknown>; expected?: JobResult }> = []
   private values = 0
 
   constructor(seed: number) {
@@ -178,8 +178,8 @@ class Steps {
 
   private await(id: string) {
     this.log.push(`await ${id}`)
-    const answer = Effect.catchTag(this.jobs.awaitResult(id), "NoJobResult", ({ state }) => Effect.succeed(state))
-    return Effect.map(Effect.forkScoped(answer, { startImmediately: true }), (fiber) => {
+    const result = Effect.catchTag(this.jobs.awaitResult(id), "NoJobResult", ({ state }) => Effect.succeed(state))
+    return Effect.map(Effect.forkScoped(result, { startImmediately: true }), (fiber) => {
       const waiter = this.waiters[this.waiters.push({ fiber }) - 1]!
       this.table.awaitResult(id, (expected) => (waiter.expected = expected))
     })

@@ -43,7 +43,7 @@ class CutOffs {
     const random = this.random
     const [step, millis] = [this.slowStep(compensates), random.pick([200, 1_200])]
     const fails = () => this.node("step", [], { millis, flaw: { kind: "error" } })
-    const ending = isAlone
+    const cutOff = isAlone
       ? step
       : random.pick([
           () => this.node("limit", [step], { millis }),
@@ -51,7 +51,7 @@ class CutOffs {
           () => this.node("all", [step, random.chance(0.5) ? fails() : this.afterSleep(millis, this.node("fail"))])
         ])()
     const first = random.chance(0.3) ? [random.chance(0.5) ? this.undone(this.node("step"), 1) : this.sleep(200)] : []
-    return this.node("sequence", [...first, ending, random.chance(0.8) ? this.node("fail") : this.sleep(1_200)])
+    return this.node("sequence", [...first, cutOff, random.chance(0.8) ? this.node("fail") : this.sleep(1_200)])
   }
 
   /** A child whose payload has the time of each start. It fails for a while, so its parent is resumed. */

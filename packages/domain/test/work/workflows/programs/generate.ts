@@ -21,7 +21,7 @@ import { withUnequalLoad } from "./unequalLoad.ts"
 export const maxFlawMillis = 4_000
 
 /** What is around a node. Retries don't nest, because Effect then repeats nothing. */
-interface Place {
+interface Nesting {
   readonly inRetry?: boolean
   readonly inLimit?: boolean
 }
@@ -49,11 +49,11 @@ class Programs {
   }
 
   /** A wait after the rest causes a replay, and a failure shows what is undone. */
-  program(size: number, place: Place = {}): Node {
+  program(size: number, nesting: Nesting = {}): Node {
     const random = this.random
-    const parts = random.chance(0.3) ? [this.tree(1, place)] : []
-    parts.push(this.tree(size, place))
-    if (random.chance(0.4)) parts.push(this.leaf(random.pick(["sleep", "signal", "transaction"]), place))
+    const parts = random.chance(0.3) ? [this.tree(1, nesting)] : []
+    parts.push(this.tree(size, nesting))
+    if (random.chance(0.4)) parts.push(this.leaf(random.pick(["sleep", "signal", "transaction"]), nesting))
     if (random.chance(0.3)) parts.push(this.node("fail"))
     return parts.length === 1 ? parts[0]! : this.node("sequence", parts)
   }
@@ -96,7 +96,7 @@ class Programs {
     return this.random.pick([1, 1, 200, 1_200, 1_200, 2_500]) + this.random.below(40)
   }
 
-  private flaw(kind: Kind, { inRetry }: Place): Flaw {
+  private flaw(kind: Kind, { inRetry }: Nesting): Flaw {
     const random = this.random
     const until = random.pick([300, 1_500, maxFlawMillis])
     if (random.chance(0.2)) return { kind: random.chance(0.5) || kind === "item" ? "outage" : "interrupt", until }
@@ -104,21 +104,21 @@ class Programs {
     return { kind: random.chance(0.8) ? "error" : "defect", ...end }
   }
 
-  private leaf(kind: Kind, place: Place): Node {
+  private leaf(kind: Kind, nesting: Nesting): Node {
     const random = this.random
     if (kind === "sleep")
       return this.node(kind, [], { millis: this.millis(), ...(random.chance(0.2) && { inMemory: true }) })
     if (kind === "asking") return this.node(kind, [], { comes: this.millis() })
     if (kind === "signal" || kind === "data")
-      return this.node(kind, [], { comes: place.inLimit && random.chance(0.3) ? "never" : this.millis() })
+      return this.node(kind, [], { comes: nesting.inLimit && random.chance(0.3) ? "never" : this.millis() })
     return this.node(kind, [], {
       ...(random.chance(0.5) && { millis: kind === "transaction" ? random.between(1, 40) : this.millis() }),
-      ...(random.chance(place.inRetry ? 0.6 : 0.2) && { flaw: this.flaw(kind, place) })
+      ...(random.chance(nesting.inRetry ? 0.6 : 0.2) && { flaw: this.flaw(kind, nesting) })
     })
   }
 
   /** A compensation or a finalizer. It succeeds in the end. */
-  private cleanup({ inRetry }: Place, mayFail: boolean): Node {
+  private cleanup({ inRetry }: Nesting, mayFail: boolean): Node {
     const random = this.random
     const flaw: Flaw = { kind: random.pick(["error", "error", "defect", "outage"]), until: maxFlawMillis }
     const step = this.node(random.pick(["step", "transaction"]), [], mayFail && random.chance(0.12) && { flaw })
@@ -127,49 +127,49 @@ class Programs {
     return this.node("sequence", [this.leaf(random.pick(["sleep", "signal", "data"]), {}), step])
   }
 
-  private tree(size: number, place: Place): Node {
+  private tree(size: number, nesting: Nesting): Node {
     const random = this.random
-    const node = size <= 1 ? this.leaf(random.pick(this.leaves), place) : this.branch(size, place)
+    const node = size <= 1 ? this.leaf(random.pick(this.leaves), nesting) : this.branch(size, nesting)
     const isUndone = is(node, "step", "transaction", "data", "asking", "item", "child", "retry") && random.chance(0.5)
-    const whole = isUndone ? this.node("compensate", [node, this.cleanup(place, true)]) : node
+    const whole = isUndone ? this.node("compensate", [node, this.cleanup(nesting, true)]) : node
     return is(node, "step", "transaction") && random.chance(0.1) ? { ...whole, pause: random.between(1, 40) } : whole
   }
 
-  private branch(size: number, place: Place): Node {
+  private branch(size: number, nesting: Nesting): Node {
     const random = this.random
-    const kind = random.pick([...this.branches, ...this.mistakes].filter((it) => it !== "retry" || !place.inRetry))
-    const body = (inner = place) => this.tree(random.chance(0.3) ? 1 : size - 1, inner)
+    const kind = random.pick([...this.branches, ...this.mistakes].filter((it) => it !== "retry" || !nesting.inRetry))
+    const body = (inner = nesting) => this.tree(random.chance(0.3) ? 1 : size - 1, inner)
     switch (kind) {
       case "limit":
-        return this.node(kind, [body({ ...place, inLimit: true })], { millis: this.millis() })
+        return this.node(kind, [body({ ...nesting, inLimit: true })], { millis: this.millis() })
       case "retry":
-        return this.node(kind, [body({ ...place, inRetry: true })], {
+        return this.node(kind, [body({ ...nesting, inRetry: true })], {
           ...(random.chance(0.7) && { millis: this.millis() }),
           ...(random.chance(0.5) && { named: true })
         })
       case "child":
       case "discarded":
       case "detached": {
-        const program = this.program(size - 2, { inLimit: kind === "child" && place.inLimit === true })
+        const program = this.program(size - 2, { inLimit: kind === "child" && nesting.inLimit === true })
         return this.node(kind, [program], random.chance(0.15) && { halts: true })
       }
       case "lock":
         return this.node(kind, [body()])
       case "loop":
-        return this.node(kind, [this.leaf(random.pick(["step", "transaction", "sleep", "signal"]), place)])
+        return this.node(kind, [this.leaf(random.pick(["step", "transaction", "sleep", "signal"]), nesting)])
       case "wrap":
         return this.node(kind, [body(), this.node("step")])
       case "catch":
       case "catchCause":
-        return this.node(kind, [body(), this.tree(size / 3, place)])
+        return this.node(kind, [body(), this.tree(size / 3, nesting)])
       case "compensate":
       case "onError":
       case "ensuring":
-        return this.node(kind, [body(), this.cleanup(place, kind === "compensate")])
+        return this.node(kind, [body(), this.cleanup(nesting, kind === "compensate")])
       default: {
         const length = random.between(2, kind === "all" ? 4 : 3)
         const parts = Array.from({ length }, () =>
-          this.tree(random.between(1, Math.ceil(size / length) + Number(size > 2)), place)
+          this.tree(random.between(1, Math.ceil(size / length) + Number(size > 2)), nesting)
         )
         return this.node(kind, parts, kind === "all" && length > 2 && random.chance(0.6) && { concurrency: 2 })
       }

@@ -43,7 +43,7 @@ const minTextCharacters = 32
  * Encodes a failure in at most `maxBytes`. It shortens the texts, and if that is not enough, drops the typed error. The
  * store would refuse a larger value, and the commit that ends the run could never succeed.
  */
-const fitted = (failure: StoredFailure, maxBytes: number): Value => {
+const truncated = (failure: StoredFailure, maxBytes: number): Value => {
   const value = jsonValue(failure)
   const { cause, error: _, message, ...rest } = failure
   const half = Math.max(cause.length, message.length) >> 1
@@ -52,7 +52,7 @@ const fitted = (failure: StoredFailure, maxBytes: number): Value => {
     cause: shorten(cause, Math.max(half, minTextCharacters)),
     message: shorten(message, Math.max(half, minTextCharacters))
   }
-  return half < minTextCharacters ? jsonValue({ ...rest, ...shorter }) : fitted({ ...failure, ...shorter }, maxBytes)
+  return half < minTextCharacters ? jsonValue({ ...rest, ...shorter }) : truncated({ ...failure, ...shorter }, maxBytes)
 }
 
 export class FailureLog {
@@ -68,7 +68,7 @@ export class FailureLog {
 
   set(tx: TxView, id: string, index: number, failure: StoredFailure): void {
     const { requestBytes, valueBytes } = limitsOf(tx)
-    tx.set(this.keyOf(id, index), fitted(failure, Math.min(valueBytes, requestBytes / 4)))
+    tx.set(this.keyOf(id, index), truncated(failure, Math.min(valueBytes, requestBytes / 4)))
   }
 
   /** Returns about how many bytes of a request it takes to delete the failures of a job. */

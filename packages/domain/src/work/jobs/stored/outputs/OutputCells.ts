@@ -13,7 +13,7 @@ import * as Effect from "effect/Effect"
 import { decodePart } from "../../../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"
 import type { Value } from "../../../../core/values/Value.ts"
-import type { ValuePlaces } from "../../../../data/schema/valueCells.ts"
+import type { ValueLocations } from "../../../../data/schema/valueCells.ts"
 import type { StoreKey } from "../../../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
 import * as Operation from "../../../../stm/operations/Operation.ts"
@@ -29,7 +29,7 @@ export type OutputKind = "result" | "error" | "checkpoint"
 type Holder = { readonly [K in OutputKind]?: Output | undefined } & { readonly queue?: string }
 
 export class OutputCells {
-  readonly spans: ValuePlaces["spans"]
+  readonly spans: ValueLocations["spans"]
   private readonly keys: JobKeys
   private readonly kind: OutputKind
 
@@ -42,7 +42,7 @@ export class OutputCells {
         : Effect.succeed([keysAfter(kind === "error" ? new FailureLog(name).prefix : this.keys.entries)])
   }
 
-  private spansOfResults(tx: TxView): Effect.Success<ValuePlaces["spans"]> {
+  private spansOfResults(tx: TxView): Effect.Success<ValueLocations["spans"]> {
     const { children, lists, outcomes, parentQueues } = this.keys
     const others = tx
       .range(keysAfter(parentQueues))

@@ -63,7 +63,7 @@ export interface Settled extends ParentLink {
 }
 
 /** How a child has ended. */
-type Ending = Pick<JobMetadata, "failure" | "result"> & { readonly state: string }
+type ChildOutcome = Pick<JobMetadata, "failure" | "result"> & { readonly state: string }
 
 const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
 
@@ -165,8 +165,13 @@ export function* list(tx: TxView, parent: JobRef, from = 0): Generator<ListedChi
 /**
  * Stores the outcome of a child in its parent's queue. Returns why the parent must not start, or `undefined` if it may.
  */
-const recordEnding = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
-  const { failure, result, state } = ending
+const recordOutcome = (
+  tx: TxView,
+  parent: ParentLink,
+  child: StoredChild,
+  childOutcome: ChildOutcome
+): string | undefined => {
+  const { failure, result, state } = childOutcome
   const outcome = state === "completed" ? { result } : { failure }
   tx.set(childKey(parent, true, parent.index), jsonValue({ ...child, state, ...outcome }))
   if (state === "completed" || child.isOptional === true) return undefined
@@ -177,7 +182,7 @@ const recordEnding = (tx: TxView, parent: ParentLink, child: StoredChild, ending
  * Whether a parent goes on waiting for a child that has ended. A dead child can still be retried, so the parent waits
  * as long as that child `stays` in the store, unless the child is optional.
  */
-const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolean): boolean =>
+const isAwaited = ({ isOptional }: StoredChild, { state }: ChildOutcome, stays: boolean): boolean =>
   state === "dead" && stays && isOptional !== true
 
 /**
@@ -206,16 +211,16 @@ export const joinLinks = (first: Links = [], second: Links = []): Links => {
  * Records in the parents' cells how a job has ended. Returns the parents that no longer wait for the job as `settled`,
  * and the links of those that still wait as `parents`.
  */
-export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: Ending, stays: boolean) => {
+export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, childOutcome: ChildOutcome, stays: boolean) => {
   const settled: Array<Settled> = []
   const waiting: Array<ParentLink> = []
   for (const link of job.metadata.parents ?? []) {
     const child = cellOf(tx, link, false, { queue: name, id: job.id })
     if (child === undefined) continue
-    if (isAwaited(child, ending, stays)) waiting.push(link)
+    if (isAwaited(child, childOutcome, stays)) waiting.push(link)
     else {
       tx.delete(childKey(link, false, link.index))
-      settled.push({ ...link, failure: recordEnding(tx, link, child, ending) })
+      settled.push({ ...link, failure: recordOutcome(tx, link, child, childOutcome) })
     }
   }
   return { settled, parents: waiting.length === 0 ? undefined : waiting }
@@ -284,9 +289,9 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     const parent: ParentLink = { queue: cells.name, id, index }
     const child = pendingChild(ref, onFailure === "continue")
     if (child.queue === cells.name && child.id === id) throw cycle(parent, child)
-    const ending = linkChild(tx, cellsOf(child.queue), parent, child)
-    if (ending === undefined) continue
-    const refusal = recordEnding(tx, parent, child, ending)
+    const childOutcome = linkChild(tx, cellsOf(child.queue), parent, child)
+    if (childOutcome === undefined) continue
+    const refusal = recordOutcome(tx, parent, child, childOutcome)
     failure ??= refusal
     ended.push([child, parent])
   }
@@ -302,7 +307,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
 }
 
 /** Makes a parent wait for the newest job with a child's id. If that job has ended, returns how instead. */
-const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: StoredChild): Ending | undefined => {
+const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: StoredChild): ChildOutcome | undefined => {
   const first = cells.getJob(tx, child.id)
   if (first === undefined || first.metadata.schedule !== undefined) {
     throw invalidJobInput(

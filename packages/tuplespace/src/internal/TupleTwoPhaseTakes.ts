@@ -14,14 +14,14 @@ import { hasLostToOtherProcess } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
-import { type Takers, dueTuples, isBusy, readQueue, ticketsOf, tuplesFor } from "./allotmentCells.ts"
+import { type Takers, dueTuples, isBusy, readQueue, ticketsOf, tuplesFor } from "./reservationCells.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
 import { ticketContent, type Templates } from "./TakerTickets.ts"
 
 /** After so many allotments in a row without another taker ahead, takes go back to the normal way, which is cheaper. */
-const maxLonelyAllotments = 16
+const maxUncontendedTakes = 16
 /** How often an allotment reads its position before it gives up. */
 const maxReads = 8
 /** Least number of index entries that an allotment reads. */
@@ -32,7 +32,7 @@ const maxTemplates = 256
 type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
 /** A ticket of an allotment. */
-interface AllotmentTicket {
+interface ReservationTicket {
   readonly cleanupKey: Key
   readonly nonce: string
 }
@@ -49,9 +49,9 @@ export interface TakeRequest<T, A> {
    * Whether `byRead` skips the tuples that other takers wait for. Otherwise it stops at the first of them. If it has
    * taken nothing by then, an allotment may follow.
    */
-  readonly skipsAllotted?: boolean
+  readonly skipsReserved?: boolean
   /** Takes the tuple of a ticket that was just removed. */
-  readonly accept: (tx: TxView, found: Found<T>, ticket: AllotmentTicket) => A
+  readonly accept: (tx: TxView, found: Found<T>, ticket: ReservationTicket) => A
   /** Runs each transaction that may take tuples. Default: as any operation. */
   readonly operation?: TakingOperation<A>
 }
@@ -64,13 +64,13 @@ export type TakingOperation<A> = <B extends ReadonlyArray<A> | undefined>(
 /** What this process knows of a template for which it competes with others. */
 interface Contention {
   /** Allotments in a row that had no other taker ahead. */
-  lonelyAllotments: number
+  uncontendedTakes: number
   /** Number of tickets that the last allotment found. */
   tickets: number
 }
 
 /** The allotments of one process in one space. */
-export class TupleAllotments<T extends ReadonlyArray<unknown>> {
+export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
   private readonly cells: SpaceCells<T>
   private readonly templates: Templates
   private readonly contended = new Map<string, Contention>()
@@ -90,25 +90,25 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       // Processes that share a file write one at a time, and a second commit would cost a second sync.
       if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
       const takers = { cells: this.cells, compiled, templates: this.templates }
-      const byAllotment = (contention: Contention) =>
-        Effect.flatMap(this.allot(request, takers, contention), (taken) => {
-          if (taken.length === 0 || contention.lonelyAllotments >= maxLonelyAllotments) this.contended.delete(name)
+      const inTwoPhases = (contention: Contention) =>
+        Effect.flatMap(this.reserveAndCollect(request, takers, contention), (taken) => {
+          if (taken.length === 0 || contention.uncontendedTakes >= maxUncontendedTakes) this.contended.delete(name)
           return taken.length > 0 ? Effect.succeed(taken) : onlyRead()
         })
       const known = this.contended.get(name)
-      if (known !== undefined) return byAllotment(known)
+      if (known !== undefined) return inTwoPhases(known)
       const unlessContended = this.taking(request, (tx) => {
         if (hasLostToOtherProcess(tx)) return undefined
         const max = wanted(tx)
         const taken = byRead(tx, max)
-        return taken.length === 0 && request.skipsAllotted !== true && isBusy(tx, takers, max) ? undefined : taken
+        return taken.length === 0 && request.skipsReserved !== true && isBusy(tx, takers, max) ? undefined : taken
       })
       return Effect.flatMap(unlessContended, (taken) => {
         if (taken !== undefined) return Effect.succeed(taken)
         if (this.contended.size >= maxTemplates) this.contended.clear()
-        const contention = { lonelyAllotments: 0, tickets: 0 }
+        const contention = { uncontendedTakes: 0, tickets: 0 }
         this.contended.set(name, contention)
-        return byAllotment(contention)
+        return inTwoPhases(contention)
       })
     })
   }
@@ -124,7 +124,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
    * Makes one allotment: appends a ticket for each wanted tuple, and collects the tuples. A failure cancels the
    * tickets.
    */
-  private allot<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
+  private reserveAndCollect<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
     const cells = this.cells
     const { base } = cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
@@ -135,12 +135,15 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
       const append = base.operation("allot", (tx) =>
         Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(takers), content))
       )
-      const allotment = Effect.flatMap(versionedOf(base.store, `${base.name}.allot`, append), ({ value, version }) => {
-        const stamps = value.map((index) => stampBytes(version, index))
-        return this.collect({ request, takers, contention, session, nonce, stamps }, maxReads)
-      })
+      const twoPhaseTake = Effect.flatMap(
+        versionedOf(base.store, `${base.name}.allot`, append),
+        ({ value, version }) => {
+          const stamps = value.map((index) => stampBytes(version, index))
+          return this.collect({ request, takers, contention, session, nonce, stamps }, maxReads)
+        }
+      )
       const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
-      return allotment.pipe(
+      return twoPhaseTake.pipe(
         Effect.onError((cause) => releaseInBackground(base.store, cancel, Exit.failCause(cause))),
         // An allotment also reads the tuples of the takers ahead of it, which may be too large for one reply. It then
         // returns nothing, and the caller takes in the normal way.
@@ -153,29 +156,29 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
   }
 
   /** Takes the tuples at the positions of the tickets, and removes all tickets. */
-  private collect<A>(allotment: Allotment<T, A>, readsLeft: number): Taking<A> {
+  private collect<A>(reservation: Reservation<T, A>, readsLeft: number): Taking<A> {
     const { base } = this.cells
-    const { takers, contention, request, session, stamps } = allotment
+    const { takers, contention, request, session, stamps } = reservation
     const expected = Math.max(minEntries, 2 * Math.max(contention.tickets, stamps.length))
     const look = base.operation("position", (tx) => readQueue(tx, takers, stamps.at(-1)!, expected))
     return Effect.flatMap(look, (queue) => {
       contention.tickets = queue?.tickets.length ?? 0
-      contention.lonelyAllotments = contention.tickets > stamps.length ? 0 : contention.lonelyAllotments + 1
+      contention.uncontendedTakes = contention.tickets > stamps.length ? 0 : contention.uncontendedTakes + 1
       const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
       const take = this.taking(request, (tx) => {
         const tuples = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
         if (tuples === "outdated" && readsLeft > 1) return undefined
-        return this.settle(tx, allotment, typeof tuples === "string" ? dueTuples(tx, takers, stamps) : tuples)
+        return this.settle(tx, reservation, typeof tuples === "string" ? dueTuples(tx, takers, stamps) : tuples)
       })
       return Effect.flatMap(take, (taken) =>
-        taken === undefined ? this.collect(allotment, readsLeft - 1) : Effect.succeed(taken)
+        taken === undefined ? this.collect(reservation, readsLeft - 1) : Effect.succeed(taken)
       )
     })
   }
 
   /** Removes the tickets of an allotment, and takes the tuple of each that has one, unless the session has ended. */
-  private settle<A>(tx: TxView, allotment: Allotment<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
-    const { nonce, request, session, stamps } = allotment
+  private settle<A>(tx: TxView, reservation: Reservation<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
+    const { nonce, request, session, stamps } = reservation
     const isOpen = Sessions.exists(tx, session)
     return stamps.flatMap((stamp) => {
       const ticket = { nonce, cleanupKey: takesPrefix(session.id) + stamp }
@@ -187,7 +190,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
 }
 
 /** An allotment whose tickets are in the store. */
-interface Allotment<T extends ReadonlyArray<unknown>, A> {
+interface Reservation<T extends ReadonlyArray<unknown>, A> {
   readonly request: TakeRequest<T, A>
   readonly takers: Takers<T>
   readonly contention: Contention

@@ -44,7 +44,7 @@ const maxReplacements = 2
  * The upkeep of one map's indexes. Its effects run in transactions of their own, even if the caller is in a
  * transaction.
  */
-export class IndexUpkeep {
+export class IndexMaintenance {
   private readonly indexes: MapIndexes<any, any>
 
   constructor(indexes: MapIndexes<any, any>) {

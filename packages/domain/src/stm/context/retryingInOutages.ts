@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { untraced } from "../../backend/untraced.ts"
 import { isNoSuchTenant, isOutage } from "../../backend/errors.ts"
-import { asPatient, type Retries } from "../../backend/Outages.ts"
+import { withOutageRetries, type Retries } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { attemptOf, engineOf, refuseOtherVersion } from "./currentAttempt.ts"
@@ -44,7 +44,7 @@ export const despiteErrors = <R, Id>(
  *
  * Inside a transaction, this makes that transaction patient. A branch does not, because `Tx.orElse` must not wait.
  */
-export const patiently = <A, E, R, Id>(
+export const retryingInOutages = <A, E, R, Id>(
   store: StoreKey<Id>,
   self: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R | Id> =>
@@ -53,8 +53,8 @@ export const patiently = <A, E, R, Id>(
     if (attempt === undefined) {
       const engine = engineOf(fiber, store)
       // A store in memory loses no response, so its takes need not pay for a new context.
-      return refuseOtherVersion(engine) ?? engine.outages.retry(engine.sync ? self : asPatient(self))
+      return refuseOtherVersion(engine) ?? engine.outages.retry(engine.sync ? self : withOutageRetries(self))
     }
-    if (attempt.parent === undefined) attempt.transaction.patience ??= "wanted"
+    if (attempt.parent === undefined) attempt.transaction.outageRetries ??= "wanted"
     return self
   })

@@ -31,7 +31,7 @@ export interface Restart {
 export interface LineUp {
   readonly _tag: "LineUp"
   /** That data. A key is a range of one. */
-  readonly spots: ReadonlyArray<Range>
+  readonly hotRanges: ReadonlyArray<Range>
 }
 
 /** The body has asked to wait until one of its reads changes (`Tx.retry`). */
@@ -45,13 +45,13 @@ interface Refused {
   readonly defect: Error
 }
 
-export type Ending = OutdatedRead | LineUp | Restart | Wait | Refused
+export type AbortReason = OutdatedRead | LineUp | Restart | Wait | Refused
 
 /**
  * The endings that are final, whatever the body goes on to do. A wait is not final: `Tx.orElse` or a race may find
  * another way.
  */
-export type Abort = Exclude<Ending, Wait>
+export type Abort = Exclude<AbortReason, Wait>
 
 export const conflictOn = ({ keys, ranges }: ChangedReads, local: boolean): OutdatedRead => ({
   _tag: "Conflict",

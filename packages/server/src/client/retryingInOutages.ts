@@ -1,10 +1,10 @@
 /**
  * Lets the waits of remote handles, such as a `take`, outlive an outage: their calls are repeated until a server
- * answers. `stm/context/patiently.ts` of `@weft/domain` does the same in a process that has opened the store
+ * answers. `stm/context/retryingInOutages.ts` of `@weft/domain` does the same in a process that has opened the store
  * itself.
  */
 import * as Effect from "effect/Effect"
-import { asPatient } from "@weft/domain/internal/client"
+import { withOutageRetries } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { OwnConnection } from "./ownConnection.ts"
 import { type Remote, unlessTooMany } from "./Remote.ts"
@@ -14,17 +14,17 @@ export const beginWait = <A, E, R>(
   connection: OwnConnection,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R | Remote> =>
-  Effect.flatMap(connection, ({ outages }) => outages.retry(asPatient(call), unlessTooMany))
+  Effect.flatMap(connection, ({ outages }) => outages.retry(withOutageRetries(call), unlessTooMany))
 
 /** Makes a later call of a wait or of a handler. Repeats it after each transient error. */
-export const patiently = <A, E, R>(
+export const retryingInOutages = <A, E, R>(
   connection: OwnConnection,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R | Remote> =>
-  Effect.flatMap(connection, ({ outages }) => outages.retry(asPatient(call)))
+  Effect.flatMap(connection, ({ outages }) => outages.retry(withOutageRetries(call)))
 
 /** Returns the function for the steps of one stream. Only its first step is a new wait. */
-export const stepsOfStream = (): typeof patiently => {
+export const stepsOfStream = (): typeof retryingInOutages => {
   let steps = 0
-  return (connection, call) => Effect.suspend(() => (steps++ === 0 ? beginWait : patiently)(connection, call))
+  return (connection, call) => Effect.suspend(() => (steps++ === 0 ? beginWait : retryingInOutages)(connection, call))
 }

@@ -42,7 +42,7 @@ import { moveBack, type QueueCells } from "./QueueCells.ts"
  * After a conflict, this many takes ask for allotments. Then a take tries the normal way again, which needs only one
  * commit, to find out whether the other consumers are still there.
  */
-const allotmentsPerConflict = 64
+const twoPhaseTakesPerConflict = 64
 
 /** Longest time that a woken take stands back, in milliseconds. */
 const maxStandBackMillis = 50
@@ -64,7 +64,7 @@ export interface TakeRequest<R> {
   /**
    * Takes the items of an allotment, by removing their cells. Items whose cells it leaves alone go back to the queue.
    */
-  readonly collect: (tx: TxView, allotted: ReadonlyArray<Item>) => ReadonlyArray<R>
+  readonly collect: (tx: TxView, reserved: ReadonlyArray<Item>) => ReadonlyArray<R>
   /**
    * Wraps the transaction of `collect`. That transaction runs in the background, where the caller's own error handling
    * does not reach it.
@@ -74,11 +74,11 @@ export interface TakeRequest<R> {
   readonly requeue: (taken: ReadonlyArray<R>) => Effect.Effect<unknown, StoreError, any>
 }
 
-export class QueueAllotments {
+export class QueueTwoPhaseTakes {
   private readonly base: Collection<any>
   private readonly cells: QueueCells
   /** For each engine, how many more takes ask for an allotment before a take reads again. */
-  private readonly allotmentsLeft = new WeakMap<Engine, number>()
+  private readonly twoPhaseTakesLeft = new WeakMap<Engine, number>()
   /**
    * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes stand
    * back.
@@ -101,15 +101,15 @@ export class QueueAllotments {
       // the second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
-      return this.isAllotting(engine) ? this.byAllotment(engine, request) : this.byRead(engine, request, true)
+      return this.usesTwoPhases(engine) ? this.inTwoPhases(engine, request) : this.byRead(engine, request, true)
     })
   }
 
-  private isAllotting(engine: Engine): boolean {
-    return (this.allotmentsLeft.get(engine) ?? 0) > 0
+  private usesTwoPhases(engine: Engine): boolean {
+    return (this.twoPhaseTakesLeft.get(engine) ?? 0) > 0
   }
 
-  private byRead<R>(engine: Engine, request: TakeRequest<R>, mayAllot: boolean): Taking<R> {
+  private byRead<R>(engine: Engine, request: TakeRequest<R>, mayReserve: boolean): Taking<R> {
     let wokenMillis: number | undefined
     const read = this.base.operation(request.label, (tx) => {
       const max = request.wanted(tx)
@@ -127,12 +127,12 @@ export class QueueAllotments {
       // Other takes of this process may have begun to ask for allotments meanwhile. A read would lose to each of these
       // allotments, so this take asks for one, too. That applies only to a take of one item. Takes of several items go
       // on reading, because many of their allotments would find the queue empty.
-      if (mayAllot && max === 1 && this.isAllotting(engine)) return "allotment"
+      if (mayReserve && max === 1 && this.usesTwoPhases(engine)) return "allotment"
       // After a conflict with another process, switch to allotments only if the queue has all `max` items. A take that
       // finds fewer has read to the end of the queue, so its conflict may have been with an offer, not with another
       // consumer.
       const isContended =
-        mayAllot &&
+        mayReserve &&
         max > 0 &&
         hasLostToOtherProcess(tx) &&
         this.cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
@@ -145,16 +145,16 @@ export class QueueAllotments {
         if (taken.length > 0) this.standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      this.allotmentsLeft.set(engine, allotmentsPerConflict)
-      return this.byAllotment(engine, request)
+      this.twoPhaseTakesLeft.set(engine, twoPhaseTakesPerConflict)
+      return this.inTwoPhases(engine, request)
     })
   }
 
-  private byAllotment<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
+  private inTwoPhases<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
     const max = request.wanted()
     request.found?.(max)
-    this.allotmentsLeft.set(engine, this.allotmentsLeft.get(engine)! - 1)
-    return Effect.flatMap(this.allotInBackground(engine, request, max), (taken) => {
+    this.twoPhaseTakesLeft.set(engine, this.twoPhaseTakesLeft.get(engine)! - 1)
+    return Effect.flatMap(this.reserveInBackground(engine, request, max), (taken) => {
       request.found?.(taken.length)
       if (taken.length > 0) {
         this.standBackMillis.delete(engine)
@@ -162,7 +162,7 @@ export class QueueAllotments {
       }
       // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed
       // items that are due, wait for a codec, and report an item that this process can't decode.
-      this.allotmentsLeft.set(engine, 0)
+      this.twoPhaseTakesLeft.set(engine, 0)
       return this.byRead(engine, request, false)
     })
   }
@@ -172,16 +172,16 @@ export class QueueAllotments {
    * allotment's prefix until the session ends. So the allotment always runs to its end. If the caller was interrupted
    * meanwhile, the items are then requeued.
    */
-  private allotInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
+  private reserveInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
     return Effect.withFiber(({ context }) => {
       let result: Deferred.Deferred<ReadonlyArray<R>, StoreError> | undefined
       const start = Effect.suspend(() => {
         const ended = (result = Deferred.makeUnsafe())
-        const allotment = Effect.onExit(this.allot(request, max), (exit) =>
+        const twoPhaseTake = Effect.onExit(this.reserveAndCollect(request, max), (exit) =>
           Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
         )
         // The cast is right: the caller's context has the store and all else that the allotment needs.
-        engine.fork(Effect.provideContext(Effect.ignore(allotment), context) as Effect.Effect<void>, true)
+        engine.fork(Effect.provideContext(Effect.ignore(twoPhaseTake), context) as Effect.Effect<void>, true)
         return Deferred.await(ended)
       })
       return Effect.onInterrupt(start, () => {
@@ -195,15 +195,15 @@ export class QueueAllotments {
     })
   }
 
-  private allot<R>(request: TakeRequest<R>, max: number): Taking<R> {
+  private reserveAndCollect<R>(request: TakeRequest<R>, max: number): Taking<R> {
     const { guard = identity, label } = request
     const base = this.base
     const cells = this.cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const actionName = session.uniqueName()
-      const allotment: MoveBack = {
+      const reservation: MoveBack = {
         kind: "moveBack",
-        from: cells.allotted + encodePart(session.id) + actionName,
+        from: cells.reservedItems + encodePart(session.id) + actionName,
         to: cells.items
       }
       // The first commit. It gets nothing while a delayed item is due, because that item must come first.
@@ -212,16 +212,16 @@ export class QueueAllotments {
       // action without a session, and run it.
       const move = base.operation(`${label}.allot`, (tx) => {
         if (cells.isAnyDue(tx)) return false
-        Sessions.addCleanup(tx, session, actionName, allotment)
-        tx.take(allotment.to, max, allotment.from)
+        Sessions.addCleanup(tx, session, actionName, reservation)
+        tx.take(reservation.to, max, reservation.from)
         return true
       })
       const end = (tx: TxView): void => {
-        moveBack(tx, allotment)
+        moveBack(tx, reservation)
         Sessions.dropCleanup(tx, session, actionName)
       }
       const collect = base.operation(label, (tx) => {
-        const range = { start: allotment.from, end: prefixEnd(allotment.from) }
+        const range = { start: reservation.from, end: prefixEnd(reservation.from) }
         tx.prefetch([session.existsKey], [range])
         const live = tx.range(range).filter((item) => {
           const isExpired = base.isExpired(tx, item.value, item.key)

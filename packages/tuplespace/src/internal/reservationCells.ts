@@ -1,5 +1,5 @@
 /**
- * The steps of an allotment for `TupleAllotments.ts`, each within one transaction (step 19 in
+ * The steps of an allotment for `TupleTwoPhaseTakes.ts`, each within one transaction (step 19 in
  * docs/internals/TUPLES.md). Takers with equal templates get the matches in the order of their tickets. So the taker
  * with n tickets ahead of it gets match n + 1, and needn't wait until the others have taken theirs.
  */
@@ -115,14 +115,14 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
   own: ReadonlySet<Key>,
   keys: ReadonlyArray<Key>
 ): ReadonlyMap<Key, Found<T>> | "outdated" | "irregular" => {
-  const places = tuples.map((key, i) => ({ stamp: stampOf(key), key, isOwn: own.has(tickets[i]!) }))
+  const entries = tuples.map((key, i) => ({ stamp: stampOf(key), key, isOwn: own.has(tickets[i]!) }))
   const rangeAt = (key: Key) => ({ start: key, end: successor(key), limit: 1 })
   tx.prefetch(
-    [...keys, ...places.filter(({ isOwn }) => isOwn).map(({ key }) => key)],
-    [cells.masksRange(compiled), ...places.filter(({ isOwn }) => !isOwn).map(({ key }) => rangeAt(key))]
+    [...keys, ...entries.filter(({ isOwn }) => isOwn).map(({ key }) => key)],
+    [cells.masksRange(compiled), ...entries.filter(({ isOwn }) => !isOwn).map(({ key }) => rangeAt(key))]
   )
   const found = new Map<Key, Found<T>>()
-  for (const [i, { isOwn, key, stamp }] of places.entries()) {
+  for (const [i, { isOwn, key, stamp }] of entries.entries()) {
     const value = isOwn ? tx.get(key) : tx.peek(rangeAt(key))[0]?.value
     if (value === undefined) {
       if (isOwn) return "outdated"

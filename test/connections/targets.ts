@@ -40,7 +40,7 @@ export interface Servers {
   readonly servers: ReadonlyArray<{ readonly port: number }>
 }
 
-export interface Place<R> {
+export interface Target<R> {
   readonly name: string
   readonly lacking: string | undefined
   readonly start: Effect.Effect<Servers, unknown, Scope.Scope>
@@ -78,7 +78,7 @@ const server = (scheme: string) =>
     )
   }) as const
 
-export const stores: ReadonlyArray<Place<Store>> = [
+export const stores: ReadonlyArray<Target<Store>> = [
   { ...redis, name: "Redis", start: Effect.map(Redis.serverOf(), alone) },
   {
     ...redis,
@@ -130,7 +130,7 @@ export const stores: ReadonlyArray<Place<Store>> = [
   { ...server("weft"), name: "a server's raw store", office, layer: (url) => Store.layer(RemoteStore.layer({ url })) }
 ]
 
-export const typedClients: ReadonlyArray<Place<Collections.Remote>> = ["weft", "ws"].map((scheme) => ({
+export const typedClients: ReadonlyArray<Target<Collections.Remote>> = ["weft", "ws"].map((scheme) => ({
   ...server(scheme),
   name: `a typed client of ${scheme}://`,
   office: Collections.remote(office),

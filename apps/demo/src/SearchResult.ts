@@ -6,7 +6,7 @@ import { fold } from "./Words.ts"
 const Place = Schema.Struct({ path: Schema.String, line: Schema.Int, text: Schema.String })
 export type Place = typeof Place.Type
 
-export const Answer = Schema.Struct({
+export const SearchResult = Schema.Struct({
   word: Schema.String,
   /** Number of files that contain the word. */
   files: Schema.Int,
@@ -14,7 +14,7 @@ export const Answer = Schema.Struct({
   lines: Schema.Int,
   places: Schema.Array(Place)
 })
-export type Answer = typeof Answer.Type
+export type SearchResult = typeof SearchResult.Type
 
 /** Longest part of a line that is shown, in characters. */
 export const MAX_SHOWN_LENGTH = 110
@@ -32,8 +32,8 @@ export const excerpt = (text: string, word: string): string => {
 const plural = (count: number, noun: string): string =>
   `${count.toLocaleString("en-US")} ${noun}${count === 1 ? "" : "s"}`
 
-export const render = (answer: Answer): string => {
-  const { files, lines, places, word } = answer
+export const render = (result: SearchResult): string => {
+  const { files, lines, places, word } = result
   if (lines === 0) return `"${word}" is not in the index`
   const rest = lines - places.length
   return [

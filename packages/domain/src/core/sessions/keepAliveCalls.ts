@@ -21,7 +21,8 @@ const isRelease = (write: Write): boolean => write._tag === "Delete" && isOfHeld
 /** Also true for the commit that opens a session. */
 export const isHeartbeat = (writes: ReadonlyArray<Write>): boolean => writes.length > 0 && writes.every(isOfSession)
 
-export const isUpkeepCommit = (writes: ReadonlyArray<Write>): boolean => isHeartbeat(writes) || writes.some(isRelease)
+export const isKeepAliveCommit = (writes: ReadonlyArray<Write>): boolean =>
+  isHeartbeat(writes) || writes.some(isRelease)
 
-export const isUpkeepRead = ({ keys, ranges }: ReadRequest): boolean =>
+export const isKeepAliveRead = ({ keys, ranges }: ReadRequest): boolean =>
   keys.some(isOfHeld) || ranges.some(({ start }) => isOfHeld(start))

@@ -22,7 +22,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
-import { type By, maxRows } from "../../src/protocol/operators/AdminAnswers.ts"
+import { type By, maxRows } from "../../src/protocol/operators/AdminResponses.ts"
 import { client, served } from "./servedDashboard.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })

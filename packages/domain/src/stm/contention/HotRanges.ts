@@ -13,7 +13,7 @@ import { maxTurnKeys, maxTurnWaitMillis, turnLeaseMillis } from "../../core/comm
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
-import { fewLosses } from "./nextMove.ts"
+import { fewConflicts } from "./nextMove.ts"
 
 /** A key is hot for so long before its first turn, in milliseconds. */
 const firstHeatMillis = 100
@@ -33,7 +33,7 @@ export const averageWindow = 16
  */
 const minWriteShare = 0.25
 
-export class Spot {
+export class HotRange {
   readonly start: Key
   end: Key
   /**
@@ -79,13 +79,13 @@ export class Spot {
     this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
     let left = Math.max(this.untilMillis - nowMillis, 0)
     if (wasNeeded) left += hotTurns * (nowMillis - askedMillis)
-    else if (this.needlessTurns >= fewLosses) left /= this.needlessTurns
+    else if (this.needlessTurns >= fewConflicts) left /= this.needlessTurns
     this.untilMillis = nowMillis + Math.min(left, maxTurnWaitMillis)
   }
 }
 
-export class HotSpots {
-  private readonly spots = new Map<Key, Spot>()
+export class HotRanges {
+  private readonly ranges = new Map<Key, HotRange>()
   /** The prefixes of the collections that are never hot, each with the number of its handles. */
   private readonly exempted = new Map<Key, number>()
   private readonly handles = new WeakSet<object>()
@@ -97,7 +97,7 @@ export class HotSpots {
   private sweptMillis = 0
 
   get isEmpty(): boolean {
-    return this.spots.size === 0
+    return this.ranges.size === 0
   }
 
   /**
@@ -116,31 +116,31 @@ export class HotSpots {
     return !isSystemKey(name) && !this.exempted.has(name.slice(0, name.indexOf("\0") + 1))
   }
 
-  heat(range: Range, nowMillis: number): Spot {
-    const spot = this.spots.get(range.start) ?? new Spot(range)
-    if (range.end > spot.end) spot.end = range.end
+  heat(range: Range, nowMillis: number): HotRange {
+    const hotRange = this.ranges.get(range.start) ?? new HotRange(range)
+    if (range.end > hotRange.end) hotRange.end = range.end
     // A store enforces turns only on keys. If a process let a range cool too early, it would commit without a turn, and
     // defeat the members of other processes. So a range stays hot for a whole lease.
-    const millis = spot.end === successor(spot.start) ? firstHeatMillis : turnLeaseMillis
-    spot.untilMillis = Math.max(spot.untilMillis, nowMillis + millis)
-    this.spots.set(spot.start, spot)
-    return spot
+    const millis = hotRange.end === successor(hotRange.start) ? firstHeatMillis : turnLeaseMillis
+    hotRange.untilMillis = Math.max(hotRange.untilMillis, nowMillis + millis)
+    this.ranges.set(hotRange.start, hotRange)
+    return hotRange
   }
 
   /** Returns the hot spots among some reads, as many as fit into a turn. */
-  among({ keys, ranges }: Reads, nowMillis: number): ReadonlyArray<Spot> {
+  among({ keys, ranges }: Reads, nowMillis: number): ReadonlyArray<HotRange> {
     if (nowMillis - this.sweptMillis > turnLeaseMillis) this.sweep(nowMillis)
-    const found = new Set<Spot>()
+    const found = new Set<HotRange>()
     for (const name of [...ranges.map(({ start }) => start), ...keys]) {
-      const spot = this.spots.get(name)
-      if (spot?.isHot(nowMillis) === true && found.size < maxTurnKeys) found.add(spot)
+      const range = this.ranges.get(name)
+      if (range?.isHot(nowMillis) === true && found.size < maxTurnKeys) found.add(range)
     }
     return [...found]
   }
 
   private sweep(nowMillis: number): void {
     this.sweptMillis = nowMillis
-    for (const spot of this.spots.values()) if (!spot.isHot(nowMillis)) this.spots.delete(spot.start)
+    for (const range of this.ranges.values()) if (!range.isHot(nowMillis)) this.ranges.delete(range.start)
   }
 }
 
@@ -155,13 +155,13 @@ export class HotSpots {
 export const groupsOf = <A>(wanted: Iterable<ReadonlyArray<A>>, busy: Iterable<A>, max: number): Array<Set<A>> => {
   const blocked = new Set(busy)
   let groups: Array<Set<A>> = []
-  for (const spots of max > 0 ? wanted : []) {
-    const linked = groups.filter((group) => spots.some((spot) => group.has(spot)))
-    if (linked.length === 1 && spots.every((spot) => linked[0]!.has(spot))) continue
+  for (const ranges of max > 0 ? wanted : []) {
+    const linked = groups.filter((group) => ranges.some((range) => group.has(range)))
+    if (linked.length === 1 && ranges.every((range) => linked[0]!.has(range))) continue
     if (linked.length === 0 && groups.length === max) linked.push(groups.at(-1)!)
-    const joined = new Set([...linked.flatMap((group) => [...group]), ...spots])
-    if (joined.size > maxTurnKeys || spots.some((spot) => blocked.has(spot)))
-      for (const spot of spots) blocked.add(spot)
+    const joined = new Set([...linked.flatMap((group) => [...group]), ...ranges])
+    if (joined.size > maxTurnKeys || ranges.some((range) => blocked.has(range)))
+      for (const range of ranges) blocked.add(range)
     else groups = [...groups.filter((group) => !linked.includes(group)), joined]
   }
   return groups

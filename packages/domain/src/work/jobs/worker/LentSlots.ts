@@ -10,22 +10,22 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 
 /** Most handlers of one worker that have lent their places. Each keeps its memory, and an entry in the active list. */
-export const maxLentPlaces = 1_000
+export const maxLentSlots = 1_000
 
 /** A lender that gets no place for so many milliseconds leaves, because another worker may have one. */
 const maxReturnMillis = 3_000
 
 /**
  * Lends the handler's place until `wait` ends, and then waits for a free one. Returns `false` as soon as the handler
- * can't stay: no place is free within `maxReturnMillis`, the worker stops or has `maxLentPlaces`, or the queue is paused
+ * can't stay: no place is free within `maxReturnMillis`, the worker stops or has `maxLentSlots`, or the queue is paused
  * or has a limit. The handler then has no place, and must end without further work.
  *
  * A handler that would lose work by leaving passes `pinnedUntil`. It waits for a place, and for the end of a pause, until
- * that effect ends or the worker stops. Beyond `maxLentPlaces`, it keeps its place.
+ * that effect ends or the worker stops. Beyond `maxLentSlots`, it keeps its place.
  */
 type Lend = (wait: Effect.Effect<unknown>, pinnedUntil?: Effect.Effect<unknown>) => Effect.Effect<boolean>
 
-export const LendPlace = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/LendPlace", {
+export const LendSlot = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/LendSlot", {
   defaultValue: () => () => Effect.succeed(false)
 })
 
@@ -41,7 +41,7 @@ interface Worker {
   readonly isOpen: Effect.Effect<boolean>
 }
 
-export class LentPlaces {
+export class LentSlots {
   private readonly worker: Worker
   /** A latch for each lender, which opens when it has a place again. */
   private readonly lenders = new Set<Latch.Latch>()
@@ -59,16 +59,16 @@ export class LentPlaces {
 
   readonly lend: Lend = (wait, pinnedUntil) =>
     Effect.suspend(() => {
-      if (this.size >= maxLentPlaces) return pinnedUntil ? Effect.as(wait, true) : Effect.succeed(false)
+      if (this.size >= maxLentSlots) return pinnedUntil ? Effect.as(wait, true) : Effect.succeed(false)
       const { isOpen, notify, untilLimited, untilStopped, untilUnpaused } = this.worker
-      const place = Latch.makeUnsafe()
+      const slot = Latch.makeUnsafe()
       const join = (set: Set<Latch.Latch>) =>
         Effect.map(
-          Effect.sync(() => set.add(place)),
+          Effect.sync(() => set.add(slot)),
           notify
         )
       // `untilLimited` learns of a pause a little later. No work may start after a pause has committed, so ask again.
-      const mayContinue = Effect.andThen(place.await, pinnedUntil ? Effect.as(untilUnpaused, true) : isOpen)
+      const mayContinue = Effect.andThen(slot.await, pinnedUntil ? Effect.as(untilUnpaused, true) : isOpen)
       const giveUp = Effect.as(Effect.delay(pinnedUntil ?? Effect.void, maxReturnMillis), false)
       const returned = Effect.andThen(
         Effect.all([join(this.lenders), wait, join(this.returning)]),
@@ -77,22 +77,22 @@ export class LentPlaces {
       const untilClosed = pinnedUntil ? untilStopped : Effect.raceFirst(untilStopped, untilLimited)
       return Effect.ensuring(
         Effect.raceFirst(returned, Effect.as(untilClosed, false)),
-        Effect.sync(() => this.forget(place))
+        Effect.sync(() => this.forget(slot))
       )
     })
 
-  private forget(place: Latch.Latch): void {
-    this.lenders.delete(place)
-    this.returning.delete(place)
+  private forget(slot: Latch.Latch): void {
+    this.lenders.delete(slot)
+    this.returning.delete(slot)
   }
 
   /** Gives up to `free` places back, unless the dispatcher `wantsJobs` and has the turn. Returns how many are left. */
   giveBack(free: number, wantsJobs: boolean): number {
     if (free <= 0) return 0
-    const places = this.hasTurn || !wantsJobs ? [...this.returning].slice(0, free) : []
-    this.hasTurn = places.length < free
-    for (const place of places) this.forget(place)
-    for (const place of places) place.openUnsafe()
-    return free - places.length
+    const slots = this.hasTurn || !wantsJobs ? [...this.returning].slice(0, free) : []
+    this.hasTurn = slots.length < free
+    for (const slot of slots) this.forget(slot)
+    for (const slot of slots) slot.openUnsafe()
+    return free - slots.length
   }
 }

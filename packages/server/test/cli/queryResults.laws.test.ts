@@ -36,7 +36,7 @@ beforeAll(() => {
 const query = (sql: string) => runWeft({ WEFT_STORE: `file:${file}` })("query", sql, "--csv")
 
 /** Returns the rows of a result, with spaces between them. */
-const answer = async (sql: string) => {
+const resultOf = async (sql: string) => {
   const { errors, exitCode, printed } = await query(sql)
   expect(exitCode, errors).toBe(0)
   return printed.split("\n").slice(1).join(" ")
@@ -64,7 +64,7 @@ it.each([
   ["round(mean, 2) FROM (SELECT avg(x) AS mean FROM (VALUES (9.99), (10.00)) t(x))", "10"],
   ["round(12345678901234567.895, 2), trunc(9007199254740993::numeric(38, 0))", "12345678901234567.9,9007199254740993"],
   ["count(*) FROM generate_series(1, 12)", "12"]
-])("SELECT %s", async (sql, right) => expect(await answer(`SELECT ${sql}`)).toBe(right))
+])("SELECT %s", async (sql, right) => expect(await resultOf(`SELECT ${sql}`)).toBe(right))
 
 const running = (first: string) =>
   `max(x) FROM (WITH RECURSIVE r(i, x) AS (SELECT 0, ${first} UNION ALL
@@ -161,5 +161,5 @@ it.each([
   ["generate_series(1, 3)", "unnest", "unnest(generate_series(1, 3))", "1 2 3"]
 ])("refuses SELECT %s, and its advice works", async (sql, advice, advised, right) => {
   expect(await query(`SELECT ${sql}`)).toEqual({ errors: expect.stringContaining(advice), exitCode: 1, printed: "" })
-  expect(await answer(`SELECT ${advised}`)).toBe(right)
+  expect(await resultOf(`SELECT ${advised}`)).toBe(right)
 })

@@ -12,7 +12,7 @@ import type { StoreError } from "./StoreError.ts"
 export type Reads = Pick<Backend["Service"], "changes" | "read">
 
 /** `closed` fails when the process closes its store. The backend may live on, and would never end its streams. */
-export const patientReads = (backend: Reads, outages: Outages, closed: Effect.Effect<never, StoreError>): Reads => ({
+export const retryingReads = (backend: Reads, outages: Outages, closed: Effect.Effect<never, StoreError>): Reads => ({
   read: (request) => outages.retry(Effect.suspend(() => backend.read(request))),
   changes: (request) =>
     Stream.suspend(() => {

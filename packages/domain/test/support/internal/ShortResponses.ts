@@ -5,7 +5,7 @@ import { storeError } from "../../../src/backend/errors.ts"
 import { LimitExceeded } from "../../../src/backend/StoreError.ts"
 
 /** A backend whose answers have at most twice as many bytes as a request, like those of a server. */
-export const withShortAnswers = (backend: Backend["Service"]): Backend["Service"] => {
+export const withShortResponses = (backend: Backend["Service"]): Backend["Service"] => {
   const max = 2 * backend.capabilities.limits.requestBytes
   return {
     ...backend,

@@ -144,8 +144,8 @@ it("restarts between conflicts don't add up to maxRestarts", () =>
   simulate(function* () {
     const { run } = yield* FarStore.openProcess(MemoryBackend.make())
     const restart = Operation.make(Store, "restart", (tx) => tx.restart("the test had asked for it"))
-    const lose = Effect.all([deposit, Tx.outside(deposit)], { discard: true })
-    const body = Effect.flatMap(Tx.attempt, ({ reason }) => (reason === "restart" ? lose : restart))
+    const conflict = Effect.all([deposit, Tx.outside(deposit)], { discard: true })
+    const body = Effect.flatMap(Tx.attempt, ({ reason }) => (reason === "restart" ? conflict : restart))
     const retry = Schedule.max([Schedule.spaced(1), Schedule.recurs(maxRestarts)])
     yield* run(accounts.set("ada", 0))
     // With priority, the body would wait for its own write outside.
@@ -172,8 +172,8 @@ it("a participant hears of each step of each attempt, and of none of a branch", 
     const fiber = yield* Effect.forkChild(own.run(called as Effect.Effect<unknown>))
     yield* Effect.delay(other.run(deposit), 100)
     yield* Fiber.join(fiber)
-    const endings = [["Wait"], ["beforeCommit true", "Restart"], ["beforeCommit true", "Success"]]
-    expect(heard).toEqual(endings.flatMap((ending) => ["beforeBody", "afterBody", ...ending]))
+    const outcomes = [["Wait"], ["beforeCommit true", "Restart"], ["beforeCommit true", "Success"]]
+    expect(heard).toEqual(outcomes.flatMap((outcome) => ["beforeBody", "afterBody", ...outcome]))
   }))
 
 it("an operation that runs again after a fetch has its `onCommit` once", () =>

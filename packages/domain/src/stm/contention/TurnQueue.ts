@@ -12,8 +12,8 @@ import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import { maxClientTurns, maxTurnKeys, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { averageWindow, groupsOf, HotSpots, Spot } from "./HotSpots.ts"
-import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from "./Turn.ts"
+import { averageWindow, groupsOf, HotRanges, HotRange } from "./HotRanges.ts"
+import { maxMembers, type MemberCommit, type Ticket, Turn, type TurnEngine } from "./Turn.ts"
 
 /** The most labels of transactions whose costs the line remembers. With more, it forgets all. */
 const maxLabels = 1024
@@ -23,12 +23,12 @@ const maxLabels = 1024
  * long. `plan` adds this spot to each waiter that has no slow spot, and waiters with a common spot share a turn. In a
  * benchmark of orders, a separate turn for each warehouse took twice the CPU time.
  */
-const allFast = /* @__PURE__ */ new Spot({ start: "", end: "" })
+const allFast = /* @__PURE__ */ new HotRange({ start: "", end: "" })
 
-export class Line {
-  readonly hotSpots = new HotSpots()
+export class TurnQueue {
+  readonly hotRanges = new HotRanges()
   private readonly engine: TurnEngine
-  private readonly waiters = new Set<Place>()
+  private readonly waiters = new Set<Ticket>()
   /**
    * The turns that the process has or has asked for, each with a `Deferred` for its end. No two have a spot in common.
    */
@@ -48,19 +48,19 @@ export class Line {
     return this.turns.size > 0 && [...this.turns.keys()].some(({ members }) => members.size > 0)
   }
 
-  spotsAmong(reads: Reads): ReadonlyArray<Spot> {
-    return this.hotSpots.among(reads, monotonicMillis(this.engine.clock))
+  hotRangesAmong(reads: Reads): ReadonlyArray<HotRange> {
+    return this.hotRanges.among(reads, monotonicMillis(this.engine.clock))
   }
 
   heat(range: Range): void {
-    this.hotSpots.heat(range, monotonicMillis(this.engine.clock))
+    this.hotRanges.heat(range, monotonicMillis(this.engine.clock))
   }
 
   /** Returns about how many members the next turn will have on the spot that starts at `name`. */
   countFor(name: Key): number {
     return this.turns.size === 0
       ? 0
-      : Math.min(this.spotsAmong({ keys: [name], ranges: [] })[0]?.users ?? 0, maxMembers)
+      : Math.min(this.hotRangesAmong({ keys: [name], ranges: [] })[0]?.users ?? 0, maxMembers)
   }
 
   /**
@@ -79,21 +79,21 @@ export class Line {
   }
 
   /** The caller must call `leave`, also after an interruption. */
-  join(place: Place): void {
-    this.waiters.add(place)
-    for (const spot of place.spots) spot.users++
+  join(ticket: Ticket): void {
+    this.waiters.add(ticket)
+    for (const range of ticket.hotRanges) range.users++
     // If a current turn has this waiter's first spot, the waiter can't get a turn yet, and the end of that turn plans
     // anyway.
-    if (![...this.turns.keys()].some(({ spots }) => spots.has(place.spots[0]!))) this.planSoon()
+    if (![...this.turns.keys()].some(({ hotRanges }) => hotRanges.has(ticket.hotRanges[0]!))) this.planSoon()
   }
 
   /**
    * Takes a transaction out of the line, or out of its turn. `commit` is given if it is a member that has queued its
    * commit, which is not sent yet.
    */
-  leave(place: Place, commit?: MemberCommit): void {
-    if (!this.waiters.delete(place)) return place.turn?.leave(place, commit)
-    for (const spot of place.spots) spot.users--
+  leave(ticket: Ticket, commit?: MemberCommit): void {
+    if (!this.waiters.delete(ticket)) return ticket.turn?.leave(ticket, commit)
+    for (const range of ticket.hotRanges) range.users--
     this.planSoon()
   }
 
@@ -121,21 +121,23 @@ export class Line {
     // A transaction that comes back after a loss is older than those that have come meanwhile.
     const sorted = [...waiters].sort((a, b) => a.transaction.startNumber - b.transaction.startNumber)
     waiters.clear()
-    for (const place of sorted) waiters.add(place)
+    for (const ticket of sorted) waiters.add(ticket)
     for (const turn of turns.keys()) turn.noteIfSlow()
     const now = monotonicMillis(engine.clock)
-    const linked = (spots: ReadonlyArray<Spot>) =>
-      spots.length === maxTurnKeys || spots.some((spot) => now < spot.slowUntilMillis) ? spots : [...spots, allFast]
-    const wanted = sorted.map(({ spots }) => linked(spots))
-    const busy = [...turns.keys()].flatMap(({ spots }) => linked([...spots]))
+    const linked = (hotRanges: ReadonlyArray<HotRange>) =>
+      hotRanges.length === maxTurnKeys || hotRanges.some((range) => now < range.slowUntilMillis)
+        ? hotRanges
+        : [...hotRanges, allFast]
+    const wanted = sorted.map(({ hotRanges }) => linked(hotRanges))
+    const busy = [...turns.keys()].flatMap(({ hotRanges }) => linked([...hotRanges]))
     const max = Math.min(engine.backend.capabilities.maxTurns ?? Infinity, maxClientTurns)
-    for (const spots of groupsOf(wanted, busy, max - turns.size)) {
-      spots.delete(allFast)
+    for (const hotRanges of groupsOf(wanted, busy, max - turns.size)) {
+      hotRanges.delete(allFast)
       // The store tells the turns of one client apart by their numbers. This finds the lowest free one.
       const used = new Set([...turns.keys()].map(({ turnNumber }) => turnNumber))
       let turnNumber = 0
       while (used.has(turnNumber)) turnNumber++
-      const turn = new Turn(engine, waiters, spots, turnNumber)
+      const turn = new Turn(engine, waiters, hotRanges, turnNumber)
       const ended = Deferred.makeUnsafe<void>()
       const end = Effect.sync(() => {
         turns.delete(turn)
@@ -145,7 +147,7 @@ export class Line {
       turns.set(turn, ended)
       engine.fork(
         Effect.andThen(
-          turn.run(() => this.dismissWaiters(spots)),
+          turn.run(() => this.dismissWaiters(hotRanges)),
           end
         ),
         true
@@ -154,10 +156,10 @@ export class Line {
   }
 
   /** Lets waiters go on without a turn. If the store has failed or is closed, they learn that from their own calls. */
-  dismissWaiters(of?: ReadonlySet<Spot>): void {
-    const all = [...this.waiters].filter(({ spots }) => spots.some((spot) => of?.has(spot) ?? true))
-    for (const place of all) this.leave(place)
-    for (const spot of all.flatMap(({ spots }) => spots)) spot.untilMillis = 0
+  dismissWaiters(of?: ReadonlySet<HotRange>): void {
+    const all = [...this.waiters].filter(({ hotRanges }) => hotRanges.some((range) => of?.has(range) ?? true))
+    for (const ticket of all) this.leave(ticket)
+    for (const range of all.flatMap(({ hotRanges }) => hotRanges)) range.untilMillis = 0
     for (const { resume } of all) resume()
   }
 

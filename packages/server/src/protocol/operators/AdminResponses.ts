@@ -239,7 +239,7 @@ export type QueueAction = typeof QueueAction.Type
 /** `race`: the winner of `DurableDeferred.raceAll`. `data`: a step that waits with `Tx.retry`. */
 const EventKind = Literals(["step", "sleep", "signal", "child", "race", "data", "interrupt"])
 
-const Ending = Literals(["success", "failure", "defect", "interrupted"])
+const OutcomeKind = Literals(["success", "failure", "defect", "interrupted"])
 
 /** Names a parent or a child. `workflow` is the tag of a workflow of the same workflow engine. */
 const ExecutionRef = Struct({ workflow: Text, id: Text })
@@ -256,7 +256,7 @@ export const Execution = Struct({
   nextMillis: optional(Num),
   /** Why its last run has failed. */
   failure: optional(Text),
-  outcome: optional(Ending),
+  outcome: optional(OutcomeKind),
   endedMillis: optional(Num)
 })
 export type Execution = typeof Execution.Type
@@ -269,7 +269,7 @@ export const ExecutionEvent = Struct({
   kind: EventKind,
   name: Text,
   /** `none`: it has no result, and nothing waits for one. */
-  outcome: Literals([...Ending.literals, "waiting", "none"]),
+  outcome: Literals([...OutcomeKind.literals, "waiting", "none"]),
   startMillis: Num,
   /** Only a sleep may end in the future. */
   endMillis: optional(Num),

@@ -21,7 +21,7 @@ import { act, actTwice, api, built, services } from "./served.ts"
 /** Calls the feature with this name from the place. */
 type Caller = (name: string) => Step
 
-export interface Place {
+export interface CallSite {
   readonly name: string
   /** A `function` and a `query` are transactions with no place around them. A `workflow` runs again from its start. */
   readonly kind: "plain" | "transaction" | "function" | "query" | "workflow"
@@ -29,7 +29,7 @@ export interface Place {
   readonly open: Step<{ readonly call: Caller; readonly context: Context.Context<any> }>
 }
 
-const place = (name: string, kind: Place["kind"], open: Step<Caller>): Place => ({
+const callSite = (name: string, kind: CallSite["kind"], open: Step<Caller>): CallSite => ({
   name,
   kind,
   open: Effect.gen(function* () {
@@ -81,21 +81,21 @@ const Api = HttpApi.make("api").add(
   HttpApiGroup.make("all").add(HttpApiEndpoint.get("act", "/act", { query: payload }))
 )
 
-export const places: ReadonlyArray<Place> = [
-  place("a program", "plain", Effect.succeed(act)),
-  place(
+export const callSites: ReadonlyArray<CallSite> = [
+  callSite("a program", "plain", Effect.succeed(act)),
+  callSite(
     "a transaction",
     "transaction",
     Effect.succeed((name) => Tx.transact(actTwice(name)))
   ),
-  place(
+  callSite(
     "Tx.onCommit",
     "plain",
     Effect.succeed((name) => Tx.transact(Tx.onCommit(act(name))))
   ),
-  place("a function of layerWith", "function", viaServer(callFunction)),
-  place("a function with an audit log", "function", viaServer(callFunction, { audit: true })),
-  place(
+  callSite("a function of layerWith", "function", viaServer(callFunction)),
+  callSite("a function with an audit log", "function", viaServer(callFunction, { audit: true })),
+  callSite(
     "a function of layerRoute",
     "function",
     Effect.flatMap(http(StoreServer.layerRoute(api, { path: "/weft", allowAnyone: true })), (host) =>
@@ -110,18 +110,18 @@ export const places: ReadonlyArray<Place> = [
       return { call: yield* via(url, callFunction), context: yield* Queue.take(built) }
     })
   },
-  place(
+  callSite(
     "Tx.onCommit of a function",
     "plain",
     viaServer((name) => remote.after({ name }))
   ),
-  place(
+  callSite(
     "a live query",
     "query",
     viaServer((name) => Stream.runHead(remote.query.live({ name })))
   ),
-  place("a job", "plain", Effect.as(Effect.forkScoped(tasks.worker(act, workerOptions)), throughJobs(tasks))),
-  place(
+  callSite("a job", "plain", Effect.as(Effect.forkScoped(tasks.worker(act, workerOptions)), throughJobs(tasks))),
+  callSite(
     "a job in a client",
     "plain",
     Effect.gen(function* () {
@@ -131,17 +131,17 @@ export const places: ReadonlyArray<Place> = [
       return throughJobs(api.tasks)
     })
   ),
-  place(
+  callSite(
     "the function of a workflow",
     "workflow",
     inWorkflow((name) => Effect.andThen(act(name), DurableClock.sleep({ name: "replay", duration: 2 })))
   ),
-  place(
+  callSite(
     "a step",
     "plain",
     inWorkflow((name) => Activity.make({ name: "act", execute: act(name) }))
   ),
-  place(
+  callSite(
     "a transactional step",
     "transaction",
     inWorkflow((name) =>
@@ -151,7 +151,7 @@ export const places: ReadonlyArray<Place> = [
       )
     )
   ),
-  place(
+  callSite(
     "a worker of a tuple space",
     "plain",
     Effect.gen(function* () {
@@ -161,7 +161,7 @@ export const places: ReadonlyArray<Place> = [
       return (name) => Effect.flatMap(workers.start(worker, name), ({ ended }) => ended)
     })
   ),
-  place(
+  callSite(
     "a handler of HttpApi",
     "plain",
     Effect.gen(function* () {
@@ -171,7 +171,7 @@ export const places: ReadonlyArray<Place> = [
         Effect.promise((signal) => fetch(`http://${host}/act?${new URLSearchParams({ name })}`, { signal }))
     })
   ),
-  place(
+  callSite(
     "an RPC of one's own",
     "plain",
     Effect.gen(function* () {

@@ -1,0 +1,36 @@
+/** The cases of `LentPlaces` that a workflow reaches only at a great size, or by luck. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber } from "effect"
+import { LentSlots, maxLentSlots } from "../../../src/work/jobs/worker/LentSlots.ts"
+
+const slotsOf = (isOpen: boolean) =>
+  new LentSlots({
+    notify: () => {},
+    untilStopped: Effect.never,
+    untilLimited: Effect.never,
+    untilUnpaused: Effect.void,
+    isOpen: Effect.succeed(isOpen)
+  })
+
+const begin = Effect.forkChild({ startImmediately: true })
+
+it.effect("a worker refuses a lender beyond maxLentSlots, until another has gone", () =>
+  Effect.gen(function* () {
+    const slots = slotsOf(true)
+    const [first] = yield* Effect.replicateEffect(begin(slots.lend(Effect.never)), maxLentSlots)
+    assert.isFalse(yield* slots.lend(Effect.never))
+    assert.isTrue(yield* slots.lend(Effect.void, Effect.never), "a pinned handler keeps its place")
+    yield* Fiber.interrupt(first!)
+    yield* begin(slots.lend(Effect.never))
+    assert.strictEqual(slots.size, maxLentSlots)
+  })
+)
+
+it.effect("a lender does not go on after a pause of which its watch has not heard yet", () =>
+  Effect.gen(function* () {
+    const slots = slotsOf(false)
+    const lender = yield* begin(slots.lend(Effect.void))
+    assert.strictEqual(slots.giveBack(1, true), 0)
+    assert.isFalse(yield* Fiber.join(lender))
+  })
+)
