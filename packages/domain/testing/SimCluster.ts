@@ -239,7 +239,7 @@ class Node {
     })
   }
 
-  /** Ends the program at once, as a power failure does. */
+  /** Ends the program immediately, as a power failure does. */
   get kill(): Effect.Effect<void> {
     return Effect.suspend(() => {
       const running = this.running

@@ -186,7 +186,7 @@ class OpenReleases {
 
   /**
    * Runs a request in a fiber of its own, and tracks it until it ends. The request may take effect even if its caller
-   * is interrupted, so the fiber goes on then.
+   * is interrupted, so the fiber continues then.
    */
   run<A>(request: Effect.Effect<A, RaftError>, lock?: string): Effect.Effect<A, RaftError> {
     return Effect.uninterruptibleMask((restore) =>
@@ -217,7 +217,7 @@ const holdersGone = (seen: Seen, leaseMillis: number) =>
     return times - 1 >= (RENEWALS_PER_LEASE + 1) * leases
   })
 
-/** Returns the time in milliseconds. It goes on while the machine is suspended, because leases end then, too. */
+/** Returns the time in milliseconds. It advances while the machine is suspended, because leases end then, too. */
 const makeClock = Clock.clockWith((clock) =>
   Effect.sync(() => {
     const monotonic = (): number => Number(clock.monotonicTimeNanosUnsafe()) / 1e6

@@ -17,7 +17,7 @@ import { LogExtent, chunkRefusal, chunkTooLarge, affectedIndexes, addRange, work
 import type { FailureReason } from "./storage/FailureReason.ts"
 import * as Images from "./storage/memoryImage.ts"
 
-/** A call that waits for the disk. `access` reads or changes the stored data (the image), then `answer` runs. */
+/** A call that waits for the disk. `access` reads or changes the stored data (the image), then `callback` runs. */
 interface Job {
   readonly operation: LogStorage.Operation
   readonly bytes: number
@@ -81,8 +81,8 @@ export class MemoryDisk {
   }
 
   /**
-   * Makes the oldest `count` calls durable and answers them, in order. If their callbacks make new calls, these wait
-   * for the next `sync`.
+   * Makes the oldest `count` calls durable and acknowledges them, in order. If their callbacks make new calls, these
+   * wait for the next `sync`.
    */
   sync(count = this.jobs.length): void {
     for (let done = 0; done < count && this.jobs.length > 0; done++) this.run(this.jobs.shift()!)
@@ -105,8 +105,8 @@ export class MemoryDisk {
   }
 
   /**
-   * Simulates a crash of the process. The oldest `keep` waiting calls reached the disk but are not answered; the others
-   * are lost. (A real crash can leave any prefix.) Old handles never answer again.
+   * Simulates a crash of the process. The oldest `keep` waiting calls reached the disk but are not acknowledged; the
+   * others are lost. (A real crash can leave any prefix.) Old handles never respond again.
    */
   crash(keep = 0): void {
     for (const job of this.jobs.slice(0, keep)) job.access(this.currentImage)
@@ -197,7 +197,8 @@ export class MemoryDisk {
 type ImageAccess = (image: Images.Image) => FailureReason | undefined | void
 
 /**
- * One opening of a `MemoryDisk`. It turns each call into a `Job`, which the disk runs at once or at its next `sync`.
+ * One opening of a `MemoryDisk`. It turns each call into a `Job`, which the disk runs immediately or at its next
+ * `sync`.
  */
 class Handle implements LogStorage.LogStorage {
   readonly name: string

@@ -405,7 +405,7 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
 }
 
 /**
- * Asks the other nodes who they are, and then lets this node take part in the protocol. Fails if their answers show
+ * Asks the other nodes who they are, and then lets this node take part in the protocol. Fails if their responses show
  * that it must not, for example because they belong to another cluster.
  */
 const meetOthers = Effect.fnUntraced(function* (

@@ -135,7 +135,7 @@ class Thread {
         this.open.delete(number)
         if (message === undefined || "failure" in message) return resume(Effect.fail(noReply()))
         if ("error" in message) return resume(Effect.fail(Schema.decodeSync(RaftError)(message.error)))
-        // The cast is right, because `answerOf` returns the result that belongs to the request.
+        // The cast is right, because the thread returns the result that belongs to the request.
         resume(Effect.runSyncExit(Effect.sync(() => use(message.result as Results[R["_tag"]]))))
       })
       this.worker.postMessage({ number, request } satisfies ToThread)
@@ -228,7 +228,7 @@ export const layer = <Id, Objects extends Definitions>(
   options: Options<Objects>
 ): Layer.Layer<Id, RaftError> => Layer.effect(service, make(options))
 
-/** Returns the function by which the thread answers the requests of the program (`replicated/threadMessages.ts`). */
+/** Returns the function by which the thread handles the requests of the program (`replicated/threadMessages.ts`). */
 const handlerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
   const sentStates = new Map<string, unknown>()
   const changedState = (object: string): Results["Read"] => {
@@ -242,7 +242,7 @@ const handlerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<
     return chunks
   }
   /**
-   * Handles a request. The effect waits until the request can be answered, and returns a function that makes the
+   * Handles a request. The effect waits until the request can be served, and returns a function that makes the
    * result. The caller calls that function right before it sends the result, so the result can't be outdated by then.
    */
   return (request: Request): Effect.Effect<() => Results[Request["_tag"]], RaftError> => {
@@ -303,7 +303,7 @@ export const serve = async <E>(
           onSuccess: (result) => post({ number, result: result() }),
           onFailure: (error) => post({ number, error: Schema.encodeSync(RaftError)(error) })
         })
-        // After a defect, the request has no answer, and its caller would wait for ever. So the thread ends.
+        // After a defect, the request has no reply, and its caller would wait for ever. So the thread ends.
         const fiber = fork(Effect.catchDefect(handled, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
         running.set(number, fiber)
         fiber.addObserver(() => running.delete(number))

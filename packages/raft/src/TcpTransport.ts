@@ -130,7 +130,7 @@ const refusedConnections = Metric.counter("weft_raft_refused_connections_total",
 
 /**
  * Limits the accepted connections. Those that have not authenticated yet have a separate limit, so they can't use up
- * the places of other nodes.
+ * the slots of other nodes.
  */
 const connectionLimits = (maxConnections: number, reportRefusal: (why: string) => void) => {
   const unauthenticated = new Unauthenticated({
@@ -211,8 +211,8 @@ export const make = Effect.fnUntraced(function* (
     catch: (error) =>
       new CannotListen({ address: options.listen, detail: `the certificates are invalid: ${String(error)}` })
   })
-  // Connections are closed at once until the node has started. The key that is derived from the password is not known
-  // before that, so a handshake would fail as if the password were wrong.
+  // Connections are closed immediately until the node has started. The key that is derived from the password is not
+  // known before that, so a handshake would fail as if the password were wrong.
   server.on("connection", (socket: Socket) => (acceptor === undefined ? socket.destroy() : unauthenticated.add(socket)))
   server.on("tlsClientError", (error: NodeJS.ErrnoException, socket: Socket) => {
     // After `handshakeTimeout`, Node leaves the connection open.

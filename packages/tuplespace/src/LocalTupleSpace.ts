@@ -451,8 +451,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   /**
-   * Resumes the fibers that have got a tuple. They continue at once and may use the space, so call this only at the end
-   * of a change. If they cause further callbacks, the same loop runs these. So fibers that alternately add and take
+   * Resumes the fibers that have got a tuple. They continue immediately and may use the space, so call this only at the
+   * end of a change. If they cause further callbacks, the same loop runs these. So fibers that alternately add and take
    * don't nest ever deeper on one stack.
    */
   private resumeWaiters(): void {

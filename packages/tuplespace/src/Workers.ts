@@ -27,7 +27,7 @@ export interface WorkerRuntime<out R = never> {
   readonly run: (job: Job) => Effect.Effect<Ending, never, R>
 }
 
-/** Default number of workers that may run at once. */
+/** Default number of workers that may run concurrently. */
 const defaultMaxWorkers = 1024
 
 /** Options of `Workers.make` and `Workers.makeIn`. */

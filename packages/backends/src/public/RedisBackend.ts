@@ -7,7 +7,7 @@
  *
  * All stores of a process that have the same URL, user and `responseTimeout` share their connections.
  *
- * Needs the package `@redis/client` and Redis 7.0 or later. docs/internals/REDIS.md has the settings.
+ * Needs the package `@redis/client` and Redis 7.0 or later. docs/operations/redis.md has the settings.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

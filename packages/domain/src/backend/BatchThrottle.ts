@@ -1,7 +1,7 @@
 /**
  * Limits the batches of reads or commits that a client sends to a server. Each batch is sized so that the server
- * answers it within `backlog.targetMillis`. The requests that don't fit wait in the client, for as long as `backlog`
- * allows.
+ * responds to it within `backlog.targetMillis`. The requests that don't fit wait in the client, for as long as
+ * `backlog` allows.
  */
 import type { Clock } from "effect/Clock"
 import { Backlog } from "./Backlog.ts"

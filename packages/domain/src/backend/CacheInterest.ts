@@ -176,7 +176,7 @@ export class CacheInterest {
    * Whether the cache has heard of each change on a channel after a version. Asking this is a lookup that needs the
    * channel's keys, so the channel earns credit.
    *
-   * `cells` is the number of cells that the caller must read again if the answer is no. A long transaction would do
+   * `cells` is the number of cells that the caller must read again if this returns false. A long transaction would do
    * that after each fetch, so each of these cells earns 1. Measured for 1,200 reads beside a busy writer of the same
    * map: the store returns 2,100 cells with this rule, and 724,000 without it.
    */

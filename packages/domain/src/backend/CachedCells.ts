@@ -47,7 +47,7 @@ export class CachedCells {
     return cell
   }
 
-  /** Returns a cell, and leaves its place as it is. */
+  /** Returns a cell, and leaves its position as it is. */
   peek(key: Key): CachedCell | undefined {
     return this.read.peek(key) ?? this.unread.peek(key)
   }

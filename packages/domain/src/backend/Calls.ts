@@ -1,8 +1,9 @@
 /**
- * Starts the calls of a store, and knows how much *company* a request usually has: how many requests are open at once.
+ * Starts the calls of a store, and knows how much *company* a request usually has: how many requests are open
+ * concurrently.
  *
  * Concurrent requests can share a call if the first one waits for an iteration of the event loop. A lone request would
- * wait for nothing. So while there is no company, its caller starts the call at once.
+ * wait for nothing. So while there is no company, its caller starts the call immediately.
  *
  * Even that call has a fiber of its own. It must outlive an interrupted caller, must end when the store closes, and
  * must not see the caller's services, such as a SQL transaction or a `TestClock`.
@@ -16,7 +17,7 @@ const companyDecay = 7 / 8
 
 export class Calls {
   private readonly fork: <A, E>(call: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
-  /** A new call takes the place of one that has ended. A `Set` would allocate its table again and again. */
+  /** A new call reuses the slot of one that has ended. A `Set` would allocate its table again and again. */
   private readonly fibers: Array<Fiber.Fiber<unknown, unknown> | undefined> = []
   /** A process often begins with a burst, so it expects company at first. */
   private recentPeak = 2
@@ -25,7 +26,7 @@ export class Calls {
     this.fork = Effect.runForkWith(context)
   }
 
-  /** How many requests were lately open at once. */
+  /** How many requests were lately open concurrently. */
   get company(): number {
     return Math.round(this.recentPeak)
   }

@@ -1,6 +1,6 @@
 /**
- * Commits to one place of a store, without an engine. During a move, an engine would wait at the fence
- * (`core/MoveCells.ts`), or follow the store to its new place. The commits that carry out the move must do neither.
+ * Commits to one location of a store, without an engine. During a move, an engine would wait at the fence
+ * (`core/MoveCells.ts`), or follow the store to its new location. The commits that carry out the move must do neither.
  */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"

@@ -5,10 +5,10 @@
  * log, tells it of each failed attempt, and shares it with its engines. One failed attempt is no outage: the log first
  * sends a *probe*, a cheap call of its own.
  *
- * Some calls may fail for ever while the store answers others. The log then goes on probing, so that it sees the next
+ * Some calls may fail for ever while the store serves others. The log then continues probing, so that it sees the next
  * outage.
  *
- * A probe only reads, and a store that is full or read-only still answers reads. So if a write has failed or has no
+ * A probe only reads, and a store that is full or read-only still serves reads. So if a write has failed or has no
  * response yet, only a successful write ends the outage.
  */
 import * as Effect from "effect/Effect"
@@ -21,20 +21,20 @@ import { hasCode, isOutage } from "./errors.ts"
 const probeMillis = 1_500
 
 /**
- * A probe is late if it has no answer after another `probeMillis`. That time is slept in this many steps, so that a
+ * A probe is late if it has no response after another `probeMillis`. That time is slept in this many steps, so that a
  * block of this process's own event loop does not count as the store's delay.
  */
 const stepsPerProbe = 6
 
-/** If the store answers so many probes in a row while failures go on, these concern only some calls. */
+/** If the store responds to so many probes in a row while failures continue, these concern only some calls. */
 const steadyProbes = 3
 
 export interface Options {
   /** What is away, in messages: "the store". */
   readonly label: string
   /**
-   * A cheap call that shows whether the store answers. The mere absence of failures does not show that, because a retry
-   * may hang for a long time.
+   * A cheap call that shows whether the store responds. The mere absence of failures does not show that, because a
+   * retry may hang for a long time.
    */
   readonly probe: Effect.Effect<unknown, unknown>
   /** Runs an effect until the owner closes. */
@@ -46,7 +46,7 @@ export interface Options {
  * - `suspect`: probes run, and nothing is logged yet.
  * - `failing`: the warning is logged.
  * - `down`: a probe has failed, too.
- * - `partial`: the store has answered `steadyProbes` probes, and some calls still fail.
+ * - `partial`: the store has responded to `steadyProbes` probes, and some calls still fail.
  * - `unwritten`: the warning is logged, and only a successful write is missing. Nothing is asked.
  */
 type State = "calm" | "suspect" | "failing" | "down" | "partial" | "unwritten"
@@ -54,7 +54,7 @@ type State = "calm" | "suspect" | "failing" | "down" | "partial" | "unwritten"
 export class OutageLog {
   label: string
   probe: Options["probe"]
-  /** Whether the last probe has failed or is late, and the store has not answered since. */
+  /** Whether the last probe has failed or is late, and the store has not responded since. */
   isDown = false
   /** Whether a write was sent since the last `noteWrite`. */
   isWriting = false
@@ -62,7 +62,7 @@ export class OutageLog {
   private readonly fork: Options["fork"]
   private state: State = "calm"
   private hasFailedSinceProbe = false
-  /** Probes in a row that were answered in time. */
+  /** Probes in a row that got a response in time. */
   private timelyProbes = 0
   /** The message of the last failure. */
   private why = ""
@@ -73,7 +73,7 @@ export class OutageLog {
     this.fork = options.fork
   }
 
-  /** The store may be away. That is logged if it does not answer a probe. */
+  /** The store may be away. That is logged if it does not respond to a probe. */
   suspect(why: string): void {
     if (this.state !== "calm" && this.state !== "unwritten") return
     this.state = this.state === "calm" ? "suspect" : "failing"
@@ -84,7 +84,7 @@ export class OutageLog {
 
   /**
    * Reports that an attempt has failed, and that the call will be sent again. This is logged if a probe fails, too, or
-   * if such failures go on for `steadyProbes` probes.
+   * if such failures continue for `steadyProbes` probes.
    */
   attemptFailed(why: string): void {
     this.hasFailedSinceProbe = this.state !== "calm"
@@ -92,7 +92,7 @@ export class OutageLog {
     this.suspect(why)
   }
 
-  /** A call has failed. That is logged at once. */
+  /** A call has failed. That is logged immediately. */
   callFailed(why: string): void {
     this.attemptFailed(why)
     if (this.state !== "suspect") return
@@ -125,7 +125,7 @@ export class OutageLog {
           this.noteLateProbe()
         )
         this.isDown = false
-        // An answer from another store ends no outage.
+        // A response from another store ends no outage.
         if (hasCode(error, "OtherStore")) continue
         const lacksWrite = this.state !== "suspect" && (this.isWriting || this.hasWriteFailed)
         if (isOutage(error)) yield* this.moveTo("down")
@@ -137,7 +137,7 @@ export class OutageLog {
   }
 
   /**
-   * Counts the store as down if the probe has no answer within `probeMillis`. It then never ends, so that the probe
+   * Counts the store as down if the probe has no response within `probeMillis`. It then never ends, so that the probe
    * wins the race and is not interrupted: the link may only be slow.
    */
   private noteLateProbe(): Effect.Effect<never> {

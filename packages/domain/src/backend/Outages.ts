@@ -23,7 +23,7 @@ const firstBackoffMillis = 10
 const maxBackoffMillis = 1_000
 
 /**
- * Whether a caller is *patient*: it would rather wait for an outage to end than fail. After `CommitUnknown`, its calls
+ * Whether a caller waits for an outage to end, instead of failing. After `CommitUnknown`, its calls
  * then ask the store for their outcome.
  */
 export const RetriesInOutages = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", {
@@ -31,8 +31,8 @@ export const RetriesInOutages = /* @__PURE__ */ Context.Reference<boolean>("@wef
 })
 
 /**
- * Adds `IsPatient` to a context. Whenever a fiber gets a new context, it looks up all its settings again. So the result
- * is memoized, and a loop such as a queue's consumer gets the same context each time.
+ * Adds `RetriesInOutages` to a context. Whenever a fiber gets a new context, it looks up all its settings again. So the
+ * result is memoized, and a loop such as a queue's consumer gets the same context each time.
  */
 const retryingContext = /* @__PURE__ */ memoize((context: Context.Context<any>) =>
   Context.add(context, RetriesInOutages, true)
@@ -57,7 +57,7 @@ export class Outages {
     this.owner = owner
   }
 
-  /** Whether the store is known not to answer. */
+  /** Whether the store is known not to respond. */
   get isDown(): boolean {
     return this.owner.log.isDown
   }
@@ -82,7 +82,7 @@ export class Outages {
     })
   }
 
-  /** The same for a stream. `self` must know by itself where to go on. */
+  /** The same for a stream. `self` must know by itself where to continue. */
   retryStream<A, E, R>(
     self: Stream.Stream<A, E, R>,
     retries: Retries<E> = isTransient
@@ -109,8 +109,8 @@ export class Outages {
         if (this.owner.isClosed()) return yield* this.owner.closedError()
         if (StoreError.is(error) && error.isOutage) this.owner.log.callFailed(error.message)
         const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
-        // A loop that waits for a change never succeeds, even when the store is back: it just goes on waiting. So a try
-        // that has lasted for a while counts as a success, and the backoff starts from its first value again.
+        // A loop that waits for a change never succeeds, even when the store is back: it just continues waiting. So a
+        // try that has lasted for a while counts as a success, and the backoff starts from its first value again.
         const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis
         millis = hasLasted ? firstBackoffMillis : Math.min(2 * millis, maxBackoffMillis)
         retryAtMillis = nowMillis + millis

@@ -1,6 +1,6 @@
 /**
  * Combines the reads of many fibers into few calls to a remote store, and keeps a `ReadCache` up to date with the
- * responses. If reads have lately come one at a time, a read is sent at once (`Calls.ts`).
+ * responses. If reads have lately come one at a time, a read is sent immediately (`Calls.ts`).
  *
  * A read never joins a call that was sent already. So it sees every commit that was acknowledged before it.
  */
@@ -28,7 +28,7 @@ export interface Options {
   readonly cache: ReadCache
   /** Reads at the current version of the store, in one call. The response should have the keys that the cache has `asked` for. */
   readonly send: (request: ReadRequest, asked: CacheRequest) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
-  /** Calls that may be in flight at once. Under load, reads share fewer calls (`callsInFlight.ts`). */
+  /** Calls that may be in flight concurrently. Under load, reads share fewer calls (`callsInFlight.ts`). */
   readonly maxCalls: number
   /** As in `Capabilities`. If left out, reads wait for a call as long as it takes. */
   readonly maxQueueMillis?: number | undefined
@@ -165,8 +165,8 @@ class Batcher {
     let asked: CacheRequest
     const call = orDefect(() => send(joined, (asked = cache.ask(joined))))
     this.calls.start(call).addObserver((response) => {
-      // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first is
-      // delivered.
+      // A fiber that gets its reply runs immediately, and may change the cache. So all replies are made before the
+      // first is delivered.
       const exit = orDefect((): Exit.Exit<ReadonlyArray<ReadReply>, StoreError> => {
         if (Exit.isFailure(response)) return Exit.failCause(response.cause)
         cache.addRead(joined, response.value, asked)

@@ -168,7 +168,7 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   /**
-   * Answers a read at a version, if all its cells and ranges are cached and have not changed since that version. Returns
+   * Serves a read at a version, if all its cells and ranges are cached and have not changed since that version. Returns
    * `undefined` for a read of nothing, which asks for the version of the store.
    */
   read({ at, keys, ranges }: ReadRequest): ReadReply | undefined {
@@ -306,7 +306,7 @@ export class ReadCache implements Backend.ReadCache {
     log.skipTo(version)
   }
 
-  /** Applies a commit that was made outside the answered call. `cells` has the new values that the store has sent. */
+  /** Applies a commit that was made outside the completed call. `cells` has the new values that the store has sent. */
   private applyMissed({ keys, version }: CommitKeys, cells: ReadonlyMap<Key, Cell> | undefined): void {
     this.log.skipTo(version - 1)
     for (const key of keys) {
@@ -317,7 +317,7 @@ export class ReadCache implements Backend.ReadCache {
     this.log.push(keys)
   }
 
-  /** Applies a commit of the answered call itself. Without its `writes`, the keys become `outdated`. */
+  /** Applies a commit of the completed call itself. Without its `writes`, the keys become `outdated`. */
   private apply({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
     this.log.skipTo(version - 1)
     const written = writes === undefined ? undefined : this.writtenBy(writes, version)
@@ -368,7 +368,7 @@ export class ReadCache implements Backend.ReadCache {
 
   /**
    * Like `currentCell`, but does not count as a read, and earns the channel no credit. Otherwise a process that only
-   * adds to a counter would go on hearing the changes of that counter for ever.
+   * adds to a counter would continue hearing the changes of that counter for ever.
    */
   private peekCell(key: Key): Cell {
     const cached = this.cells.peek(key)

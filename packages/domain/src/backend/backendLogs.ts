@@ -10,7 +10,7 @@ export const backendLogs = /* @__PURE__ */ descriptionsOf<OutageLog>("backend's 
 /**
  * Makes the log of a backend. Call it once the store is open: before that, the caller gets the error. Several stores
  * may share their connections, which report to all `listeners`. The log is one of these until the scope closes. `probe`
- * is a cheap call that shows whether the store answers again.
+ * is a cheap call that shows whether the store responds again.
  */
 export const makeBackendLog = Effect.fnUntraced(function* (
   probe: Effect.Effect<unknown, unknown>,

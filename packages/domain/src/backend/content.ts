@@ -89,7 +89,7 @@ const comparison =
 /** Whether two values certainly have the same content. An opaque object is only the same as itself. */
 export const isSameValue = /* @__PURE__ */ comparison(() => false)
 
-/** Like `isSameValue`, but `Equal.equals` answers for what an opaque object hides. */
+/** Like `isSameValue`, but `Equal.equals` compares what an opaque object hides. */
 export const looksSame = /* @__PURE__ */ comparison((a, b) => Equal.equals(a, b))
 
 /**

@@ -62,8 +62,8 @@ export const isRefusedBy = (error: unknown, limit: "maxCalls" | "maxSubscription
   Reasons.StoreError.is(error) && error.reason._tag === "Overloaded" && error.reason.limit === limit
 
 /**
- * Whether a wait goes on after this error. It does if the error is retryable, unless that would hide a defect of a server,
- * or make a bound void. A lost lease never comes back, so a transaction with its `done` would run forever.
+ * Whether a wait continues after this error. It does if the error is retryable, unless that would hide a defect of a
+ * server, or make a bound void. A lost lease never comes back, so a transaction with its `done` would run forever.
  */
 export const isTransient = (error: unknown): boolean =>
   Reasons.StoreError.is(error) &&

@@ -3,7 +3,7 @@
  *
  * Some labels of Weft's metrics have names that an application may make up without end. For each such label, a registry
  * keeps the names that were used last. The limits count names, and not series. So a thousand tenants with the same five
- * queues use five places.
+ * queues count as five.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -16,7 +16,7 @@ export const maxLabelNames = { key: 256, collection: 1_000, queue: 1_000, workfl
 
 type Label = keyof typeof maxLabelNames
 
-/** Removing takes a pass over the whole registry. So this share of a label's names goes at once. */
+/** Removing takes a pass over the whole registry. So this share of a label's names is removed together. */
 const removedShare = 1 / 8
 
 /** The names of each label in a registry, the least recently used first. */

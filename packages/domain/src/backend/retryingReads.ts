@@ -1,6 +1,6 @@
 /**
  * Wraps the `read` and the `changes` of a store so that they outlive its outages: a read is retried, and a stream of
- * changes goes on after the last change that it has delivered. Streams and scans use these.
+ * changes continues after the last change that it has delivered. Streams and scans use these.
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"

@@ -2,9 +2,9 @@
  * The keys and values of the *inbox*: jobs that SQL has added to a PostgreSQL store, and that no worker has relayed yet.
  *
  * Each such *row* is a cell, `(null, "inbox", queue, state, position)`. The *position* orders the rows of a queue. So a
- * commit deletes a row and adds its job at once, and backups, permissions and servers need nothing of their own. But a
- * row is the only cell that appears without a commit: it is in no change stream, and raises no version. So no cache may
- * remember that a range of these keys is empty. A key is never used twice, and a row is removed only by a commit.
+ * commit deletes a row and adds its job atomically, and backups, permissions and servers need nothing of their own. But
+ * a row is the only cell that appears without a commit: it is in no change stream, and raises no version. So no cache
+ * may remember that a range of these keys is empty. A key is never used twice, and a row is removed only by a commit.
  *
  * A row comes and goes with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller who has the id of a job
  * finds its row by one read, however many rows wait.
@@ -61,7 +61,7 @@ export const rowValue = (json: string): Value => new Value(encodeString(json, 0,
 /** The value of each id cell. */
 export const idValue = (): Value => rowValue("0")
 
-/** Most bytes of the JSON of a row. A relay reads many rows at once. */
+/** Most bytes of the JSON of a row. A relay reads many rows together. */
 export const maxInboxRowBytes = 1024 * 1024
 
 /** Returns the JSON of a row: `error` if it was refused, `id`, `addedMillis`, `options` and `value`. Throws `RangeError`. */

@@ -1,8 +1,8 @@
 /**
- * The cells by which a store moves to another place (docs/internals/MOVES.md). Pure.
+ * The cells by which a store moves to another location (docs/internals/MOVES.md). Pure.
  *
- * A *mover* is one run of the program that copies the store to its new place, the *target*. The mover tells the
- * processes that use the store how far the move is by the *fence*, a cell in the old place. `admin/move/` writes the
+ * A *mover* is one run of the program that copies the store to its new location, the *target*. The mover tells the
+ * processes that use the store how far the move is by the *fence*, a cell in the old location. `admin/move/` writes the
  * fence, and `store/moves/` obeys it.
  *
  * | key | value |
@@ -10,11 +10,11 @@
  * | `(null, "move", "fence")` | a `Fence`. Each commit checks its version |
  * | `(null, "move", "sql")` | exists while SQL may add no jobs. A restore sets it, too |
  * | `(null, "move", "objection", client)` | an `Objection` of a process that has not reached the target |
- * | `(null, "move", "arrival", mover)` | the epoch of this mover's fence, in each place that has the data which it has handed over |
+ * | `(null, "move", "arrival", mover)` | the epoch of this mover's fence, in each location that has the data which it has handed over |
  * | `(null, "move", "origin")`, `(null, "move", "loss")` | see `StoreIdentity.ts` |
  * | `(null, "restore")` | in the target, a `Claim` |
  *
- * These cells belong to a place, so a backup leaves them out, and a restore leaves them alone.
+ * These cells belong to a location, so a backup leaves them out, and a restore leaves them alone.
  */
 import type { Cell, Range } from "./commits/Commit.ts"
 import { type Key, keysWithin } from "./keys/Key.ts"
@@ -43,12 +43,12 @@ export interface Fence extends Ids {
    * - `copying`: they try to open the target.
    * - `fenced`: they don't write.
    * - `moved`: they neither read nor write. No state follows.
-   * - `closed`: their writes fail at once. This is no step of a move: `copyFrom` closes its source so.
+   * - `closed`: their writes fail immediately. This is no step of a move: `copyFrom` closes its source so.
    */
   readonly state: "idle" | "copying" | "fenced" | "moved" | "closed"
   /** What the configuration of the processes calls the target. */
   readonly name: string
-  /** If the store returns to a place, the mover that has taken it away from there. */
+  /** If the store returns to a location, the mover that has taken it away from there. */
   readonly undoes?: string | undefined
 }
 

@@ -2,11 +2,11 @@
  * Decides whether a store is the one that a process has seen, and whether it still has what the process has seen. Pure.
  * docs/internals/HISTORY.md has the whole picture.
  *
- * Each *place* gets a random name when a store is created in it. That name is the store's *identity*. A move, or a
- * restore into an empty store, takes the identity to another place, in the cell `originKey`.
+ * Each *location* gets a random name when a store is created in it. That name is the store's *identity*. A move, or a
+ * restore into an empty store, takes the identity to another location, in the cell `originKey`.
  *
  * `copyFrom` gives no partition the identity of a source, because partitions must not be taken for each other, or for
- * the whole store. Instead each has the sources as its *predecessors*, and a server lets their typed clients go on.
+ * the whole store. Instead each has the sources as its *predecessors*, and a server lets their typed clients continue.
  */
 import type { Cell } from "./commits/Commit.ts"
 import { epochOf, type Version } from "./commits/Version.ts"
@@ -16,7 +16,7 @@ import { moves, partitionMarker } from "./SystemKeys.ts"
 import { jsonOf } from "./values/JsonValue.ts"
 import type { Value } from "./values/Value.ts"
 
-/** The cell that holds the `Origin`, once a move or a restore has filled the place. Every user may read it. */
+/** The cell that holds the `Origin`, once a move or a restore has filled the location. Every user may read it. */
 export const originKey: Key = moves + encodePart("origin")
 
 /** The cell that holds the last `LostCommits` that a process has noticed, for `weft problems`. */
@@ -28,10 +28,10 @@ export const lossKey: Key = moves + encodePart("loss")
  */
 export const predecessorsKey: Key = partitionMarker + encodePart("predecessors")
 
-/** How many past epochs a place remembers. If a process has missed more epochs than that, it can't detect a loss. */
+/** How many past epochs a location remembers. If a process has missed more epochs than that, it can't detect a loss. */
 export const maxPastEpochs = 8
 
-/** What a backend knows of the place that holds its store. */
+/** What a backend knows of the location that holds its store. */
 export interface Location {
   /** A random name without spaces, which is kept with the data. So a copy that other tools have made has it, too. */
   readonly name: string
@@ -52,10 +52,10 @@ export interface LostCommits {
   readonly kind: "wentBack" | "emptied"
 }
 
-/** From where a move or a restore has filled a place. */
+/** From where a move or a restore has filled a location. */
 export interface Origin {
   readonly identity: string
-  /** The epoch in which the place opens with that data. */
+  /** The epoch in which the location opens with that data. */
   readonly epoch: number
   /** The data has the commits up to this version. */
   readonly upTo: Version
@@ -122,9 +122,9 @@ const isWithin = (bounds: ReadonlyArray<Version>, version: Version): boolean => 
 /** Whether the store still has every commit that the process has seen. */
 const hasAll = ({ origin, location, version }: Found, seen: Seen): boolean => {
   if (seen.version > version) return false
-  // The store is in another place now. It has what the move or the restore has copied.
+  // The store is in another location now. It has what the move or the restore has copied.
   if (seen.place !== location.name) return origin !== undefined && seen.version <= origin.upTo
-  // The place is the same, but a move or a restore has filled it since the process has seen it.
+  // The location is the same, but a move or a restore has filled it since the process has seen it.
   if (origin !== undefined && epochOf(seen.version) < origin.epoch && origin.epoch <= epochOf(version))
     return !origin.hasReplaced || seen.version <= origin.upTo
   const { checkpoint, epochBounds } = location

@@ -43,7 +43,9 @@ export const none =
   (index) =>
     Effect.map(stores.at(index), (store) => Context.make(Store, store))
 
-/** Builds the Layers of the partitions that answer, and fails if one does. The others follow when their stores open. */
+/**
+ * Builds the Layers of the partitions that respond, and fails if one does. The others follow when their stores open.
+ */
 export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStores<E>, build: Build<A, E, R>) {
   // Closes all Layers at the same time, because each may wait for its running jobs.
   const layers = yield* Scope.fork(yield* Effect.scope, "parallel")

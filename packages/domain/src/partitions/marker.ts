@@ -96,7 +96,7 @@ export const verify = (partition: Partition, set: string | undefined): Effect.Ef
  * Makes each opening of a collection check the marker, once the store is in a later epoch than now.
  *
  * A store that was deleted comes back empty, in a new epoch. A running transaction may be the first to notice, and then
- * opens its collections again. Without this check it would go on in the empty store.
+ * opens its collections again. Without this check it would continue in the empty store.
  */
 export const guard = (partition: Partition, set: string): void => {
   const { engine } = partition.store
@@ -196,7 +196,7 @@ export const fillStep = <A>(partition: Partition, step: (tx: TxView) => A): Effe
     throw refusal(partition, "was taken over by another run of copyFrom", "Wait for that run to finish")
   })
 
-/** Records whose clients may go on in the partitions. The sources may have the same predecessors of their own. */
+/** Records whose clients may continue in the partitions. The sources may have the same predecessors of their own. */
 export const inherit = (all: ReadonlyArray<Partition>, predecessors: ReadonlyArray<Predecessor>) => {
   const value = jsonValue([...new Map(predecessors.map((each) => [each.identity, each])).values()])
   return Effect.forEach(all, (each) => fillStep(each, (tx) => tx.set(predecessorsKey, value)), unbounded)

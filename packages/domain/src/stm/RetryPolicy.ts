@@ -7,7 +7,7 @@
  *
  * Your own schedule decides after every conflict, in this process or with another. Its delay replaces the backoff, and the
  * transaction holds nothing meanwhile. Afterwards the transaction takes its turn as by default, and gets priority if it
- * keeps losing. The schedule starts over after each `Tx.retry`.
+ * keeps conflicting. The schedule starts over after each `Tx.retry`.
  *
  * A body also runs again if Weft's own cache was stale, or a Schema has changed. That is not a conflict, so no policy
  * applies.

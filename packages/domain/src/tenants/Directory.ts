@@ -1,6 +1,6 @@
 /**
  * The *directory* lists the tenants of one `Tenants.Service`, in a map of a named store. An entry goes through the
- * states in the order below, and stays for good, so that no name is given twice.
+ * states in the order below, and is never deleted, so that no name is given twice.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -1,6 +1,7 @@
 /**
- * The backoff for tenants that fail to open. Pages reconnect several times a second, and each opening costs about 100 ms
- * of CPU time. So for a while after a failure, `get` fails with the same cause and opens nothing. No timer runs.
+ * The backoff for tenants that fail to open. Browser clients reconnect several times a second, and each opening costs
+ * about 100 ms of CPU time. So for a while after a failure, `get` fails with the same cause and opens nothing. No timer
+ * runs.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"

@@ -143,12 +143,12 @@ export const restore = Effect.fnUntraced(function* <R, D>(
           ),
       several
     )
-  // Not all stores can be open at once, so a first pass only checks them.
+  // Not all stores can be open at the same time, so a first pass only checks them.
   yield* inTenants(() => Effect.void)
   yield* onBegin
   const run = ({ close, fill, open }: typeof ofDirectory) => Effect.all([close, fill, open])
   const restoreDirectory = Effect.gen(function* () {
-    // The application has gone on creating and removing tenants since the first read.
+    // The application has continued to create and remove tenants since the first read.
     const entries = yield* readEntries
     yield* run(ofDirectory)
     for (const { copy, entry, tenant } of manifest.tenants) {

@@ -89,7 +89,9 @@ export const guard = (store: StoreShape, tenant: Identity): Effect.Effect<void, 
     partitionChecks.set(store.engine, (tx) => void (tx.epoch > epoch && check(tx, tenant, storedMarker(tx))))
   })
 
-/** Waits until the store is refused for good, and returns why. It reads only after a new epoch, and needs no timer. */
+/**
+ * Waits until the store is refused permanently, and returns why. It reads only after a new epoch, and needs no timer.
+ */
 export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect<StoreError> => {
   const { engine } = store
   const after = (epoch: number): Effect.Effect<never, StoreError> =>

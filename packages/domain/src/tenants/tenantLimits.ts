@@ -3,7 +3,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { DefaultLimits, IsTenant } from "../backend/DefaultLimits.ts"
 
-/** Wrap the opening of the `Store`, too, because that opens the new place after a move. */
+/** Wrap the opening of the `Store`, too, because that opens the new location after a move. */
 export const withTenantLimits = Effect.provideContext(
   Context.add(Context.make(DefaultLimits, { recentMillis: 86_400_000 }), IsTenant, true)
 )

@@ -1,4 +1,4 @@
-/** What `layer` of a class with a directory runs: opens the tenants that the directory has. */
+/** Implements `layer` of a `Tenants.Service` with a directory: opens the tenants that the directory lists. */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as LayerMap from "effect/LayerMap"
@@ -39,7 +39,7 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
-    // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count at once.
+    // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count immediately.
     const tenant = yield* Effect.tapError(untraced(stores.directory.find(name)), () => endBackoff(name))
     const opening = Effect.gen(function* () {
       const { closeWith, store } = yield* untraced(stores.open(tenant, scope))

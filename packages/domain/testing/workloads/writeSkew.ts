@@ -1,6 +1,6 @@
 /**
  * A random workload for tests of a store: at least one of the two doctors of a ward must be on call. Each goes off duty
- * only if the other one is on call. If both go at once, the store has the anomaly "write skew".
+ * only if the other one is on call. If both go concurrently, the store has the anomaly "write skew".
  */
 import * as Effect from "effect/Effect"
 import type { Workload } from "./harness.ts"

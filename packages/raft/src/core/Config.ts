@@ -24,7 +24,7 @@ export interface Limits {
    * Ticks without progress of a write that mean a hung disk: a leader steps down, the node casts no votes. Default 20.
    */
   readonly diskHangTicks: number
-  /** Ticks after which an unanswered snapshot chunk is sent again. Default 10. */
+  /** Ticks after which an unacknowledged snapshot chunk is sent again. Default 10. */
   readonly snapshotRetryTicks: number
 
   /** Bytes of entries in one append. A single larger entry is still sent. Default 256 KiB. */
@@ -173,7 +173,7 @@ export interface RaftOptions {
   /**
    * Enables lease reads. The clock rates of any two nodes must differ by a factor of less than 1 + this bound. If
    * omitted there are no leases, and `lease` reads take a heartbeat round. A lease lasts `electionTicks / (1 + bound) -
-   * 1` ticks of the leader's clock, counted from when it SENT the messages that a majority answered.
+   * 1` ticks of the leader's clock, counted from when it SENT the messages that a majority acknowledged.
    */
   readonly leaseDriftBound?: number | undefined
   /**

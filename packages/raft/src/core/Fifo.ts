@@ -1,5 +1,5 @@
 /**
- * A queue (`Fifo`) and a list that is emptied at once (`Outbox`). The Raft core uses them for every message and
+ * A queue (`Fifo`) and a list that is emptied in one step (`Outbox`). The Raft core uses them for every message and
  * request, because plain arrays would cost more.
  *
  * They avoid two costs of arrays in V8: setting `length` calls into the runtime, and the first push on an empty array

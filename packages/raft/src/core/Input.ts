@@ -12,8 +12,8 @@ import type { Message, Proposal } from "./Message.ts"
 import type { Configuration, Index, NodeId } from "./Entry.ts"
 
 /**
- * Appends at the leader; a follower forwards to it. Answered `Committed`, `Superseded`, `Refused` or `Unknown`. With
- * `atAppend`, answered `Appended` as soon as the leader has it in its log.
+ * Appends at the leader; a follower forwards to it. The reply is `Committed`, `Superseded`, `Refused` or `Unknown`.
+ * With `atAppend`, it is `Appended` as soon as the leader has it in its log.
  */
 export interface Propose {
   readonly _tag: "Propose"
@@ -24,7 +24,7 @@ export interface Propose {
 }
 
 /**
- * A linearizable read. Answered by `ReadReady` once the entries returned in `committed` are recent enough.
+ * A linearizable read. The reply is `ReadReady` once the entries returned in `committed` are recent enough.
  * - `readIndex`: one heartbeat round serves all reads of a cycle (thesis 6.4).
  * - `lease`: needs no round while the leader has a lease (6.4.1). Otherwise, and at a follower, the same as
  *   `readIndex`.
@@ -36,7 +36,8 @@ export interface Read {
 }
 
 /**
- * Transfers leadership to `to` or to the most up-to-date voter. Answered when the new leader is known or time is up.
+ * Transfers leadership to `to` or to the most up-to-date voter. The reply comes when the new leader is known or time is
+ * up.
  */
 export interface Transfer {
   readonly _tag: "Transfer"
@@ -45,7 +46,7 @@ export interface Transfer {
 }
 
 /**
- * Changes the members to exactly these sets, by joint consensus. Leader only. Answered `Committed` once the new
+ * Changes the members to exactly these sets, by joint consensus. Leader only. The reply is `Committed` once the new
  * configuration alone is in force and committed.
  */
 export interface ChangeMembership {
@@ -65,7 +66,7 @@ export interface ChunkStored {
   readonly end: number
 }
 
-/** Answers `Output.chunkReads`. `data` undefined: the snapshot no longer exists; the newest is sent instead. */
+/** Responds to `Output.chunkReads`. `data` undefined: the snapshot no longer exists; the newest is sent instead. */
 export interface ChunkRead {
   readonly _tag: "ChunkRead"
   readonly to: NodeId
@@ -113,14 +114,14 @@ export type Input =
   /** A running node found unreadable entries (by scrubbing, or in a failed read). */
   | { readonly _tag: "CorruptionFound"; readonly from: Index; readonly to: Index }
   /**
-   * A write or sync failed. This is final: the node answers no more messages. A second sync could succeed although the
-   * operating system has dropped the data.
+   * A write or sync failed. This is final: the node responds to no more messages. A second sync could succeed although
+   * the operating system has dropped the data.
    */
   | { readonly _tag: "DiskFailed"; readonly reason: string }
   /** The transport lost its connection to a peer. Messages in flight may be lost. Only a hint. */
   | { readonly _tag: "Unreachable"; readonly peer: NodeId }
   /**
    * The transport had no capacity for a message and did not send it. The leader sends that peer no more entries until it
-   * has heard from it, and a forwarded request is refused at once.
+   * has heard from it, and a forwarded request is refused immediately.
    */
   | { readonly _tag: "Dropped"; readonly message: Message }

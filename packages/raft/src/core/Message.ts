@@ -256,7 +256,7 @@ export type Message =
  * - `BadTarget`: leadership can only be transferred to another voter.
  * - `VersionUnsupported`: a member cannot apply that version, or it is below the current one.
  * - `Failed`: this node's disk has failed. The node takes no further part.
- * - `Malformed`: a session number is not a safe integer, or the data does not fit the kind. Do not retry.
+ * - `Malformed`: a session number is not a safe integer, or the data does not match the kind. Do not retry.
  */
 export type RefusedReason = (typeof refusedReasons)[number]
 

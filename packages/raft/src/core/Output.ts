@@ -7,7 +7,7 @@
  *    `Persisted`.
  * 3. Perform `install`, then step `SnapshotInstalled` or `InstallFailed`.
  * 4. Apply `committed` in order, then deliver `replies` and `reads`.
- * 5. Make the snapshot of `snapshotWanted` and answer `chunkReads`. Both may take a while.
+ * 5. Make the snapshot of `snapshotWanted` and serve `chunkReads`. Both may take a while.
  *
  * Call `ready()` again while `hasWork()`, because `Persisted` releases messages. With an asynchronous disk, step 2
  * overlaps with the next cycles. Writes must stay in the order of their numbers.
@@ -65,7 +65,7 @@ export interface Install {
   readonly keepLog: boolean
 }
 
-/** Bytes needed to send a snapshot. Answer with `ChunkRead`. */
+/** Bytes needed to send a snapshot. Respond with `ChunkRead`. */
 export interface ChunkReadWanted {
   readonly to: NodeId
   readonly meta: SnapshotMeta
@@ -100,7 +100,7 @@ export type Reply =
   | { readonly _tag: "TransferTimedOut"; readonly requestId: number }
 
 /**
- * The read may be answered from the state after all `committed` entries so far. `index` undefined: refused, because
+ * The read may be served from the state after all `committed` entries so far. `index` undefined: refused, because
  * there is no leader, too many reads wait, or time is up. Retry.
  */
 export interface ReadReady {
@@ -121,7 +121,7 @@ export type RaftEvent =
   /** This leader has not heard from a majority for an election timeout and has stepped down. */
   | { readonly _tag: "QuorumLost"; readonly term: Term }
   /**
-   * The disk has finished no write for `ticks`, more than `diskHangTicks`. With `hung: false`, the disk has answered
+   * The disk has finished no write for `ticks`, more than `diskHangTicks`. With `hung: false`, the disk has responded
    * again.
    */
   | { readonly _tag: "DiskHung"; readonly hung: boolean; readonly ticks: number }

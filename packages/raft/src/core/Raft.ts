@@ -354,7 +354,7 @@ const hasCommitted = (s: State): boolean =>
   s.installing === undefined &&
   s.log.get(s.applied + 1)?.kind !== "corrupted"
 
-/** Returns committed entries, a limited number per cycle, and answers the requests that waited for them. */
+/** Returns committed entries, a limited number per cycle, and replies to the requests that waited for them. */
 const takeCommittedEntries = (s: State): ReadonlyArray<Entry> => {
   if (!hasCommitted(s)) return noEntries
   const { log } = s

@@ -72,7 +72,9 @@ export interface LeaderRead {
   readonly until: number
 }
 
-/** Reads that wait until a majority has answered the heartbeats of this round. `index`: the commit index before it. */
+/**
+ * Reads that wait until a majority has acknowledged the heartbeats of this round. `index`: the commit index before it.
+ */
 export interface ReadRound {
   readonly round: number
   readonly index: Index
@@ -115,7 +117,9 @@ export class State {
   readonly limits: Limits
   readonly announceCommits: boolean
   readonly supports: number
-  /** Lease duration in ticks, counted from when the leader sent the messages that a majority answered; 0: no leases. */
+  /**
+   * Lease duration in ticks, counted from when the leader sent the messages that a majority acknowledged; 0: no leases.
+   */
   readonly leaseTicks: number
   readonly random: Random
   now: number
@@ -221,7 +225,7 @@ export class State {
   confirmedReads: Array<{ readonly requestId: number; readonly index: Index; readonly until: number }> = []
   /** Follower: reads of this cycle. They are sent to the leader as one batch. */
   readsToForward: Array<number> = []
-  /** Follower: batches of reads that the leader has not answered yet. */
+  /** Follower: batches of reads that the leader has not replied to yet. */
   readonly batches = new Map<number, { readonly reads: ReadonlyArray<number>; readonly until: number }>()
   lastBatch = 0
   /** Leader: the transfer of leadership in progress. `sent`: the target was asked to campaign. */

@@ -26,7 +26,7 @@ export interface DiskListener {
   readonly failed: (reason: string) => void
 }
 
-/** Bytes of a snapshot that are read at once. */
+/** Bytes of a snapshot that are read at a time. */
 const readBytes = 256 * 1024
 
 /** Bytes that the state machine encodes or restores in one iteration of the event loop. They may be thousands of values. */

@@ -1,15 +1,15 @@
 /**
  * Runs one Raft node. The protocol core (`Raft`) only decides what to do, and this driver does it: it sends messages,
- * writes to the disk, applies commands and answers requests. `RaftNode` wraps it for applications.
+ * writes to the disk, applies commands and replies to requests. `RaftNode` wraps it for applications.
  *
  * It gets its sockets, disk, clock and timers from outside (`driver/Ports.ts`), so a simulation can run the same code.
  * It works in cycles. Each cycle processes everything that has arrived, sends the messages, makes one disk write, applies
- * committed entries, and answers requests (Raft thesis, 10.2.1). A request starts a cycle after all callbacks that are
- * already due, so a burst of requests becomes one write.
+ * committed entries, and replies to requests (Raft thesis, 10.2.1). A request starts a cycle after all callbacks that
+ * are already due, so a burst of requests becomes one write.
  *
  * Guarantees: every request ends exactly once, at the latest after `requestTicks`, unless the caller cancels it with
  * the function that it got. Nothing is called after `end`. A failed disk or a broken invariant stops the node
- * (`Probe.fatal`), and its open requests are answered `Unknown`. A callback that throws harms only its own request
+ * (`Probe.fatal`), and its open requests get the reply `Unknown`. A callback that throws harms only its own request
  * (`Probe.thrown`).
  */
 import { Outbox } from "../core/Fifo.ts"
@@ -103,7 +103,7 @@ export class Driver {
   private readonly cycle = (): void => this.runCycle()
   private isTickDue = false
   private isScheduled = false
-  /** True while `performWork` uses the disk. A storage may answer at once, and `reportToCore` must know that. */
+  /** True while `performWork` uses the disk. A storage may respond immediately, and `reportToCore` must know that. */
   private isWorking = false
   private hasEnded = false
 
@@ -211,7 +211,7 @@ export class Driver {
     else this.transfer(undefined, finish)
   }
 
-  /** Stops the node at once. Open requests are answered `Unknown`, reads are refused. */
+  /** Stops the node immediately. Open requests get the reply `Unknown`, reads are refused. */
   end(): void {
     if (this.hasEnded) return
     this.hasEnded = true
@@ -233,7 +233,7 @@ export class Driver {
     }
   }
 
-  /** Passes a request to the core in the next cycle. If the node has stopped, answers it at once. */
+  /** Passes a request to the core in the next cycle. If the node has stopped, replies immediately. */
   private submit(request: OpenRequest, input: (requestId: number) => Types.Input): Cancel {
     if (this.hasEnded) {
       this.endWithoutReply(request)
@@ -250,7 +250,10 @@ export class Driver {
     this.schedule(defer)
   }
 
-  /** Reports a finished disk operation to the core: at once in the cycle that requested it, otherwise in the next one. */
+  /**
+   * Reports a finished disk operation to the core: immediately in the cycle that requested it, otherwise in the next
+   * one.
+   */
   private reportToCore(input: Types.Input): void {
     if (this.isWorking) this.raft.step(input)
     else this.enqueue(input, this.options.soon)
@@ -431,7 +434,7 @@ export class Driver {
     }
   }
 
-  /** Stops the node at once, and passes the reason to `Probe.fatal`. */
+  /** Stops the node immediately, and passes the reason to `Probe.fatal`. */
   fail(error: unknown): void {
     if (this.hasEnded) return
     this.end()

@@ -1,5 +1,6 @@
 /**
- * Checks the options of a Raft node before it starts. A wrong limit would otherwise end it later, or all nodes at once.
+ * Checks the options of a Raft node before it starts. A wrong limit would otherwise end it later, or all nodes
+ * together.
  */
 import { defaultLimits, type Limits, type RaftOptions } from "../core/Config.ts"
 import { withDefaults } from "../core/knownOptions.ts"

@@ -7,7 +7,7 @@
 import type { Socket } from "node:net"
 
 export interface Options {
-  /** Connections that may be unauthenticated at once. */
+  /** Connections that may be unauthenticated at a time. */
   readonly maxConnections: number
   /** Time from the start of a connection until it must have authenticated, in milliseconds. Bytes don't prolong it. */
   readonly handshakeMillis: number

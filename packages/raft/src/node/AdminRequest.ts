@@ -1,6 +1,6 @@
 /**
  * The requests that one Raft node sends to another besides the messages of the protocol. Most are about the members of
- * the cluster, and the leader answers them. Each is idempotent, so a lost response needs no special care.
+ * the cluster, and the leader handles them. Each is idempotent, so a lost response needs no special care.
  */
 import * as Schema from "effect/Schema"
 import type { Configuration, NodeId } from "../core/Types.ts"
@@ -26,12 +26,12 @@ const Remove = Schema.TaggedStruct("Remove", { id: Schema.String })
 const Transfer = Schema.TaggedStruct("Transfer", { to: Schema.optionalKey(Schema.String) })
 
 /**
- * For `RaftNode.awaitAll`. Any member answers this request itself, as soon as it has applied everything that was
+ * For `RaftNode.awaitAll`. Any member replies to this request itself, as soon as it has applied everything that was
  * committed before.
  */
 const CatchUp = Schema.TaggedStruct("CatchUp", {})
 
-/** Asks a member which of its limits it is near (`nearLimits.ts`). It answers this request itself. */
+/** Asks a member which of its limits it is near (`nearLimits.ts`). It handles this request itself. */
 const NearLimits = Schema.TaggedStruct("NearLimits", {})
 
 const NearLimit = Schema.Struct({ level: Schema.Literals(["error", "warning"]), message: Schema.String })
@@ -61,7 +61,7 @@ const Profile = Schema.Struct({
 })
 export type Profile = typeof Profile.Type
 
-/** Asks a node who it is. Any node answers with its own profile, also to a node of another cluster. */
+/** Asks a node who it is. Any node replies with its own profile, also to a node of another cluster. */
 const Identify = Schema.TaggedStruct("Identify", { profile: Profile })
 
 export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp, NearLimits, Identify])

@@ -31,7 +31,7 @@ const denialOf = (driver: Driver | undefined, because: Refused["because"]): Deni
 
 const replyTo = (driver: Driver, request: LeaderRequest, outcome: AdminOutcome): AdminReply => {
   if (outcome._tag === "Refused") return denialOf(driver, outcome.reason)
-  // The outcome is unknown, or a transfer has timed out. Answer with a temporary refusal, so that the caller retries.
+  // The outcome is unknown, or a transfer has timed out. Reply with a temporary refusal, so that the caller retries.
   // That is safe, because the retry changes only what is not as requested yet.
   if (outcome._tag !== "Done")
     return denialOf(driver, request._tag === "Transfer" ? "Transferring" : "ChangeInProgress")
@@ -47,7 +47,7 @@ export interface Responder {
 }
 
 /**
- * Answers a request of another node. Any node answers `Identify`, `CatchUp` and `NearLimits`. The other requests are
+ * Handles a request of another node. Any node handles `Identify`, `CatchUp` and `NearLimits`. The other requests are
  * refused unless this node leads. `identity` is that of the caller's cluster.
  */
 export const handleRequest = (

@@ -1,5 +1,5 @@
 /**
- * Finds the other nodes of a Raft cluster, and asks each who it is. The answer is that node's *profile*. So a node
+ * Finds the other nodes of a Raft cluster, and asks each who it is. The response is that node's *profile*. So a node
  * learns the new addresses of members that have moved, and notices nodes of other clusters (`conflicts.ts`). A node
  * asks before it takes part in the protocol. After that, it asks each second as long as it has no leader, lacks a
  * connection to a member, or knows of a problem. In a healthy cluster, nothing is sent.
@@ -59,7 +59,7 @@ export class PeerFinder {
     string,
     Sighting & { readonly atMillis: number; readonly problem: string | undefined }
   >()
-  /** The new addresses of members that have answered at another address than the log has for them. */
+  /** The new addresses of members that have responded at another address than the log has for them. */
   private readonly moved = new Map<NodeId, string>()
   /**
    * The addresses of the members as another node has reported them. They are used while this node still copies the log,
@@ -128,7 +128,7 @@ export class PeerFinder {
     return [...new Set([...found.map(({ address }) => address), ...(this.options.seeds ?? [])])]
   }
 
-  /** Asks the others, then goes on in the background. Returns why this node must not start, if so. */
+  /** Asks the others, then continues in the background. Returns why this node must not start, if so. */
   start(): Effect.Effect<string | undefined, never, Scope.Scope> {
     const { members, refuse } = this.options
     const refusal = (isStarting: boolean): string | undefined =>

@@ -10,7 +10,7 @@ import { NotApplied } from "../RaftError.ts"
 import type { Connections } from "../Transport.ts"
 import type { AdminReply } from "./AdminRequest.ts"
 
-/** Answers as soon as this node has applied everything that was committed before the request. */
+/** Replies as soon as this node has applied everything that was committed before the request. */
 export const replyWhenCaughtUp = (driver: Driver | undefined): Effect.Effect<AdminReply> =>
   Effect.callback((resume) => {
     const reply = (isDone: boolean): void =>

@@ -1,9 +1,9 @@
 /**
  * Decides from what other Raft nodes have said about themselves whether this one may run, and says what the operator must
  * do if not. The protocol core ignores nodes of other clusters (`Identity.ts`). These rules explain why, and stop the node
- * that is in the wrong place before it serves its data. Pure.
+ * that is misplaced before it serves its data. Pure.
  *
- * `PeerFinder.ts` asks the other nodes, and calls `refusalOf` with their answers. A node's `lineage` has the identity
+ * `PeerFinder.ts` asks the other nodes, and calls `refusalOf` with their responses. A node's `lineage` has the identity
  * of its cluster, and the identities from before each recovery. An empty node has none. A node *abstains* if it casts
  * no vote until a leader has sent it the log.
  */
@@ -15,7 +15,7 @@ import type { Profile } from "./AdminRequest.ts"
 /** A node that this one has heard from recently. */
 export interface Sighting extends Profile {
   /**
-   * Set if the node has answered at an address from this node's options. `members`: at the address that `members` has
+   * Set if the node has responded at an address from this node's options. `members`: at the address that `members` has
    * for its name. `join`: at an address from `join`.
    */
   readonly via?: "members" | "join" | undefined
@@ -119,7 +119,7 @@ const notAMember = ({ others, self }: View): string | undefined => {
 }
 
 /**
- * Refuses to go on if a cluster can never elect a leader again. Nodes that have lost their disks vote only after a
+ * Refuses to continue if a cluster can never elect a leader again. Nodes that have lost their disks vote only after a
  * leader has sent them the log. If the other voters are no majority, that never happens.
  */
 const lostMajority = ({ others, self }: View): string | undefined => {

@@ -3,7 +3,7 @@ import type { Profile } from "./AdminRequest.ts"
 
 const startAnew = "move away the logs of the nodes that report this, because a log keeps its first list"
 
-/** `others`: the nodes that have answered recently. `needsAll`: a majority of them is not enough. */
+/** `others`: the nodes that have responded recently. `needsAll`: a majority of them is not enough. */
 export const foundingProblem = (
   self: Profile,
   others: ReadonlyArray<Profile>,

@@ -1,7 +1,7 @@
 /**
  * Warns before a Raft node reaches a limit that stops it: that of the heap, that of its container's memory, or the end
  * of its certificate. All nodes have the same data, and often certificates of the same age, so the others are close
- * behind. A node logs its own warnings and has a gauge for each limit. It also answers the other nodes, so that an
+ * behind. A node logs its own warnings and has a gauge for each limit. It also responds to the other nodes, so that an
  * operator needs to ask only one.
  */
 import * as Clock from "effect/Clock"

@@ -148,7 +148,7 @@ export class CommandSender {
 
   /**
    * Takes the next commands for one entry. An entry is accepted or refused as a whole. So all its commands must need
-   * the same code version, and either all fit the cluster's declaration or none. A command that is too new for the
+   * the same code version, and either all match the cluster's declaration or none. A command that is too new for the
    * cluster then can't make others fail.
    */
   private takeCalls(): ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void> {

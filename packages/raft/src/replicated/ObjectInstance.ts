@@ -86,7 +86,7 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     this.commands = new Map(
       Object.entries(commands).map(([name, command]) => [name, Definition.commandCodecs(command)])
     )
-    // The cast is right, because the type of the options ensures that each function fits the Schemas of its command.
+    // The cast is right, because the type of the options ensures that each function matches the Schemas of its command.
     this.functions = apply as unknown as Readonly<Record<string, Apply<State>>>
     this.accept(initial)
     this.declaration = {

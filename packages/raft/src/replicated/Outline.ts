@@ -36,8 +36,8 @@ const AS_READ = -1
 type Fields = Record<string, unknown>
 
 /**
- * Whether `applyOutline` could replace a value at this place. `free`: it can, as in an object or an array. `held`: the
- * value is directly in another collection, such as a map, so only its fields can be changed. `hashed`: the value is
+ * Whether `applyOutline` could replace a value at this position. `free`: it can, as in an object or an array. `held`:
+ * the value is directly in another collection, such as a map, so only its fields can be changed. `hashed`: the value is
  * somewhere inside a key of a map or an element of a set, so nothing in it may be replaced.
  */
 type Position = "free" | "held" | "hashed"

@@ -276,8 +276,8 @@ export const unknownPart = (value: unknown, shape: Shape, above: ReadonlyArray<S
     case "union": {
       const paths = shape.of.map((member) => below(value, member))
       if (!paths.every(Predicate.isString)) return undefined
-      // No member fits. Report the path from the member that is most like the value: the one with its tags, or else the
-      // one with the longest path.
+      // No member matches. Report the path from the member that is most like the value: the one with its tags, or else
+      // the one with the longest path.
       const tagged = paths[shape.of.findIndex((member) => hasTagsOf(member, value))]
       return tagged ?? paths.reduce((a, b) => (b.length > a.length ? b : a), "")
     }

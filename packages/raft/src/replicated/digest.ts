@@ -62,7 +62,7 @@ const bytesOf = memoize((ast: SchemaAST.AST) => uncheckedCodec(schemaOf(ast)).en
 
 /**
  * A quick test of whether a value may belong to a member of a union. It rules out most members without their full type
- * guard, which would visit all of a large value at once, without a pause.
+ * guard, which would visit all of a large value in one step, without a pause.
  */
 const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
   if (ast._tag === "Arrays") return Array.isArray(value)
@@ -230,7 +230,7 @@ function* fieldsOf(value: Fields, guide: Guide, position: number): Parts {
   }
 }
 
-/** Runs all steps at once. */
+/** Runs all steps without a pause. */
 export const finish = (steps: Digesting): number => {
   let step = steps.next()
   while (step.done !== true) step = steps.next()

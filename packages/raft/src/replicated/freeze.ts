@@ -15,8 +15,8 @@ type Parts = Readonly<Record<PropertyKey, unknown>>
  * Freezes a value with everything in it: objects, arrays, instances of classes, `Map`, `Set` and `Date`. Returns `false`
  * if a part can't be frozen, such as a byte array or a private field.
  *
- * Cost: it visits only the objects that are new. `before` is an earlier version of the value. Parts that are in the same
- * place in both cost one comparison.
+ * Cost: it visits only the objects that are new. `before` is an earlier version of the value. Parts that are at the
+ * same position in both cost one comparison.
  */
 export const freeze = (value: unknown, before?: unknown): boolean => {
   if (!isObject(value)) return true

@@ -4,7 +4,7 @@
  *
  * - A record drops the keys that its Schema rejects.
  * - `Unknown` and `Any` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.
- * - A union reads a value as the first member that fits, which may be another one.
+ * - A union reads a value as the first member that matches, which may be another one.
  * - A transformation may round or normalize.
  *
  * A field that a struct does not declare is not checked here. A payload simply loses it, and for a state, `Outline.ts`

@@ -156,7 +156,7 @@ export const openExclusive = (ports: FilePorts, file: string): DatabasePort => {
   const database = ports.openDatabase(file)
   try {
     database.exec("PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL; PRAGMA cell_size_check = ON")
-    // The engine makes checkpoints itself, after it has answered, and not during a commit.
+    // The engine makes checkpoints itself, after it has replied, and not during a commit.
     database.exec("PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = 67108864")
     // Takes the lock now. The locking mode keeps it until the file is closed.
     database.exec("BEGIN IMMEDIATE; COMMIT")

@@ -1,7 +1,7 @@
 /**
  * Opens a Raft log in SQLite, and runs its commands on the caller's thread or in a worker thread. On the caller's
  * thread, each call blocks the event loop until the disk is done. With a worker the loop continues, so a hung disk is
- * noticed. Both answer in the order of the commands.
+ * noticed. Both reply in the order of the commands.
  */
 import { Worker } from "node:worker_threads"
 import type { Entry, Restored } from "../core/Types.ts"

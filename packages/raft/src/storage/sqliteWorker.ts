@@ -1,7 +1,7 @@
 /**
  * The worker thread that writes one Raft log to SQLite. Takes all waiting commands, combines adjacent writes into one
- * transaction with one sync, and answers them together. Commands that arrive meanwhile form the next group, without a
- * timer.
+ * transaction with one sync, and replies to them together. Commands that arrive meanwhile form the next group, without
+ * a timer.
  */
 import { type MessagePort, parentPort, receiveMessageOnPort, workerData } from "node:worker_threads"
 import { buffersOf, type Command, encodeEntries, type Reply } from "./sqliteCommands.ts"

@@ -121,7 +121,7 @@ export class FrameSocket {
     this.socket.destroySoon()
   }
 
-  /** Closes the connection at once. */
+  /** Closes the connection immediately. */
   close(why: string): void {
     this.isClosing = true
     this.why = why

@@ -23,7 +23,7 @@ export interface Acceptor {
   readonly connections: {
     /** The node has connected, so it is running. */
     readonly handleConnected: (from: NodeId) => void
-    /** True if another process answers at the address of that member. */
+    /** True if another process responds at the address of that member. */
     readonly isImpostor: (from: NodeId, runId: number) => boolean
     /**
      * Lets this node send its replies to appends back through this connection, which the other node has opened for its

@@ -31,7 +31,7 @@ const defaultGroup = "239.11.11.11:55300"
 /** How long a query waits for announcements, in milliseconds. */
 const queryMillis = 200
 
-/** Nonces of answered queries that a node remembers. */
+/** Nonces of queries that a node remembers after it has responded. */
 const maxNonces = 4096
 
 const Kind = { query: 1, announcement: 2 } as const
@@ -69,7 +69,7 @@ export class Announcer {
     const nonce = randomBytes(nonceBytes).toString("hex")
     const found = new Set<string>()
     this.open.set(nonce, found)
-    // The node also receives its own query from the group, and must not answer that.
+    // The node also receives its own query from the group, and must not respond to that.
     this.remember(nonce)
     const finish = (): ReadonlyArray<string> => {
       this.open.delete(nonce)
@@ -137,7 +137,7 @@ export interface MulticastNode {
   readonly warn: (why: string) => void
 }
 
-/** Answers queries until the scope ends. Returns an effect that finds the other nodes. */
+/** Responds to queries until the scope ends. Returns an effect that finds the other nodes. */
 export const openMulticast = Effect.fnUntraced(function* (
   options: Multicast,
   node: MulticastNode

@@ -1,5 +1,5 @@
 /**
- * Records histories for the linearizability checker: the calls that clients made to a shared object, and the answers
+ * Records histories for the linearizability checker: the calls that clients made to a shared object, and the responses
  * they got. The recorder counts events instead of reading a clock, so a simulation records the same history on every
  * run.
  *
@@ -7,7 +7,7 @@
  * when `A.returned < B.call`. Equal times count as concurrent, which is the weaker claim and causes no false alarm.
  */
 
-/** The output of an operation that was never answered. It may take effect at any time after its call, or never. */
+/** The output of an operation that never got a response. It may take effect at any time after its call, or never. */
 export const unknown: unique symbol = Symbol("weft/unknown outcome")
 export type Unknown = typeof unknown
 
@@ -61,7 +61,7 @@ export class HistoryRecorder<I, O> {
     return id
   }
 
-  /** Records the answer of an operation. */
+  /** Records the response of an operation. */
   ok(id: number, output: O): void {
     this.done.push({ id, ...this.take(id), returned: this.events++, output })
   }
@@ -71,7 +71,7 @@ export class HistoryRecorder<I, O> {
     this.take(id)
   }
 
-  /** Records that there was no clear answer. Optional: open operations count as unknown anyway. */
+  /** Records that there was no clear response. Optional: open operations count as unknown anyway. */
   unknown(id: number): void {
     this.done.push({ id, ...this.take(id), returned: undefined, output: unknown })
   }

@@ -4,16 +4,16 @@
  *
  * Rules for a model (for the built-in ones tested against an exhaustive checker):
  * - `step` is a function: the same state, input and output give the same result. It never changes its arguments.
- * - With an output, `step` returns the next state, or `illegal` if the object could not have answered so.
- * - With `unknown`, `step` returns the state after the operation took effect, with any answer.
+ * - With an output, `step` returns the next state, or `illegal` if the object could not have returned it.
+ * - With `unknown`, `step` returns the state after the operation took effect, with any output.
  * - Inputs are JSON values, and equal inputs have equal effects.
  * - Two states have the same `stateKey` exactly when they are equal.
- * - `observes(input, output)` is true if the operation with this answer never changes the state.
+ * - `observes(input, output)` is true if the operation with this output never changes the state.
  * - Operations of different partitions do not affect each other (P-compositionality, Horn & Kroening 2015).
  */
 import type { Operation, Unknown } from "./History.ts"
 
-/** The object could not have given this answer in this state. */
+/** The object could not have returned this output in this state. */
 export const illegal: unique symbol = Symbol("weft/illegal")
 export type Illegal = typeof illegal
 
@@ -26,7 +26,7 @@ export interface Model<S, I, O> {
   /** The part of the object that an operation touches. `undefined` if it touches all of it; then nothing is split. */
   readonly partition?: (input: I) => string | undefined
   /**
-   * Returns the unknown operations that can matter, given the answered ones. Omit an operation only if every legal
+   * Returns the unknown operations that can matter, given the completed ones. Omit an operation only if every legal
    * order that uses it can be changed into one that does not. Unknown operations make the search exponential.
    */
   readonly useful?: (

@@ -1,6 +1,6 @@
 /**
  * Describes how a set, a queue and a lock behave, for the linearizability checker. In outputs, `null` means "empty", or
- * that an operation has no answer.
+ * that an operation returns nothing.
  */
 import { type Operation, type Unknown, unknown } from "./History.ts"
 import { illegal, type Model, type Value, valueKey } from "./Model.ts"
@@ -12,7 +12,7 @@ export type SetInput =
   | { readonly op: "size" }
   | { readonly op: "members" }
 
-/** `add`: was it new; `remove`: was it there; `has`: is it there. Boolean, or null if the client got no answer. */
+/** `add`: was it new; `remove`: was it there; `has`: is it there. Boolean, or null if the client got no result. */
 export type SetOutput = Value
 
 type SetState = ReadonlyMap<string, Value>
@@ -204,7 +204,7 @@ const refuteQueue = (
   })
   // With an unknown poll, a value that nobody received may have gone to it.
   const stayed = !operations.some(({ input, output }) => input.op === "poll" && output === unknown)
-  // A bounded queue may have been full if the client got no answer value. Then the value was never inside.
+  // A bounded queue may have been full if the client got no result. Then the value was never inside.
   const certain = single.filter(
     ({ offer, poll }) => poll !== undefined || (stayed && (capacity === Infinity || offer.output === true))
   )

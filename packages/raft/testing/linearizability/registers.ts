@@ -1,6 +1,6 @@
 /**
- * Describes how a register, a map and a counter behave, for the linearizability checker. Outputs are the answers that
- * the client got. `null` means "no value", or that an operation has no answer.
+ * Describes how a register, a map and a counter behave, for the linearizability checker. Outputs are the results that
+ * the client got. `null` means "no value", or that an operation returns nothing.
  */
 import { type Operation, type Unknown, unknown } from "./History.ts"
 import { illegal, type Illegal, type Model, type Value, valueKey } from "./Model.ts"
@@ -154,7 +154,7 @@ const withoutEntry = (state: MapState, key: string): MapState => {
 const entriesOf = (state: MapState): ReadonlyArray<readonly [string, Value]> =>
   Array.from(state).sort(([a], [b]) => (a < b ? -1 : 1))
 
-/** The sequential map: returns the next state and the answer. */
+/** The sequential map: returns the next state and the result. */
 const stepMap = (state: MapState, input: MapInput): readonly [MapState, Value] => {
   if (input.op === "entries") return [state, entriesOf(state)]
   const { key } = input
@@ -231,7 +231,7 @@ export const map = (initial: ReadonlyArray<readonly [string, Value]> = []): Mode
 
 export type CounterInput = { readonly op: "read" } | { readonly op: "add"; readonly amount: number }
 
-/** A number. `add` returns the new value, or null if the client got no answer value. */
+/** A number. `add` returns the new value, or null if the client got no result. */
 export const counter = (initial = 0): Model<number, CounterInput, number | null> => ({
   name: "counter",
   initial,

@@ -1,13 +1,13 @@
 /**
- * The search of the linearizability checker: finds an order of operations that explains all answers, or shows that
+ * The search of the linearizability checker: finds an order of operations that explains all responses, or shows that
  * there is none (Wing & Gong 1993, with the memoization of Lowe 2017). Limited by counts, and by a clock only if one is
  * given.
  *
- * An *unknown* operation has no answer. It may take effect at any time after its call, or never. A *configuration* is a
- * point of the search: which operations have a place in the order so far, and the state after them.
+ * An *unknown* operation has no response. It may take effect at any time after its call, or never. A *configuration* is
+ * a point of the search: which operations are placed in the order so far, and the state after them.
  *
  * Four additions to the textbook algorithm, each justified by an exchange argument:
- * - An answered operation that is legal now and changes nothing is placed at once, without a branch. Any order that
+ * - A completed operation that is legal now and changes nothing is placed immediately, without a branch. Any order that
  *   places it later can be changed to place it here.
  * - An unknown operation that changes nothing now is not placed. Omitting it leaves more choices.
  * - Of unknown operations with the same input, the one called first goes first. They are interchangeable, and it is
@@ -55,7 +55,7 @@ interface Frame<S> {
   readonly highest: number
 }
 
-/** Nodes of the linked list of events: its start, and two for each answered operation. */
+/** Nodes of the linked list of events: its start, and two for each completed operation. */
 const head = 0
 const callNode = (index: number): number => 2 * index + 1
 const returnNode = (index: number): number => 2 * index + 2
@@ -73,10 +73,10 @@ class Search<S, I, O> {
   private readonly limits: Limits
   private readonly timeoutMillis: number
   private readonly spent: Spent
-  /** Answered operations by call time, then the unknown ones by call time. */
+  /** Completed operations by call time, then the unknown ones by call time. */
   private readonly completed: ReadonlyArray<Operation<I, O>>
   private readonly unknowns: ReadonlyArray<Operation<I, O>>
-  /** 1 for each answered operation that changes nothing. */
+  /** 1 for each completed operation that changes nothing. */
   private readonly changesNothing: Uint8Array
   /** Of several possible operations, the search tries the one with the lowest rank first. */
   private readonly rank: Float64Array
@@ -84,10 +84,10 @@ class Search<S, I, O> {
   private readonly sameBefore: Int32Array
   /** See `Model.deadEnd`. */
   private readonly deadEnd: ((state: S, input: I) => boolean) | undefined
-  /** Doubly linked list of the call and return events of answered operations that are not placed yet. */
+  /** Doubly linked list of the call and return events of completed operations that are not placed yet. */
   private readonly after: Int32Array
   private readonly before: Int32Array
-  /** Bit sets of the operations that are in `order`: the answered and the unknown ones. */
+  /** Bit sets of the operations that are in `order`: the completed and the unknown ones. */
   private readonly placedCompleted: Uint32Array
   private readonly placedUnknowns: Uint32Array
   /** The configurations that the search has reached, each with the unknown operations placed. */
@@ -96,7 +96,7 @@ class Search<S, I, O> {
   private configurations = 0
   private rounds = 0
   private completedPlaced = 0
-  /** The highest index of an answered operation in `order`. */
+  /** The highest index of a completed operation in `order`. */
   private highest = -1
   private deepest: ReadonlyArray<number> = []
   private deepestCompleted = -1

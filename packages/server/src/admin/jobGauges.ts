@@ -15,7 +15,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { manyConcurrently } from "./manyCollections.ts"
 import { OfferedNames } from "../auth/rawStore.ts"
 
-/** Time in which the store must answer for all queues, in milliseconds. Prometheus waits 10 seconds. */
+/** Time in which the store must respond for all queues, in milliseconds. Prometheus waits 10 seconds. */
 const timeoutMillis = 4_000
 
 /** How long a measurement serves, in milliseconds. The port needs no token, so anybody may ask at any rate. */

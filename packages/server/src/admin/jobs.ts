@@ -1,5 +1,5 @@
 /**
- * Reads job queues, their jobs and their schedules for the dashboard (`handlers.ts`) and for `weft job`. Each answer
+ * Reads job queues, their jobs and their schedules for the dashboard (`handlers.ts`) and for `weft job`. Each call
  * reads one page, however many jobs there are.
  */
 import * as Cron from "effect/Cron"

@@ -139,7 +139,7 @@ const cookiesBy = (key: string | Buffer) => {
 const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieName(request)] ?? ""
 
 /**
- * Returns the handler of the login form, which answers a valid token with a cookie. The cookie is valid for a week,
+ * Returns the handler of the login form, which responds to a valid token with a cookie. The cookie is valid for a week,
  * unless that token is revoked or the secret changes before.
  */
 const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookiesBy>, refused: Refused) => {
@@ -217,7 +217,7 @@ export const makeLogin = (
       authenticator.needsToken ? loginPage(403, message) : HttpServerResponse.text(message, { status: 403 })
     )
 
-  /** Calls `answer` for a person who has logged in. All others get the form of the login, with this status. */
+  /** Calls `respond` for a person who has logged in. All others get the form of the login, with this status. */
   const guard = <E, R>(
     status: number,
     respond: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>

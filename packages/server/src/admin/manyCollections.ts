@@ -1,10 +1,10 @@
-/** Keeps a look at a store with many collections cheap. */
+/** Limits the cost of inspecting a store with many collections. */
 import { keysWithin } from "@weft/domain/core/keys/Key"
 import { InspectSurvey } from "@weft/domain/internal"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { withoutPatterns } from "./Viewer.ts"
 
-/** Collections that are read at once. A remote store gets their reads in a few calls, so 1,000 cost few round trips. */
+/** How many collections are read concurrently. A remote store batches their reads, so 1,000 cost few round trips. */
 export const manyConcurrently = { concurrency: 128 }
 
 const workOfSpace = (name: string) => {

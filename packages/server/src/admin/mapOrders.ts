@@ -89,7 +89,7 @@ export interface Order {
 /** A person can page through keys that don't sort by value, too. They are then in the order of their stored form. */
 const anyOrder = { [inAnyOrder]: true }
 
-/** Returns the cursor at which the order of the keys goes on after an entry. */
+/** Returns the cursor at which the order of the keys continues after an entry. */
 export const cursorAfter = (schema: AnySchema | undefined, { key }: Found, context: SchemaContext): string =>
   JSON.stringify(toJsonIn(context, schema)(key))
 

@@ -146,7 +146,7 @@ const compare = Effect.fnUntraced(function* (map: OrderedMap, text: string, from
       else if (Result.isFailure(each.value)) unreadable.push(each)
       else if (isInValue(each.value.success)) found.push(each)
     }
-    // A store in memory answers at once, and other callers of the server must get to run.
+    // A store in memory returns immediately, and other callers of the server must get to run.
     yield* Effect.yieldNow
   } while (cursor !== undefined && !isFull())
   return { found, compared, unreadable, warning, next: cursor && textOf({ at: "values", cursor }) } satisfies Step

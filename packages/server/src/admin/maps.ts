@@ -1,7 +1,7 @@
 /**
  * Shows one entry of a map on the dashboard, and edits it. If the application has given its own handle of the map to
- * the page, its checks, indexes and migrations apply. Otherwise an edit is refused, unless the stored Schema can check
- * all of it.
+ * the dashboard, its checks, indexes and migrations apply. Otherwise an edit is refused, unless the stored Schema can
+ * check all of it.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

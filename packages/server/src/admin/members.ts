@@ -15,7 +15,7 @@ import { currentCaller } from "../auth/Caller.ts"
 import { checkMember, MemberRpcs, refuse } from "../protocol/operators/MemberRpcs.ts"
 import { clusterOf } from "./overview.ts"
 
-/** Answers administrators, if the store of the context is a Raft cluster. */
+/** Responds to administrators, if the store of the context is a Raft cluster. */
 export const layerMemberHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof MemberRpcs>>> = MemberRpcs.toLayer(
   Effect.map(Effect.serviceOption(Replica), (replica) => {
     const own = Effect.flatMap(currentCaller, (caller) => {

@@ -2,8 +2,8 @@
  * Sums up what processes have reported, for the dashboard and `weft problems`: the stats of each name, and the *hot
  * keys*, on which attempts conflict. Pure.
  *
- * The input is a `History`: the reports of a span of time, in *steps* of equal length. An attempt that ends in a
- * conflict has *lost* on the keys that had changed.
+ * The input is a `History`: the reports of a span of time, in *steps* of equal length. A conflict counts for the
+ * keys that had changed.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
@@ -117,8 +117,9 @@ export const statsOfQueue = (history: History, queue: string, job: string | unde
 /**
  * Returns the share of a transaction's attempts that have had a conflict on one key. `lost` is their number.
  *
- * A transaction without a name is reported only if it has had a conflict, so every reported call has lost its first
- * attempt. Counting those attempts would overstate the share. So for such transactions only the later attempts count.
+ * A transaction without a name is reported only if it has had a conflict, so every reported call has had one in its
+ * first attempt. Counting those attempts would overstate the share. So for such transactions only the later attempts
+ * count.
  */
 const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
   Math.min(1, kind === "unnamed" ? Math.max(0, lost - calls) / Math.max(1, conflicts) : lost / (calls + conflicts))
@@ -134,7 +135,8 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
   const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)
   const words = new Map<Key, string>()
   const wordsOf = (key: Key) => words.get(key) ?? words.set(key, keyInWords(format(key), kinds)).get(key)!
-  // One attempt may lose on several cells with the same description. So the sum is capped at the number of conflicts.
+  // One attempt may conflict on several cells with the same description. So the sum is capped at the number of
+  // conflicts.
   const keyConflicts = found.flatMap(([step, { conflicts, lost, name }]) =>
     Array.from(
       Map.groupBy(lost, ([key]) => wordsOf(key)),

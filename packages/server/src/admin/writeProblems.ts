@@ -21,7 +21,7 @@ export const writeProblemsOf = (backend: Backend["Service"]): Effect.Effect<Writ
     Effect.map(probe, (why) => (why === undefined ? [] : [`The store refuses writes: ${why}`]))
   )
 
-/** Gives an effect for a server, which is asked often and must answer soon. It writes nothing while nobody asks. */
+/** Gives an effect for a server, which is asked often and must respond soon. It writes nothing while nobody asks. */
 export const watchWrites: Effect.Effect<WriteProblems, never, Backend | Scope.Scope> = Effect.gen(function* () {
   const [probe, clock, scope] = [yield* writeProblemsOf(yield* Backend), yield* Clock.Clock, yield* Effect.scope]
   const runFork = Effect.runForkWith(yield* Effect.context<never>())

@@ -1,9 +1,9 @@
 /**
- * Makes the atom by which a page calls a function of the server. Each write to the atom is one call, whose optimistic
- * updates show in the live queries until the real change arrives (`view.ts`).
+ * Makes the atom by which a browser client calls a function of the server. Each write to the atom is one call, whose
+ * optimistic updates show in the live queries until the real change arrives (`view.ts`).
  *
- * Effect's `Atom.fn` does not fit. It would interrupt a call when the next one begins. With `concurrent`, it would show
- * the result of the oldest call (`findings/effect-atom-concurrent-result.sh`).
+ * Effect's `Atom.fn` is not suitable. It would interrupt a call when the next one begins. With `concurrent`, it would
+ * show the result of the oldest call (`findings/effect-atom-concurrent-result.sh`).
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -78,8 +78,8 @@ export const mutationAtom = <P, A, E>(
       counts.open--
       client.show?.()
     })
-    // `show` notifies the listeners of the atoms, and one of them may make the next call at once. So it must come after
-    // `live.mutate` has queued this call, or the two calls would be sent in the wrong order.
+    // `show` notifies the listeners of the atoms, and one of them may make the next call immediately. So it must come
+    // after `live.mutate` has queued this call, or the two calls would be sent in the wrong order.
     client.show?.()
     return Fiber.join(fiber)
   }

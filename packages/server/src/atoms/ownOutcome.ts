@@ -1,9 +1,9 @@
 /**
  * Makes a React hook with `mode: "promise"` return the outcome of its own call. `mutation.ts` uses it.
  *
- * Such a hook writes to the atom, subscribes at once, and takes the first value that is not `waiting`. But an atom has
- * one value for all listeners, so calls that overlap would share an outcome. Effect lets no atom see a subscription, so
- * this file wraps `subscribe` of the registry.
+ * Such a hook writes to the atom, subscribes immediately, and takes the first value that is not `waiting`. But an atom
+ * has one value for all listeners, so calls that overlap would share an outcome. Effect lets no atom see a
+ * subscription, so this file wraps `subscribe` of the registry.
  */
 import type { Fiber } from "effect/Fiber"
 import { memoize } from "effect/Function"

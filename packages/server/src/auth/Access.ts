@@ -3,7 +3,7 @@
  *
  * | cells | reads | writes |
  * |---|---|---|
- * | collections and their schemas | by the right | anything, by the right |
+ * | collections and their schemas | by permission | anything, by permission |
  * | priority cells, quotas of waiters | its own | its own, if it may write or lock anything |
  * | reports | none | appends its own, if it may write or lock anything, about its own collections |
  * | reminders | none | sets those of the collections that it may write |
@@ -11,7 +11,7 @@
  * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |
  * | cleanup actions | its own | the same, if it may do itself what the action does |
  * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
- * | latches | by the right | counts down and resets, by the right |
+ * | latches | by permission | counts down and resets, by permission |
  * | pauses of arrivals in a partition | all | deletes them, if it may write or lock anything |
  * | barriers, elections | none | none: their parties write each other's cells |
  *
@@ -145,7 +145,7 @@ export class Access {
 
   /**
    * Returns the first key that a commit reads or writes without the permission, or `undefined`. It checks each write on
-   * its own. `ownCells.ts` must also check that the writes fit together.
+   * its own. `ownCells.ts` must also check that the writes are consistent.
    */
   forbiddenKey({ ranges, reads, writes }: Pick<CommitRequest, "reads" | "ranges" | "writes">): Key | undefined {
     const unreadable = this.unreadableKey({ keys: reads.map(({ key }) => key), ranges })
@@ -200,7 +200,7 @@ export class Access {
   }
 
   /**
-   * Whether the user may set this reminder. The server reads many reminders at once, so each must be small. It sweeps
+   * Whether the user may set this reminder. The server reads many reminders together, so each must be small. It sweeps
    * the named collection with its own permissions, so the user must have the permission to write that collection.
    */
   private mayRemind(key: Key, value: Value): boolean {

@@ -1,9 +1,9 @@
 /**
- * Limits how many checks of logins run at once. After a server restarts, all pages connect together. Without a limit,
- * their lookups would queue in the application's database until their clients have given up, and each retry would add
- * another lookup. Here they wait instead, and the clients' addresses are served one after the other.
+ * Limits how many checks of logins run concurrently. After a server restarts, all browser clients connect together.
+ * Without a limit, their lookups would queue in the application's database until their clients have given up, and each
+ * retry would add another lookup. Here they wait instead, and the clients' addresses are served one after the other.
  *
- * A `Lane` does not fit: it would refuse calls that wait for long, and take a lookup for ended when its client has
+ * A `Lane` is not suitable: it would refuse calls that wait for long, and take a lookup for ended when its client has
  * left.
  */
 import type * as Context from "effect/Context"
@@ -37,14 +37,15 @@ export class LoginQueue {
 
   /**
    * Runs a check when its address is next. Returns `None` if it has run for too long. A check that has begun
-   * keeps its permit if the caller is interrupted, because a Promise would go on, too.
+   * keeps its permit if the caller is interrupted, because a Promise would continue, too.
    */
   run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {
     const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.untilLate(), Effect.succeedNone))
     return Effect.contextWith((context: Context.Context<never>) =>
       Effect.callback<Option.Option<A>, E>((resume) => {
         const start = () => {
-          // Without the yield, thousands of checks that end at once would each start the next one on the same stack.
+          // Without the yield, thousands of checks that end immediately would each start the next one on the same
+          // stack.
           const fiber = Effect.runForkWith(context)(Effect.andThen(Effect.yieldNow, timed))
           fiber.addObserver((exit) => {
             this.running--

@@ -1,7 +1,7 @@
 /**
- * A server that has lost its store does not hear of `login.disconnect` (`disconnects.ts`), though other servers may still
- * commit one. That would only make `authenticate` decide anew. So before such a server lets a call of an end user
- * through, it asks `authenticate` again by itself.
+ * Asks `authenticate` again before an end user's call, while the server has lost its store. Other servers may still
+ * commit a `login.disconnect` (`disconnects.ts`), which this one would miss. Asking is enough, because a disconnect
+ * only makes `authenticate` decide anew.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -10,7 +10,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { monotonicMillis } from "@weft/domain/internal"
 
-/** How long calls wait for an answer, and how long that answer then holds. */
+/** How long calls wait for a result, and how long that result then holds. */
 const confirmationMillis = 1000
 
 /** Returns an effect that tells whether a login still holds. Its callers share a run of `check`, which gets `context`. */

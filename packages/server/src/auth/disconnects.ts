@@ -54,8 +54,8 @@ const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
 
 /**
  * Closes a socket when its user is disconnected. Call it with the socket before `authenticate`, and call its result
- * with the user afterwards. If that user was disconnected in between, the socket closes at once, because `authenticate`
- * may have read a session that has ended since.
+ * with the user afterwards. If that user was disconnected in between, the socket closes immediately, because
+ * `authenticate` may have read a session that has ended since.
  */
 export type WatchSocket = (socket: Duplex) => (user: string | undefined) => void
 

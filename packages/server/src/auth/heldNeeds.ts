@@ -1,7 +1,7 @@
 /**
  * Checks whether a user still has the permissions for what its session holds, such as a lock or a leased item. Each
- * such thing has a cleanup action, and the action shows which right it needs. A server ends a session that fails this
- * check. Pure.
+ * such thing has a cleanup action, and the action shows which permission it needs. A server ends a session that fails
+ * this check. Pure.
  */
 import { decode, decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"

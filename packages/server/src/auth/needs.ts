@@ -5,7 +5,7 @@
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
 
-/** Collections whose names begin with this belong to the server. No right covers them. */
+/** Collections whose names begin with this belong to the server. No permission covers them. */
 export const reserved = "weft."
 
 /** `shop*` stands for all names that start with `shop`, and `*` for all. */
@@ -76,7 +76,7 @@ const matches = (permission: string, name: string): boolean =>
 
 /**
  * Splits the path of a permission. An application may build that path from a name that a user has chosen. So `.` and
- * `..` are not resolved, and a right with them covers no lock.
+ * `..` are not resolved, and a permission with them covers no lock.
  */
 export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
 

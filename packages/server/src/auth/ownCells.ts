@@ -1,6 +1,6 @@
 /**
  * Checks the sessions and the tickets of locks in a commit of a user. `Access.ts` has checked each write alone, and
- * this checks that the writes fit together. Other processes rely on these rules, because they clean up after the user
+ * this checks that the writes are consistent. Other processes rely on these rules, because they clean up after the user
  * and wait behind its tickets. Pure.
  * - A session has both of its cells, `exists` and `heartbeat`, or none. So the processes that watch heartbeats notice
  *   when it is dead.

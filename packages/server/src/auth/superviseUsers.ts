@@ -1,7 +1,7 @@
 /**
  * Does for the users of a server what their own processes can't, because these see only their own sessions:
  *
- * - The server is on call (`SessionWatch.ts`). So it notices the death of every process, and gives back what that held.
+ * - The server is on call (`SessionWatch.ts`). So it notices the death of every process, and releases what that held.
  * - It sets the origin of fencing tokens in each epoch.
  * - It ends each session that holds something to which its user has lost the permission. So a user keeps no lock, and
  *   no cleanup action of its runs at a later time of its choice.
@@ -23,7 +23,7 @@ import { mayHold } from "./heldNeeds.ts"
 import { isEndUser, noPermissions, type Permissions } from "./needs.ts"
 import { permissions } from "./Permissions.ts"
 
-/** Cleanup actions to read at once. */
+/** Cleanup actions to read in one batch. */
 const pageSize = 256
 
 /** Backoff after a failure of the store, in milliseconds. */
@@ -52,7 +52,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       if (!known.has(user)) known.set(user, new Access(user, entry))
       // A user of the raw store writes its actions itself. For a client of typed calls, the server has written them.
       if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
-      // The user may have got the right since `all` was read. Then `enforcePermissions` starts over.
+      // The user may have got the permission since `all` was read. Then `enforcePermissions` starts over.
       if (!Equal.equals(yield* permissionsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
         Effect.logWarning(`User ${JSON.stringify(user)} lost a permission, but what it held can't be released`, cause)
@@ -65,7 +65,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
 
 const permissionsOfAll = Effect.map(permissions.entries(), (entries) => new Map(entries))
 
-/** Ends the forbidden sessions, and then waits until any right changes. */
+/** Ends the forbidden sessions, and then waits until any permission changes. */
 const enforcePermissions = Effect.flatMap(permissionsOfAll, (all) =>
   Effect.andThen(
     endForbidden(all),

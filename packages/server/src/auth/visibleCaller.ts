@@ -5,7 +5,7 @@ import { unauthenticated } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller } from "./Caller.ts"
 
-/** The application calls its own function, without a server. This is no `Caller`, so no check of a right accepts it. */
+/** The application calls its own function, with no server. This is no `Caller`, so no permission check accepts it. */
 const local = { _tag: "Local", user: undefined } as const
 
 const OnIdentityRead = Context.Reference<Effect.Effect<void>>("@weft/server/OnIdentityRead", {

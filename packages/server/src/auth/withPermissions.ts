@@ -4,7 +4,7 @@
  *
  * - **A commit** also checks that the user's permissions are unchanged since the server looked. So a permission that
  *   was taken away ends with the next commit, whatever runs at the same time.
- * - **A read** is answered only if the user had the right at the version that it shows.
+ * - **A read** succeeds only if the user had the permission at the version that it shows.
  * - **A turn** is only for a user who may write all its keys.
  * - **The keys of recent commits** are only those that the user may read, and none if the permissions have changed. The
  *   client then drops its read cache.
@@ -79,8 +79,8 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
       const deniedKey =
         known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(storeError(denied(user, deniedKey)))
-      // A turn makes other writers wait, so check it against the present permissions. A user without the right gets no
-      // turn, but still gets its read.
+      // A turn makes other writers wait, so check it against the present permissions. A user without the permission
+      // gets no turn, but still gets its read.
       const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, permissionsKey] })
       const cells = reply.cells.slice(0, -1)

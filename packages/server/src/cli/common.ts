@@ -120,7 +120,7 @@ export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journ
   }
 }
 
-/** How long a server may take to answer. It is long enough for several failovers. */
+/** How long a server may take to respond. It is long enough for several failovers. */
 const timeout = "15 seconds"
 
 /** Says on stderr that a store takes long to open. */
@@ -189,8 +189,8 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
 })
 
 /**
- * Run this before a command that destroys data. It fails if the store has moved to another place. Such a command must
- * act only on the place that the user has named, instead of following the move.
+ * Run this before a command that destroys data. It fails if the store has moved to another location. Such a command
+ * must act only on the location that the user has named, instead of following the move.
  */
 export const onlyInNamedLocation = refuseIfMoved(Store)
 

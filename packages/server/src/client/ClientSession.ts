@@ -2,7 +2,7 @@
  * The session of a client that has no store. It is in the store like any other, and the client renews it by calls to
  * whichever server it talks to. So it ends with the client, and not with a server or a connection.
  *
- * The client counts its lease from the moment at which it sent the last renewal that was answered. Other processes
+ * The client counts its lease from the moment at which it sent the last renewal that got a response. Other processes
  * count from the moment at which they saw that renewal, which is later. So the client interrupts its work before
  * anybody else gets its locks.
  *
@@ -58,14 +58,14 @@ export class ClientSession extends SessionEnd {
   isOpen = false
   /**
    * Whether the session has ended because a server has said that it is gone, or *outdated*: from an earlier epoch of
-   * the store. It is `false` if the client has given up because no server has answered for the time of a lease.
+   * the store. It is `false` if the client has given up because no server has responded for the time of a lease.
    */
   isEndedByStore = false
   #isOutdated = false
   #isStopped = false
   /** Version of the commit that opened it. */
   #version = 0
-  /** When the last call was sent that a server has answered, by the wall clock. */
+  /** When the last call was sent that a server has responded to, by the wall clock. */
   #heardMillis = Number.POSITIVE_INFINITY
   readonly #opened = Deferred.makeUnsafe<void, StoreError>()
 
@@ -106,7 +106,7 @@ export class ClientSession extends SessionEnd {
 
   /**
    * Starts, in the background, an idempotent call that gives something up, such as the release of a lock. Retries it
-   * until a server answers. If that takes longer than a lease, or if the call fails with an error that `isHarmless`
+   * until a server responds. If that takes longer than a lease, or if the call fails with an error that `isHarmless`
    * does not accept, this ends the whole session, which releases everything.
    */
   settle<A, E>(
@@ -126,7 +126,7 @@ export class ClientSession extends SessionEnd {
 
   /**
    * Waits for a fiber that `settle` has started, but at most for the grace period (`Grace`). So a program can end even
-   * while its server does not answer.
+   * while its server does not respond.
    */
   withinGrace(settled: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> {
     return Effect.asVoid(this.connection.grace.waitUnlessDown(Fiber.await(settled)))
@@ -157,7 +157,7 @@ export class ClientSession extends SessionEnd {
     this.abandon(error)
   }
 
-  /** Tells a server to remove the session. If no server answers, the session expires like that of a dead client. */
+  /** Tells a server to remove the session. If no server responds, the session expires like that of a dead client. */
   readonly close: Effect.Effect<void> = Effect.suspend(() =>
     this.isOpen
       ? Effect.ignore(this.connection.grace.waitUnlessDown(this.#call("close", { isStopped: this.#isStopped })))
@@ -182,7 +182,7 @@ export class ClientSession extends SessionEnd {
     return steadyMillis(this.connection.clock)
   }
 
-  /** Opens the session and keeps renewing it. Ends it when no renewal has been answered for the time of a lease. */
+  /** Opens the session and keeps renewing it. Ends it when no renewal has had a response for the time of a lease. */
   readonly #openAndRenew = (givenMillis: number | undefined, owner: string | undefined) =>
     Effect.gen({ self: this }, function* () {
       const sentMillis = this.#now()
@@ -190,8 +190,8 @@ export class ClientSession extends SessionEnd {
       this.#version = version
       this.leaseMillis = leaseMillis
       // If opening took long, for example because the call waited for a connection, too little of the lease may be left
-      // for a renewal. In that case the session counts as open only after a first renewal, which is sent at once and
-      // may take a whole lease.
+      // for a renewal. In that case the session counts as open only after a first renewal, which is sent immediately
+      // and may take a whole lease.
       const isLate = this.#now() - sentMillis > leaseMillis / 4
       if (!isLate) this.#confirm()
       const sinceMillis = isLate ? this.#now() : sentMillis

@@ -2,8 +2,8 @@
  * What a client remembers of one store: its identity, and the newest version that the client has seen there.
  *
  * After a reconnect, a client may reach a server with another store, or with an older copy of the same one. It would
- * then go on with other data without noticing. So each call carries this state in a header, and the server compares it
- * with its store (`protocol/store/storeIdentity.ts`).
+ * then continue with other data without noticing. So each call carries this state in a header, and the server compares
+ * it with its store (`protocol/store/storeIdentity.ts`).
  */
 import * as Effect from "effect/Effect"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
@@ -32,7 +32,7 @@ export class SeenStore {
   }
 
   /**
-   * Accepts a server's answer to the question which store it has. Logs a warning if that store has lost commits. The
+   * Accepts a server's response that says which store it has. Logs a warning if that store has lost commits. The
    * caller must have only one such question in flight.
    */
   accept({ seen, verdict }: Identified): Effect.Effect<void> {

@@ -74,7 +74,7 @@ export class SeenStores {
     const headers = own.header === undefined ? undefined : { [identityHeader]: own.header }
     const learned = Effect.flatMap(Effect.exit(this.options.send(store, { headers })), (exit) => {
       this.asked.delete(store)
-      // A server without that call answers with a defect.
+      // A server without that call responds with a defect.
       if (exit._tag === "Success" || defectOf(exit.cause) !== undefined) this.identified.add(store)
       if (exit._tag === "Failure") return Effect.void
       const logged = own.accept(exit.value)

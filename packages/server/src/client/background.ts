@@ -1,6 +1,6 @@
 /**
  * Runs the background fibers of a client, such as the renewals of a session, and interrupts them when the client
- * closes. A `FiberSet` would do the same, but adds 300 bytes to the bundle of a web page.
+ * closes. A `FiberSet` would do the same, but adds 300 bytes to a browser bundle.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

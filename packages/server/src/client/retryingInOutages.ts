@@ -1,6 +1,6 @@
 /**
  * Lets the waits of remote handles, such as a `take`, outlive an outage: their calls are repeated until a server
- * answers. `stm/context/retryingInOutages.ts` of `@weft/domain` does the same in a process that has opened the store
+ * responds. `stm/context/retryingInOutages.ts` of `@weft/domain` does the same in a process that has opened the store
  * itself.
  */
 import * as Effect from "effect/Effect"

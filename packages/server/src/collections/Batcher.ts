@@ -185,7 +185,8 @@ class Batcher {
       const last = this.open.get(of.lane)
       const hasRoom = last?.of === of && !last.keys.has(key) && this.fits(of, last.length + text.length)
       if (!hasRoom) this.cutShort(of.lane)
-      // If that batch has failed at once, its callers have continued, and may have begun another. This call precedes it.
+      // If that batch has failed immediately, its callers have continued, and may have begun another. This call
+      // precedes it.
       if (!hasRoom && this.open.has(of.lane)) return resume(this.again(of, text))
       const batch = hasRoom ? last : this.begin(of, fiber)
       const index = batch.calls.push(text) - 1

@@ -4,7 +4,7 @@
  *
  * So each update describes the client's Schema (`known`), and the tables of maps, refs, lists and documents
  * run the update through `guard`. It refuses the update if the stored value has a field that the description lacks at
- * that place. `sentFields.ts` has the opposite case.
+ * that path. `sentFields.ts` has the opposite case.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -1,5 +1,5 @@
 /**
- * Makes the operation `changes` for the tables of collections: a stream that keeps its place across a reconnect, to
+ * Makes the operation `changes` for the tables of collections: a stream that keeps its position across a reconnect, to
  * whichever server. The first element, `Start`, tells where the stream begins. So a client misses nothing, even if its
  * connection breaks before the first change.
  */

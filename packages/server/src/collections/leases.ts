@@ -2,8 +2,8 @@
  * Leases over RPC, for the tables and handles of queues, job queues and tuple spaces. Here a *lease* is one item, job
  * or tuple that a client holds under its session while it handles it. If the session ends, the item goes back.
  *
- * The client names each lease by an id, asks for it until a server answers, and tells a server how it has ended. The
- * file begins with these calls, and goes on with the client's side: `acquire`, and `remoteHandlers`, which runs the
+ * The client names each lease by an id, asks for it until a server responds, and tells a server how it has ended. The
+ * file begins with these calls, and continues with the client's side: `acquire`, and `remoteHandlers`, which runs the
  * user's handlers.
  */
 import * as Cause from "effect/Cause"
@@ -202,14 +202,14 @@ export interface LeaseCalls<A, B> {
   readonly take: (id: CallId, reader: number | undefined) => Calling<Option.Option<A>>
   /**
    * Waits without a session until there may be an item. With it, a take that has waited long lets its session close.
-   * A tuple space lacks it, because its takers would lose their places.
+   * A tuple space lacks it, because its takers would lose their positions.
    */
   readonly rest?: ((reader: number | undefined) => Calling<unknown>) | undefined
   /** With it, a take skips the items that this client can't decode. Otherwise it fails there. */
   readonly reader?: Reader | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
   readonly end: (id: CallId, end: End<B>) => Calling<boolean>
-  /** Whether an error of a handler fits the Schema that `end` has for it. */
+  /** Whether an error of a handler matches the Schema that `end` has for it. */
   readonly isTyped?: ((error: unknown) => boolean) | undefined
 }
 
@@ -226,7 +226,7 @@ export interface HeldLease<A, B> {
   /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
-   * Ends the lease. Waits some seconds for a server's answer, and then leaves the retries to the background. Returns
+   * Ends the lease. Waits some seconds for a server's response, and then leaves the retries to the background. Returns
    * `false` if the lease is known to be lost. `true` does not prove that a server has received the end.
    */
   readonly end: (end: End<B>) => Effect.Effect<boolean>
@@ -344,7 +344,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
   )
 
 interface HandleOptions<A, B> {
-  /** For how long the handler may go on after its caller is interrupted. */
+  /** For how long the handler may continue after its caller is interrupted. */
   readonly graceMillis?: number | undefined
   /**
    * Returns `false` if the lease has ended in the store already, as for a postponed job. The handler's result is then
@@ -398,7 +398,7 @@ export const deliveryOf = <A>(calls: HandlerCalls<A, unknown>, lease: HeldLease<
   const { id, item, remote, session } = lease
   const done = Effect.uninterruptibleMask((restore): Effect.Effect<void, StoreError> => {
     if (lease.state !== undefined) return Effect.fail(alreadyEnded(calls.labelOf(item)))
-    // If the caller is interrupted, the removal goes on. After an error, the handler or the scope ends the lease.
+    // If the caller is interrupted, the removal continues. After an error, the handler or the scope ends the lease.
     const confirmed = Effect.onInterrupt(restore(over(remote, confirm(calls, lease, undefined))), () =>
       lease.end({ _tag: "Succeeded", result: undefined })
     )

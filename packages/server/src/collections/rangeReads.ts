@@ -19,7 +19,7 @@ type Reads<I, K, V, R> = RangeReads<I, K, V, R> & Pick<MapIndex<I, K, V, R>, "re
 export const rangeReadsTable = <I, K, V>(h: Reads<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
   const range = { range: omittable(rangeOf(i)) }
   const entry = Schema.Tuple([k, v])
-  // A value that only the client can't decode is a failure in its place, too.
+  // A value that only the client can't decode is a failure at its position, too.
   const result = Schema.Result(v, StoreError).pipe(
     Schema.middlewareDecoding((decoding) =>
       Effect.catchEager(defectAsIssue(decoding), (issue) =>

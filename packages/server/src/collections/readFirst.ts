@@ -5,7 +5,7 @@
  * So a write that returns stored values names the client's Schema. If that may reject what the server's accepts, the
  * server does not commit. It refuses the copy with `Unconfirmed`, which has the result. The client decodes that result,
  * and sends it back in the next copy, which commits only if its result is the same (`serve/calls/ifConfirmed.ts`). The
- * call keeps its id and its place in the pipeline, so later writes don't overtake it.
+ * call keeps its id and its position in the pipeline, so later writes don't overtake it.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -43,7 +43,7 @@ export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => 
       next: Effect.fnUntraced(function* (name, { result }, count) {
         differs = true
         const seen = yield* Effect.mapError(decode(result), (why) => unreadableValue(name, why))
-        // A result is outdated after a backoff. So every second copy follows at once, with a fresh one.
+        // A result is outdated after a backoff. So every second copy follows immediately, with a fresh one.
         if (count % 2 === 0) yield* beforeAttempt(name, count)
         return { ...limitTo?.(seen), reader: signature().text, confirmed: result }
       })

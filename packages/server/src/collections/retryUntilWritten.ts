@@ -3,7 +3,7 @@
  * written only if the value has not changed meanwhile. Otherwise everything is retried.
  *
  * If n callers raced for one key, they would need n² attempts. So those of one connection run one at a time, and a caller that
- * loses against other clients backs off.
+ * conflicts with other clients backs off.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -21,7 +21,7 @@ import type { Stub } from "./Kind.ts"
 /** Maximum number of attempts of one operation. */
 const maxSwapAttempts = 1_000
 
-/** So many attempts follow each other at once. Later ones wait for a random time, up to `maxBackoffMillis`. */
+/** So many attempts follow each other immediately. Later ones wait for a random time, up to `maxBackoffMillis`. */
 const attemptsWithoutBackoff = 3
 const maxBackoffMillis = 64
 
@@ -47,7 +47,7 @@ const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.E
       Effect.suspend(() => {
         queue.delete(isFirst)
         if (queue.size === 0) MutableHashMap.remove(all, key)
-        // After an outage error, all waiting callers start at once. Otherwise each would wait for the time limits of
+        // After an outage error, all waiting callers start together. Otherwise each would wait for the time limits of
         // all before it.
         const wakesAll = Option.exists(Exit.findErrorOption(exit), isOutage)
         const [first] = queue
@@ -55,7 +55,7 @@ const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.E
       })
   )
 
-/** Backs off after so many attempts have lost against other clients. Fails after `maxSwapAttempts`. */
+/** Backs off after so many attempts have conflicted with other clients. Fails after `maxSwapAttempts`. */
 export const beforeAttempt = (name: string, lost: number): Effect.Effect<void, StoreError> => {
   if (lost < attemptsWithoutBackoff) return Effect.void
   if (lost < maxSwapAttempts)

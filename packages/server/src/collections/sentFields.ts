@@ -69,7 +69,7 @@ export const decodeNoticing = <A, R>(
   )
 
 /**
- * A payload that does not fit its Schema is decoded to an empty object, its *stand-in*. This has the reason for each.
+ * A payload that does not match its Schema is decoded to an empty object, its *stand-in*. This has the reason for each.
  */
 const mismatches = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
 
@@ -129,7 +129,7 @@ const whyDropped = (path: string): string =>
 
 export const wouldDrop = (collection: string, path: string): StoreError => outdated(collection, whyDropped(path))
 
-/** Returns the error for a payload of `checkedPayload` that does not fit. */
+/** Returns the error for a payload of `checkedPayload` that does not match. */
 export const refusalOf = (name: string, payload: unknown): StoreError | undefined => {
   const why = mismatches.get(payload as object)
   return why === undefined ? undefined : outdated(name, why)

@@ -11,7 +11,10 @@ import { keepAlive } from "./locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 
-/** Each function and each query has this call. Its result says something about their Schemas, so it needs their right. */
+/**
+ * Each function and each query has this call. Its result says something about their Schemas, so it needs their
+ * permission.
+ */
 export const compareCall = () =>
   rpc("read", { text: Schema.String }, Compatibility, ({ text }, server) =>
     Effect.sync(() => server.compatibilityOf(text))

@@ -35,8 +35,8 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
   return {
     publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values), batched),
     /**
-     * The first element has only the position at which the stream begins. So after a reconnect it can go on from there,
-     * even if no message has come yet.
+     * The first element has only the position at which the stream begins. So after a reconnect it can continue from
+     * there, even if no message has come yet.
      */
     messages: feed(
       from,

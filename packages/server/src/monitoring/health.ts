@@ -1,6 +1,6 @@
 /**
- * Checks whether a served store answers and takes commits, and whether its Raft cluster is complete, if it has one. For
- * the HTTP paths `/healthz` and `/readyz`.
+ * Checks whether a served store responds and takes commits, and whether its Raft cluster is complete, if it has one.
+ * For the HTTP paths `/healthz` and `/readyz`.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -12,7 +12,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { lastRefusal } from "./withMetrics.ts"
 import { problemsOf } from "./problems.ts"
 
-/** Time in which the store must answer, in milliseconds. */
+/** Time in which the store must respond, in milliseconds. */
 const timeoutMillis = 2_000
 
 /** For how long a refused commit makes the status `degraded`, unless a later commit succeeds. */
@@ -20,8 +20,8 @@ const refusalSeconds = 60
 
 export interface Health {
   /**
-   * `degraded`: the store answers, but refuses commits, or another failure could stop it. `unavailable`: it does not
-   * answer.
+   * `degraded`: the store responds, but refuses commits, or another failure could stop it. `unavailable`: it does not
+   * respond.
    */
   readonly status: "ok" | "degraded" | "unavailable"
   readonly problems: ReadonlyArray<string>

@@ -35,7 +35,8 @@ export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown
 
 /**
  * The Schema of the `prefix` of a range. A prefix is sent as an encoded key, so that a bigint stays a bigint and bytes
- * stay bytes. This is a function, so that a bundler can leave the codec of keys out of a page that uses no ranges.
+ * stay bytes. This is a function, so that a bundler can leave the codec of keys out of a browser bundle that uses no
+ * ranges.
  *
  * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON: an
  * array, or an object with a type tag. No encoded key begins with `[` or `{`.

@@ -1,6 +1,6 @@
 /**
- * An application's decoder may throw, as one does that lacks the key of an encrypted field. Effect makes that a defect,
- * which does not say that a value was the cause. For Weft, such a value is unreadable like one whose decoder fails.
+ * Treats a value as unreadable if the application's decoder throws, as if it had failed. A decoder may throw if it
+ * lacks the key of an encrypted field. Effect makes that a defect, which does not say that a value was the cause.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -19,7 +19,7 @@ export const catchDecoderDefect = <A, E, R, E2>(
 
 /**
  * A middleware that makes a Schema fail to decode where it would die. Apply it to a whole value. A union around it would
- * go on to its next member, which may take the undecrypted text for the value.
+ * continue to its next member, which may take the undecrypted text for the value.
  */
 export const defectAsIssue = <A, R>(decoding: Effect.Effect<A, SchemaIssue.Issue, R>) =>
   catchDecoderDefect(decoding, (defect) => Effect.fail(new SchemaIssue.InvalidValue({ message: String(defect) })))

@@ -85,11 +85,13 @@ export const unreadableValue = (name: string, why: unknown): StoreError =>
     { key: name }
   )
 
-/** Whether a call has succeeded, and only its result does not fit the client's Schema. Effect has no code for that. */
+/**
+ * Whether a call has succeeded, and only its result does not match the client's Schema. Effect has no code for that.
+ */
 export const isUnreadableResult = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
 
-/** Whether a call has failed with an error that does not fit the client's Schema. Effect has no code for that. */
+/** Whether a call has failed with an error that does not match the client's Schema. Effect has no code for that. */
 export const isUnreadableError = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && /\n\s+at \["cause"\]/.test(defect.message)
 

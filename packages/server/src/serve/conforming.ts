@@ -20,7 +20,7 @@ import { catchWithCause } from "./errors/catchWithCause.ts"
 
 type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
-/** Returns a function that tries to encode a value with `schema`, and dies if the value does not fit. */
+/** Returns a function that tries to encode a value with `schema`, and dies if the value does not match. */
 const checkOf = (schema: Schema.Constraint, describe: (value: unknown, issue: string) => string) => {
   const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
   return (value: unknown) =>
@@ -40,11 +40,11 @@ const describeError = (error: unknown, issue: string): string => {
 
 /**
  * Returns a wrapper for the effect that runs one operation of a member. For a function or a query, the wrapper checks
- * the effect's result or error against the operation's Schemas, and dies if it does not fit. For other members, such as
- * collections, it changes nothing: they have decoded their values with the same Schemas.
+ * the effect's result or error against the operation's Schemas, and dies if it does not match. For other members, such
+ * as collections, it changes nothing: they have decoded their values with the same Schemas.
  */
 export const conforming = ({ name, need, store }: Member, { error, mode, success }: Operation): Check => {
-  // `need` is the kind of right that a caller needs. It is "function" for both functions and queries.
+  // `need` is the kind of permission that a caller needs. It is "function" for both functions and queries.
   if (need !== "function") return identity
   const checkResult = checkOf(success, (_, issue) => `its result does not match its Schema: ${issue}`)
   const checkError = checkOf(failuresOf(error), describeError)

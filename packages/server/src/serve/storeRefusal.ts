@@ -12,7 +12,7 @@ import { LostStore } from "./outages/knownPermissions.ts"
 import { StoreCheck } from "./store/StoreCheck.ts"
 
 /**
- * Runs a call, unless its client expects another store. With `needsAnswer`, also refuses it while the server has lost
+ * Runs a call, unless its client expects another store. With `needsStore`, also refuses it while the server has lost
  * its store.
  */
 export const atStore = <A, E, R>(

@@ -124,7 +124,7 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     return this.deliverOrKeep(new StoredEntry(tuple, ++this.lastStamp, noHistory, expiresAtMillis))
   }
 
-  /** Puts a tuple back with its old age. If a taker waits for it, that taker gets it at once. */
+  /** Puts a tuple back with its old age. If a taker waits for it, that taker gets it immediately. */
   requeue({ expiresAtMillis, history, stamp, tuple }: Entry<T>): void {
     this.deliverOrKeep(new StoredEntry(tuple, stamp, history, expiresAtMillis))
   }

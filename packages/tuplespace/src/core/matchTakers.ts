@@ -63,8 +63,8 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
 }
 
 /**
- * [9] Returns the tuples that `max` takes with equal templates get at once: their oldest matches, up to the first one
- * that another taker waits for. The remaining takes must queue even if younger matches are free, because the other
+ * [9] Returns the tuples that `max` takes with equal templates get immediately: their oldest matches, up to the first
+ * one that another taker waits for. The remaining takes must queue even if younger matches are free, because the other
  * taker may leave the older tuple to them after all.
  */
 export const oldestUpToAwaited = <Tuple>(

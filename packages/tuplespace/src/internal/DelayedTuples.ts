@@ -48,7 +48,7 @@ export class DelayedTuples {
     if (isTake && due.length === maxDue) tx.restart("the backoffs of many tuples had ended", this.promoteAll(false))
     const { delayed, entries } = this.keys
     const step = Effect.map(this.promoteSome(false), (isMore) => (isMore ? 0 : undefined))
-    // `scheduleEviction` runs any chore in the background. This one evicts nothing.
+    // `scheduleEviction` runs any cleanup task in the background. This one evicts nothing.
     scheduleEviction(tx, { key: delayed, store: this.base.store, step }, tx.nowMillis(), "foreignWrite")
     const [ofArity, ofMask] = [0, template.mask].map((mask) => entries + maskPrefix(template.arity, mask))
     const ofClass = entries + templateClass(template, true)

@@ -1,7 +1,7 @@
 /**
  * Removes the expired tuples of a space. They have no index by time, so this searches the space page by page.
  *
- * `StoreTupleSpace.ts` runs `step` as the chore of the space.
+ * `StoreTupleSpace.ts` runs `step` as the cleanup task of the space.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -49,7 +49,7 @@ export class ExpirySearch<T extends ReadonlyArray<unknown>> {
     engine.dueWork.schedule(base.expiring!, yield* base.now, yield* Clock.Clock, "foreignWrite")
   })
 
-  /** Searches the next page. Returns when to go on. */
+  /** Searches the next page. Returns when to continue. */
   readonly step: Effect.Effect<number, StoreError, any> = inSmallSteps(pageSize, (limit) =>
     Effect.gen({ self: this }, function* () {
       const { base, delayed, keys } = this.cells

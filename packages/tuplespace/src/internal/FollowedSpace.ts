@@ -36,14 +36,14 @@ export interface FollowedPair<T> {
   readonly isCertain: boolean
 }
 
-/** A *line* is here the queue of all tickets with equal templates. */
+/** The wait queue of all tickets with equal templates. */
 interface Line {
   readonly template: Compiled
   /** By their keys, in the order of their arrival. */
   readonly tickets: Map<Key, FollowedTicket>
 }
 
-/** How far one call of `pairs` has come in a line. */
+/** How far one call of `pairs` has come in a wait queue. */
 interface Cursor {
   readonly line: Line
   readonly rest: Iterator<FollowedTicket, undefined>
@@ -57,8 +57,8 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
   private readonly templates: Templates
   private readonly tickets = new Map<Key, FollowedTicket>()
   /**
-   * The lines by their mask (which fields of the template have plain values), their class (these values) and their
-   * template as text. No map is empty.
+   * The wait queues by their mask (which fields of the template have plain values), their class (these values) and
+   * their template as text. No map is empty.
    */
   private readonly lines = new Map<number, Map<Key, Map<string, Line>>>()
   /** Tickets with a template that this process can't match. */
@@ -83,8 +83,8 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
 
   /**
    * Call it when this process begins to serve a ticket. If the ticket's template is *private* (only the process that
-   * serves its take can match it), the ticket was ignored so far, and now joins a line. That happens when a client of
-   * another server reconnects to this one.
+   * serves its take can match it), the ticket was ignored so far, and now joins a wait queue. That happens when a
+   * client of another server reconnects to this one.
    */
   adoptTicket(key: Key): void {
     const cell = this.privateTickets.get(key)
@@ -142,8 +142,8 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Returns the lines that match a tuple, and as `first` the line with the earliest ticket that has no tuple yet. If
-   * the predicate of a still earlier ticket throws, the take of that ticket fails.
+   * Returns the wait queues that match a tuple, and as `first` the one with the earliest ticket that has no tuple yet.
+   * If the predicate of a still earlier ticket throws, the take of that ticket fails.
    */
   private competitorsFor(tuple: T, cursors: Map<Line, Cursor>) {
     const matching: Array<Cursor> = []
@@ -180,7 +180,7 @@ const cursorIn = (line: Line): Cursor => {
   return { line, rest, next: rest.next().value, isCertain: true }
 }
 
-/** Each private template has a line of its own. */
+/** Each private template has a wait queue of its own. */
 const lineNameOf = ({ key, content }: FoundTicket): string =>
   content.template === undefined ? key : JSON.stringify(content.template)
 

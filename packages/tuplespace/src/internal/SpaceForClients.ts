@@ -19,7 +19,7 @@ import type { TupleLease } from "./tupleLeases.ts"
 type StoreEffect<A> = Effect.Effect<A, StoreError, any>
 type Position = NonNullable<Changes.Options["from"]>
 
-/** A notice, and where a stream goes on after it. */
+/** A notice, and where a stream continues after it. */
 export interface PlacedNotice<T> {
   readonly position: Position
   readonly notice: Notice<T>

@@ -98,7 +98,7 @@ export class Templates {
     this.ownTemplates.set(nonce, compiled)
   }
 
-  /** Records why a take can't go on, if it is of this process. */
+  /** Records why a take can't continue, if it is of this process. */
   recordFailure(nonce: string, error: TakeFailure): void {
     if (this.ownTemplates.has(nonce)) this.failures.set(nonce, error)
   }

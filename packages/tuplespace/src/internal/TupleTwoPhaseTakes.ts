@@ -1,9 +1,9 @@
 /**
  * Lets takers in several processes take from one space without conflicts (step 19 in docs/internals/TUPLES.md).
  *
- * A take normally reads the oldest matches and deletes them. Once another process has beaten it to them, it asks for an
- * *allotment* instead: it appends tickets, reads their positions, and takes the tuples at these positions. The tickets are
- * ordinary ones, so they keep the order among all takers, and end with their session.
+ * A take normally reads the oldest matches and deletes them. After a conflict with another process, it switches to two
+ * phases: it appends tickets, reads their positions, and takes the tuples at these positions. The tickets are ordinary
+ * ones, so they keep the order among all takers, and end with their session.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -20,18 +20,21 @@ import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
 import { ticketContent, type Templates } from "./TakerTickets.ts"
 
-/** After so many allotments in a row without another taker ahead, takes go back to the normal way, which is cheaper. */
+/**
+ * After so many two-phase takes in a row without another taker ahead, takes go back to the normal way, which is
+ * cheaper.
+ */
 const maxUncontendedTakes = 16
-/** How often an allotment reads its position before it gives up. */
+/** How often a two-phase take reads its position before it gives up. */
 const maxReads = 8
-/** Least number of index entries that an allotment reads. */
+/** Least number of index entries that a two-phase take reads. */
 const minEntries = 32
 /** Most templates to remember as contended. */
 const maxTemplates = 256
 
 type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
-/** A ticket of an allotment. */
+/** A ticket of a two-phase take. */
 interface ReservationTicket {
   readonly cleanupKey: Key
   readonly nonce: string
@@ -43,11 +46,11 @@ export interface TakeRequest<T, A> {
   readonly compiled: Compiled
   /** The most tuples to take. Each attempt asks again. */
   readonly wanted: (tx: TxView) => number
-  /** Takes up to `max` tuples without an allotment. */
+  /** Takes up to `max` tuples in one commit. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>
   /**
    * Whether `byRead` skips the tuples that other takers wait for. Otherwise it stops at the first of them. If it has
-   * taken nothing by then, an allotment may follow.
+   * taken nothing by then, a two-phase take may follow.
    */
   readonly skipsReserved?: boolean
   /** Takes the tuple of a ticket that was just removed. */
@@ -63,13 +66,13 @@ export type TakingOperation<A> = <B extends ReadonlyArray<A> | undefined>(
 
 /** What this process knows of a template for which it competes with others. */
 interface Contention {
-  /** Allotments in a row that had no other taker ahead. */
+  /** Two-phase takes in a row that had no other taker ahead. */
   uncontendedTakes: number
-  /** Number of tickets that the last allotment found. */
+  /** Number of tickets that the last two-phase take found. */
   tickets: number
 }
 
-/** The allotments of one process in one space. */
+/** The two-phase takes of one process in one space. */
 export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
   private readonly cells: SpaceCells<T>
   private readonly templates: Templates
@@ -80,7 +83,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
     this.templates = templates
   }
 
-  /** Takes without waiting, by an allotment if other processes take, too. The caller must not be interruptible. */
+  /** Takes without waiting, in two phases if other processes take, too. The caller must not be interruptible. */
   take<A>(request: TakeRequest<T, A>): Taking<A> {
     const { base } = this.cells
     const { byRead, compiled, wanted } = request
@@ -121,7 +124,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Makes one allotment: appends a ticket for each wanted tuple, and collects the tuples. A failure cancels the
+   * Makes one two-phase take: appends a ticket for each wanted tuple, and collects the tuples. A failure cancels the
    * tickets.
    */
   private reserveAndCollect<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
@@ -145,8 +148,8 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
       const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
       return twoPhaseTake.pipe(
         Effect.onError((cause) => releaseInBackground(base.store, cancel, Exit.failCause(cause))),
-        // An allotment also reads the tuples of the takers ahead of it, which may be too large for one reply. It then
-        // returns nothing, and the caller takes in the normal way.
+        // A two-phase take also reads the tuples of the takers ahead of it, which may be too large for one reply. It
+        // then returns nothing, and the caller takes in the normal way.
         Effect.catchIf(
           ({ reason }) => reason._tag === "LimitExceeded",
           () => Effect.succeed([])
@@ -176,7 +179,9 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  /** Removes the tickets of an allotment, and takes the tuple of each that has one, unless the session has ended. */
+  /**
+   * Removes the tickets of a two-phase take, and takes the tuple of each that has one, unless the session has ended.
+   */
   private settle<A>(tx: TxView, reservation: Reservation<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
     const { nonce, request, session, stamps } = reservation
     const isOpen = Sessions.exists(tx, session)
@@ -189,7 +194,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
   }
 }
 
-/** An allotment whose tickets are in the store. */
+/** A two-phase take whose tickets are in the store. */
 interface Reservation<T extends ReadonlyArray<unknown>, A> {
   readonly request: TakeRequest<T, A>
   readonly takers: Takers<T>

@@ -2,7 +2,7 @@
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 
-/** Returns a function that explains why a value does not fit the schema of the tuples. */
+/** Returns a function that explains why a value does not match the schema of the tuples. */
 export const describer = (schema: Schema.Constraint) => {
   const decode = Schema.decodeUnknownExit(Schema.toType(schema as Schema.Codec<unknown>))
   return (value: unknown): string => {

@@ -1,5 +1,5 @@
 /**
- * The steps of an allotment for `TupleTwoPhaseTakes.ts`, each within one transaction (step 19 in
+ * The steps of a two-phase take for `TupleTwoPhaseTakes.ts`, each within one transaction (step 19 in
  * docs/internals/TUPLES.md). Takers with equal templates get the matches in the order of their tickets. So the taker
  * with n tickets ahead of it gets match n + 1, and needn't wait until the others have taken theirs.
  */
@@ -16,14 +16,14 @@ import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
 
 /**
- * Most tickets that an allotment reads in each of three ranges: those with its own indexed values, and those of the
+ * Most tickets that a two-phase take reads in each of three ranges: those with its own indexed values, and those of the
  * indexes that sort before and after its own.
  */
 const maxTickets = 4_096
-/** Most tickets that a take counts to decide on an allotment. */
+/** Most tickets that a take counts to decide on a two-phase take. */
 const maxCompared = 64
 
-/** The takers of one allotment, whose template has only values and `any`. */
+/** The takers of one two-phase take, whose template has only values and `any`. */
 export interface Takers<T extends ReadonlyArray<unknown>> {
   readonly cells: SpaceCells<T>
   readonly compiled: Compiled
@@ -32,7 +32,7 @@ export interface Takers<T extends ReadonlyArray<unknown>> {
 
 /** The queue of a template at one version. */
 export interface Queue {
-  /** Stamps of the tickets with this template, up to the last one of the allotment. */
+  /** Stamps of the tickets with this template, up to the last one of the two-phase take. */
   readonly tickets: ReadonlyArray<Key>
   /** Keys of the tuples for these tickets, as far as there are any. */
   readonly tuples: ReadonlyArray<Key>
@@ -45,7 +45,7 @@ export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }:
   cells.keys.tickets + templateClass(compiled, true)
 
 /**
- * Returns whether the template has tickets, and more matches than tickets. An allotment would then get a tuple. The
+ * Returns whether the template has tickets, and more matches than tickets. A two-phase take would then get a tuple. The
  * caller has already read the first ticket and the first `max` matches, so the early return costs no round trip. Adds
  * nothing to the read set.
  */
@@ -100,8 +100,8 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * Returns the tuples of the allotment's tickets (`own`), by the stamp of the ticket. Only these tuples join the read
- * set. `keys` are fetched in the same round trip, because the caller is about to read them. There are two other
+ * Returns the tuples of the two-phase take's tickets (`own`), by the stamp of the ticket. Only these tuples join the
+ * read set. `keys` are fetched in the same round trip, because the caller is about to read them. There are two other
  * results:
  *
  * - "outdated": another taker has got one of the tuples, or an expired tuple was removed here. Read the queue again.
@@ -144,7 +144,8 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
 
 /**
  * Like `tuplesFor`, by the general rules, if the positions don't tell. Other takers have skipped the tuples that these
- * tickets are due. If the allotment left them, a `takeIfPresent` would have found nothing beside a tuple that stays.
+ * tickets are due. If the two-phase take left them, a `takeIfPresent` would have found nothing beside a tuple that
+ * stays.
  */
 export const dueTuples = <T extends ReadonlyArray<unknown>>(
   tx: TxView,

@@ -6,7 +6,7 @@
  * The backlog is measured in *flushes*. One flush is the size at which a flush is due: by default 20,000 cells, or 4
  * MiB of log rows. There are three thresholds:
  * - At 1 flush, a flush is due.
- * - At 2 flushes, the backlog is *full*, and writers of large rows wait.
+ * - At 2 flushes, the backlog is full, and writers of large rows wait.
  * - At 3 flushes, writers of small rows wait as well.
  *
  * The thresholds also limit how far a shard can grow before it is split. By default, a large row is admitted while the

@@ -3,8 +3,8 @@
  * object's omap, which is its sorted map of names to values.
  *
  * Each store has one `Cluster`, with its own limit on calls in flight. So a store whose calls are stuck holds up no
- * other, although they share a connection (`Client.ts`). If the cluster blocklists that connection, or does not answer
- * this store, the client makes a new one.
+ * other, although they share a connection (`Client.ts`). If the cluster blocklists that connection, or does not respond
+ * to this store, the client makes a new one.
  *
  * An *osd* is a storage server of Ceph. An object's *guard* is an attribute with a short text, which a write can
  * compare and replace in one atomic step.
@@ -70,7 +70,7 @@ const maxInFlight = 64
  */
 const maxTimeouts = 2
 
-/** A watcher that does not answer holds up a notification for this long, in milliseconds. */
+/** A watcher that does not respond holds up a notification for this long, in milliseconds. */
 const notifyMillis = 1000
 
 /** The attribute of an object that has its guard. */
@@ -243,7 +243,7 @@ export class Cluster {
     return started
   }
 
-  /** Notifies the watchers of an object. Resolves when all have answered, to their number, or to a negative code. */
+  /** Notifies the watchers of an object. Resolves when all have responded, to their number, or to a negative code. */
   async notify(object: string): Promise<number> {
     if (this.isClosed) return codes.closed
     const { lib } = this

@@ -188,7 +188,7 @@ export class Committer {
     } catch (error) {
       if (!(error instanceof TooLarge)) throw error
       if (known === last) {
-        // This request alone is too large. A seal takes its place: a request that only records its id as rejected. So a
+        // This request alone is too large. A seal replaces it: a request that only records its id as rejected. So a
         // copy that is sent again has no effect, and later requests of its batch see that it had none.
         const sealed = sealRequest(requests[last]!.id!, requests[last]!.base)
         const { makeVisible, replies } = await this.commit([...requests.slice(0, last), sealed])
@@ -219,8 +219,8 @@ export class Committer {
     const { backlog, cluster, logReader, localState } = this.dependencies
     const { maxWriteBytes, retries, storeLabel } = this.options
     const catchUp = () => logReader.catchUp()
-    // `isCurrent`: the log was read during this call. `unanswered` counts the writes without a response, and `losses`
-    // those that another process has overtaken.
+    // `isCurrent`: the log was read during this call. `unacknowledged` counts the writes without a response, and
+    // `conflicts` those that another process has overtaken.
     let isCurrent = false
     let unacknowledged = 0
     let conflicts = 0

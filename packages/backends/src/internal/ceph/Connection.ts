@@ -2,7 +2,7 @@
  * One connection to a Ceph cluster: a handle of the C library librados, with its pools, calls and watches. `Client.ts`
  * shares it among stores, and replaces it when it is lost.
  *
- * No call waits on the event loop's thread. The library answers by a callback, and its thread waits until JavaScript
+ * No call waits on the event loop's thread. The library responds by a callback, and its thread waits until JavaScript
  * has taken the response. The methods that *block* wait in a thread of libuv's pool. Run only one of these at a time.
  */
 import { codes } from "./radosError.ts"

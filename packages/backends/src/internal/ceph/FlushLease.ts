@@ -3,7 +3,7 @@
  * writers of a bulk import got none of 240 commits flushed. A `WriterLease` would not do, because it stops all commits.
  *
  * The holder keeps changing an entry. If another process sees the same entry for `leaseMillis`, it takes over.
- * Correctness does not depend on this, so a holder that was only paused may go on.
+ * Correctness does not depend on this, so a holder that was only paused may continue.
  */
 import { randomBytes } from "node:crypto"
 import { type Cluster, locking } from "./Cluster.ts"

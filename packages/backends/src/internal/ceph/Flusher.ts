@@ -2,9 +2,9 @@
  * Copies changed data from the log of a store in Ceph to its shards. A shard is an object with the cells (keys with
  * their values) of one key range. Also splits shards that have grown too large, and deletes empty ones.
  *
- * Any process may do this beside the commits. A lease chooses one, but several at once do no harm. Shards may be newer
- * than the log says, because readers apply the changes of the log to what they find there. A flush takes effect when a
- * commit has recorded it.
+ * Any process may do this beside the commits. A lease chooses one, but concurrent flushes do no harm. Shards may be
+ * newer than the log says, because readers apply the changes of the log to what they find there. A flush takes effect
+ * when a commit has recorded it.
  *
  * A *layout* is the list of shards that a commit records (`Committer.ts`).
  */
@@ -36,7 +36,7 @@ const overduePeriods = 4
 /** Size of a shard at which it is split, in bytes. */
 const shardBytes = 256 * 1024 * 1024
 
-/** Names of cells that are read at once. */
+/** Names of cells that are read together. */
 const pageNames = 1000
 
 interface Dependencies {
@@ -108,8 +108,8 @@ export class Flusher {
     await logReader.catchUp()
     if (!isPeriodic && !backlog.isDue && !this.hasOldRows) return
     if (!(await this.flush())) return
-    // Records the flush at once, instead of with the next commit of this process. That commit may be far off, and other
-    // processes would meanwhile wait for the flush, or repeat it.
+    // Records the flush immediately, instead of with the next commit of this process. That commit may be far off, and
+    // other processes would meanwhile wait for the flush, or repeat it.
     if (backlog.isDue) await committer.commitLayout()
     for (const object of this.toResize) {
       if (this.isClosed) return

@@ -7,7 +7,7 @@
  * undone.
  *
  * The log has one numbered *row* for each write, and the *head* describes the last row (`headCodec.ts`). A *flush*
- * copies the cells of rows to the *shards*, the objects that keep them permanently.
+ * copies the cells of rows to the shards, the objects that keep them permanently.
  */
 import type * as Apply from "@weft/domain/core/commits/Apply"
 import type { Cell, CommitRecord, Entry, Range, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
@@ -79,7 +79,7 @@ export class LocalState implements Apply.View {
   /**
    * The reads in progress, the oldest first. The cache *overflows* when it is full and has to drop cells. `since` is
    * the number of overflows at the start of a read. If the cache overflows twice during one read, it grows, so that it
-   * can hold all cells of that read at once (`KnownRows.addRead`).
+   * can hold all cells of that read together (`KnownRows.addRead`).
    */
   private readonly readers = new Set<{ readonly since: number }>()
   recent: RecentCommits
@@ -148,7 +148,7 @@ export class LocalState implements Apply.View {
     return this.recent.record(version)
   }
 
-  /** Answers a read, or returns `undefined` if something is not in memory. */
+  /** Serves a read, or returns `undefined` if something is not in memory. */
   tryRead({ at, keys, ranges }: ReadRequest): ReadReply | undefined {
     if (!keys.every((key) => this.has(key))) return undefined
     const found: Array<ReadonlyArray<Entry>> = []
@@ -163,7 +163,7 @@ export class LocalState implements Apply.View {
     return { ...reply, changed: this.recent.changedKeys(at) }
   }
 
-  /** Runs a reader. The cache may grow meanwhile, until all cells that the reader needs fit into it at once. */
+  /** Runs a reader. The cache may grow meanwhile, until all cells that the reader needs fit into it together. */
   async whileReading<A>(read: () => Promise<A>): Promise<A> {
     const reader = { since: this.known.overflows }
     this.readers.add(reader)
@@ -226,7 +226,7 @@ export class LocalState implements Apply.View {
     if (this.loadCount > 0 && !(isContinued && head.place === this.head.place)) {
       this.lostVersion = Math.max(this.lostVersion ?? Version.none, this.version)
       // If this process has seen only the first row, it has lost nothing: that row has no commits. This happens when
-      // two processes create the store at once.
+      // two processes create the store concurrently.
       if (this.seq > 1) this.loss = { kind: first.seq === 1 && first.version > this.version ? "emptied" : "wentBack" }
     }
     if (this.lostVersion !== undefined && Version.epochOf(head.version) > Version.epochOf(this.lostVersion))

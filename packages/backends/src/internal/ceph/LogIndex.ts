@@ -31,7 +31,8 @@ export class LogIndex {
   private bytes = 0
   private callsSinceTrim = trimPeriodBatches
   /**
-   * The versions at which epochs have begun and ended, as `Place.epochBounds` lists them, as far as the rows show them.
+   * The versions at which epochs have begun and ended, as `Location.epochBounds` lists them, as far as the rows show
+   * them.
    */
   epochBounds: ReadonlyArray<Version.Version> = []
 

@@ -46,7 +46,7 @@ const announceAloneMillis = 50
 /** A notification without a response counts as lost after this time, in milliseconds. */
 const lostMillis = 5000
 
-/** The most notifications that may wait for a response at once. A dead watcher delays these responses. */
+/** The most notifications that may wait for a response at a time. A dead watcher delays these responses. */
 const maxAnnouncements = 8
 
 /** Backoff before a lost watch is renewed, in milliseconds. */
@@ -83,8 +83,8 @@ export class LogReader {
   /** The error of the last read, while the user is denied, or another store is found under the name of this one. */
   private refusal: unknown
   /**
-   * Called when the head has another `place` than before, so that it may belong to another store. Rejects if it does,
-   * and resolves if it is this store, restored from a backup.
+   * Called when the head has another location name (`place`) than before, so that it may belong to another store.
+   * Rejects if it does, and resolves if it is this store, restored from a backup.
    */
   requireOwnStore: () => Promise<void> = () => Promise.resolve()
 
@@ -259,8 +259,8 @@ export class LogReader {
       if (rows === undefined) {
         const version = localState.loadCount === 0 ? Version.none : Version.nextEpoch(localState.version, Date.now())
         const shards = [{ start: "", object: `cells-${randomBytes(9).toString("base64url")}` }]
-        // If the store was emptied, it is created again with its earlier `place`. So the other processes that have it
-        // open recognize it, and go on.
+        // If the store was emptied, it is created again with its earlier location name. So the other processes that
+        // have it open recognize it, and continue.
         const place = localState.head.place || randomBytes(12).toString("base64url")
         await this.append(undefined, { place, seq: 1, version, flushedTo: 0, first: 1, tag: randomTag(), shards })
         continue

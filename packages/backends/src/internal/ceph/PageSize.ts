@@ -25,7 +25,7 @@ export class PageSize {
   get next(): number {
     const { bytes, cells, limit } = this
     const grown = cells === 0 ? 0 : Math.min(3 * cells, maxPageCells, Math.floor((replyBytes * cells) / bytes))
-    // A read goes on beyond its limit if the log has deleted some of the cells.
+    // A read continues beyond its limit if the log has deleted some of the cells.
     return Math.min(Math.max(firstPageCells, grown), cells < limit ? limit - cells : Infinity)
   }
 

@@ -42,7 +42,7 @@ export class ShardWriter {
     return outcomeOf(found) === "refused" ? new ShardWriter(cluster, object, new Uint8Array()) : undefined
   }
 
-  /** How many cells to read at once. */
+  /** How many cells to read at a time. */
   private get pageCells(): number {
     const { bytes, cells } = this.header
     if (cells === 0) return cellsPerWrite
@@ -112,7 +112,7 @@ export class ShardWriter {
   }
 
   /**
-   * Writes all changes at once. `replaced` are the cells that they overwrite or remove. Returns `false` if another
+   * Writes all changes together. `replaced` are the cells that they overwrite or remove. Returns `false` if another
    * process has written, or the outcome is unknown.
    */
   private async write(

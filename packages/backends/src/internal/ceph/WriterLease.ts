@@ -81,7 +81,7 @@ export class WriterLease {
       })
       this.isOurs = code >= 0
       await readHead()
-      // The write has failed, although no other process has taken the lease. The commit then goes on without it.
+      // The write has failed, although no other process has taken the lease. The commit then continues without it.
       if (code < 0 && this.holder === holder) return
     }
   }

@@ -1,7 +1,7 @@
 /**
  * Reads and writes the cells of a file store in its table of blocks, for `FileStore.ts`. A *block* is a row with all
- * cells of one range of keys (`Block.ts`). There are two caches. Cached blocks answer ranges, and know which keys are
- * absent. Cells that were read by their key are also cached on their own, with their decoded value.
+ * cells of one range of keys (`Block.ts`). There are two caches. Cached blocks serve range reads, and know which keys
+ * are absent. Cells that were read by their key are also cached on their own, with their decoded value.
  *
  * Newer cells may still be only in the log (`UnflushedCells.ts`).
  */
@@ -17,7 +17,7 @@ import type { Database } from "./Database.ts"
 const blockShare = 1 / 4
 
 /**
- * If a value has so many bytes, reading it by its key does not cache its block. The block would answer for few other
+ * If a value has so many bytes, reading it by its key does not cache its block. The block would serve few other
  * keys, and keeping it costs more than that saves.
  */
 const largeCellBytes = 512

@@ -8,7 +8,7 @@
  * commit is checked after BEGIN IMMEDIATE, and it is acknowledged after COMMIT returned.
  *
  * A commit goes to the log first. A *flush* later writes its cells to the table, in steps (`UnflushedCells.ts`). A
- * *bulk load* writes to the table at once, and its log row omits the new values.
+ * *bulk load* writes directly to the table, and its log row omits the new values.
  */
 import type { ReadCache } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"

@@ -31,7 +31,7 @@ export class LogEnds {
   /** The time of the commit that `firstByAge` has last looked at. Until that is old, it needs no further search. */
   private marginMillis = -Infinity
   /**
-   * The versions at which epochs have begun and ended, in the format of `Place.epochBounds`. It has only the bounds
+   * The versions at which epochs have begun and ended, in the format of `Location.epochBounds`. It has only the bounds
    * that the rows of the log still show.
    */
   epochBounds: ReadonlyArray<Version.Version> = []

@@ -304,7 +304,7 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
   }
 }
 
-/** Stores the random name of this place. It is kept in a view, because a view needs no page of its own. */
+/** Stores the random name of this location. It is kept in a view, because a view needs no page of its own. */
 export const nameLocation = (db: DatabaseSync, name: string): void =>
   db.exec(`DROP VIEW IF EXISTS place; CREATE VIEW place AS SELECT '${name.replaceAll("'", "''")}' AS name`)
 

@@ -11,8 +11,9 @@ import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
 
 /**
- * The version from which a store goes on after it may have lost commits: the next epoch. After the last epoch, it skips
- * the versions of lost commits instead. Then the log must begin anew, so that change streams get their `Gap` from it.
+ * The version from which a store continues after it may have lost commits: the next epoch. After the last epoch, it
+ * skips the versions of lost commits instead. Then the log must begin anew, so that change streams get their `Gap` from
+ * it.
  */
 export const versionAfterLoss = (version: Version.Version): Version.Version =>
   Version.epochOf(version) === Version.maxEpoch

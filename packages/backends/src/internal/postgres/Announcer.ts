@@ -30,7 +30,10 @@ export interface Announcer {
   readonly behind: (namespace: string, requests: ReadonlyArray<CommitRequest>) => Behind | undefined
 }
 
-/** Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out at once. */
+/**
+ * Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out
+ * immediately.
+ */
 const announceMillis = 5
 
 /** The most notifications in one statement. The server compares each with all earlier ones, so many would be slow. */

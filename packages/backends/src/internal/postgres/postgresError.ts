@@ -39,7 +39,7 @@ const readOnlyMillis = 5000
 /**
  * Returns for how long a call is retried after this failure, in milliseconds. A failover, a restore or a reset takes
  * the database away for a while, and a running process waits for that to end. A process that is still opening its store
- * fails at once instead, because its address may be wrong.
+ * fails immediately instead, because its address may be wrong.
  */
 export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): number => {
   if (["unreachable", "lost", "busy"].includes(kind)) return Infinity

@@ -61,8 +61,8 @@ export interface PendingBatch {
 
 export class StoreMachine implements StateMachine, Recent {
   /**
-   * The versions at which epochs have begun and ended, as `Place.epochBounds` lists them. It has only the epochs whose
-   * beginning this replica has applied.
+   * The versions at which epochs have begun and ended, as `Location.epochBounds` lists them. It has only the epochs
+   * whose beginning this replica has applied.
    */
   epochBounds: ReadonlyArray<Version.Version> = [Version.none]
   /** Empty until this replica has applied the creation of the store. A restored snapshot replaces it. */

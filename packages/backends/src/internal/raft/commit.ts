@@ -67,7 +67,7 @@ export const commit = (
     )
   })
 
-/** A request without writes needs no place in the log. This node checks it alone. */
+/** A request without writes needs no entry in the log. This node checks it alone. */
 const writesNothing = ({ id, seal, writes }: CommitRequest): boolean =>
   id === undefined && seal !== true && writes.length === 0
 

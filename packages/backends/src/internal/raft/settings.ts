@@ -72,7 +72,7 @@ export const raftFromText = (text: string): unknown => {
   const { credentials, location, query } = splitUrl(text)
   const nodes = location.split(",").map((node) => node.split("=", 2))
   // Text without `=` may be a password that lacks its `@`. An error would show it as the name of a node. So a fixed
-  // string takes its place, which the Schema refuses.
+  // string replaces it, which the Schema refuses.
   const members = nodes.every(({ length }) => length === 2) ? Object.fromEntries(nodes) : "name=host:port"
   return {
     ...Settings.fromQuery(query),

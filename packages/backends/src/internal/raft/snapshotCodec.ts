@@ -3,9 +3,9 @@
  * gives the same replies to all further batches.
  *
  * A snapshot is a list of records in MessagePack. Each begins with its kind: the head, a client, a recent commit, or a
- * cell (a key with its value). Clients and commits are copied at once. The cells are read bit by bit, while the store
- * goes on committing. Until the last cell is read, the store keeps the old value of each key that changes, so that the
- * snapshot shows one version.
+ * cell (a key with its value). Clients and commits are copied immediately. The cells are read bit by bit, while the
+ * store continues committing. Until the last cell is read, the store keeps the old value of each key that changes, so
+ * that the snapshot shows one version.
  */
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { Machine, type Memory, type Options } from "@weft/domain/core/machine/Machine"

@@ -30,7 +30,7 @@ const maxBatches = 64
 const readBytes = 1024 * 1024
 
 /**
- * The names of a store's channels in Redis differ only in their endings. This is the ending of the common channel, to
+ * The names of a store's channels in Redis differ only in their suffixes. This is the suffix of the common channel, to
  * which every process with a stream subscribes.
  */
 const common = ""
@@ -57,7 +57,7 @@ export class Pushes {
   private readonly server: Pick<Server, "history">
   private readonly listener: Listener
   /**
-   * The confirmed subscriptions, counted by the ending of their channel's name. One name can have two for a moment. A
+   * The confirmed subscriptions, counted by the suffix of their channel's name. One name can have two for a moment. A
    * subscription that is given up before its confirmation ends only after that confirmation, and a new one for the same
    * name may have begun by then.
    */
@@ -118,8 +118,8 @@ export class Pushes {
   }
 
   /**
-   * Handles a failed subscription. The streams go on by reading the log. If the server refuses subscriptions, blocking
-   * reads take over. Otherwise `lose` makes the `ChangeReader` start a new follower, which subscribes again.
+   * Handles a failed subscription. The streams continue by reading the log. If the server refuses subscriptions,
+   * blocking reads take over. Otherwise `lose` makes the `ChangeReader` start a new follower, which subscribes again.
    */
   private readonly onFailure = (error: unknown): (() => void) => {
     this.isDeaf = true

@@ -2,7 +2,7 @@
  * Sends the reads that wait for a turn (`lua/luaTurns.ts`). Their responses come as pushes, on a channel of this opened store.
  *
  * Only a script can notice that a holder's lease has ended, and a push may be lost. So a read that waits runs the
- * script now and then, to look at its *ticket*, which is its entry in the queue for turns.
+ * script now and then, to look at its *ticket*, which is its entry in the turn queue.
  */
 import { randomBytes } from "node:crypto"
 import * as Clock from "effect/Clock"
@@ -67,7 +67,7 @@ export class TurnReader {
   }
 
   /**
-   * Joins the queue for turns, and checks the ticket now and then. Normally the pushed response arrives first, and
+   * Joins the turn queue, and checks the ticket now and then. Normally the pushed response arrives first, and
    * interrupts this. It reads by itself only if the ticket is gone, or if it has the turn but no push has come.
    */
   private queue(
@@ -111,7 +111,7 @@ export class TurnReader {
 
   /**
    * Subscribes to the channel for the responses. If that fails, the script finds no subscriber and drops the ticket,
-   * and the read goes on without a turn.
+   * and the read continues without a turn.
    */
   private readonly listen: Effect.Effect<unknown> = Effect.promise(() => {
     const lose = () => void (this.subscription = undefined)

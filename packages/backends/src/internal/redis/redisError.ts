@@ -30,7 +30,7 @@ export type Failure =
    * would wait for it meanwhile.
    */
   | "unwritable"
-  /** The commit changes too much at once. Nothing was written. */
+  /** The commit changes too much. Nothing was written. */
   | "large"
   /** The server rejects this user. */
   | "denied"
@@ -116,7 +116,7 @@ export const ignore = (): void => {}
 export const isOffline = (error: unknown): boolean =>
   error instanceof Error && classNameOf(error) === "ClientOfflineError"
 
-/** Whether the server answered that it is a replica. MASTERDOWN: one that has lost its primary. */
+/** Whether the server responded that it is a replica. MASTERDOWN: one that has lost its primary. */
 export const isFromReplica = (error: unknown): boolean => /^(READONLY|MASTERDOWN)\b/.test(textOf(error))
 
 export const textOf = (error: unknown): string =>

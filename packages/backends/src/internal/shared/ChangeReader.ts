@@ -89,7 +89,7 @@ export interface ChangeSource {
    * version that it reported.
    */
   readonly listen: (listener: Listener) => Effect.Effect<Subscribe, never, Scope.Scope>
-  /** Whether a stream that has started goes on after an error. The source must back off by itself. */
+  /** Whether a stream that has started continues after an error. The source must back off by itself. */
   readonly isTransient: (error: StoreError) => boolean
 }
 
@@ -323,7 +323,7 @@ export const make = Effect.fnUntraced(function* (
       const joined = Effect.catchCause(join(cursor), (cause) =>
         isClosed ? Effect.fail(closedError()) : Effect.failCause(cause)
       )
-      // When its follower ends, or after a transient error, the stream joins the next follower, and goes on at
+      // When its follower ends, or after a transient error, the stream joins the next follower, and continues at
       // `cursor`.
       return Stream.fromPull(joined).pipe(
         Stream.scoped,

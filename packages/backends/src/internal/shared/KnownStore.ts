@@ -17,8 +17,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 /** Asks a server to create the store if it has none, and to begin an epoch if it may have lost commits. */
 export interface Opening {
   /**
-   * The name of the place that the process expects. If the server has another place, it changes nothing there. An empty
-   * name accepts any place.
+   * The name of the location that the process expects. If the server has another location, it changes nothing there. An
+   * empty name accepts any location.
    */
   readonly location: string
   /** The store must reach an epoch after that of this version. -1 for none. */
@@ -108,8 +108,8 @@ export class KnownStore {
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
     const isAsked = name === asked.location
-    // The place may have another name than before. If its store was created after the process last saw its own, it may
-    // have replaced that one, as after a reset. If it is older, it is a different store.
+    // The location may have another name than before. If its store was created after the process last saw its own, it
+    // may have replaced that one, as after a reset. If it is older, it is a different store.
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
     const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)
@@ -120,13 +120,13 @@ export class KnownStore {
       return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
     if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)
-    // The store is open if the server has the expected place, and needs no new epoch. Otherwise one more step names the
-    // place that was found, and asks for that epoch if it is needed.
+    // The store is open if the server has the expected location, and needs no new epoch. Otherwise one more step names
+    // the location that was found, and asks for that epoch if it is needed.
     if (isAsked && !needsEpoch) return this.accept(found, loss)
     return { location: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
   }
 
-  /** Whether the process has gone on in an emptied store, and an operator has since put the earlier one back. */
+  /** Whether the process has continued in an emptied store, and an operator has since put the earlier one back. */
   private hasReturned(found: Opened): boolean {
     const identity = StoreIdentity.identityOf(found)
     return found.location.name !== this.location.name && identity !== this.identity && this.identities.has(identity)

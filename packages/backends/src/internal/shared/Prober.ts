@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 
-/** A new connection to the server. A call rejects if the server has not answered it, at the latest at `close`. */
+/** A new connection to the server. A call rejects if the server has not responded to it, at the latest at `close`. */
 export interface Probe {
   /** Whether the server is working on a call of the connection with this tag, or lets it wait. */
   readonly isWorkingFor: (tag: string | undefined) => Promise<boolean>

@@ -3,8 +3,8 @@
  * replaced, and a slow one is kept, by this rule. The times are the defaults.
  *
  * 1. A connection is *suspect* if it waits for a response or a handshake, and no byte has arrived for 1 second.
- * 2. A probe then asks the server on a newer connection (`Prober.ts`). If the server does not answer there either, or is
- *    working on the call, the connection stays, and the probe is repeated.
+ * 2. A probe then asks the server on a newer connection (`Prober.ts`). If the server does not respond there either, or
+ *    is working on the call, the connection stays, and the probe is repeated.
  * 3. A large call may still be on its way, which the sender can't see. So the probe first sends as many bytes itself.
  * 4. If the call still has no response half a second after all that, the probe has *overtaken* it, and the connection
  * is replaced.
@@ -46,7 +46,7 @@ export interface Watched {
   readonly pendingBytes: () => number
   /** Sends a call that does nothing. Without it, an idle connection is checked only by its next call. */
   readonly ping?: (() => void) | undefined
-  /** Closes the connection at once, and fails its calls. Their callers send them again. */
+  /** Closes the connection immediately, and fails its calls. Their callers send them again. */
   readonly drop: (why: string) => void
 }
 
@@ -117,7 +117,7 @@ interface Silence {
   probeAt: number
   /** The check at which the connection is replaced. `Infinity` unless a probe has overtaken it. */
   replaceAt: number
-  /** How many bytes probes must still send, to have sent as many as the unanswered calls have. */
+  /** How many bytes probes must still send, to have sent as many as the pending calls have. */
   bytesToSend: number
 }
 
@@ -217,8 +217,8 @@ export class Watch {
   }
 
   /**
-   * Whether the server has answered the probe, has received as many bytes from it as the call has, and still does not
-   * work on the call. The call is then probably lost.
+   * Whether the server has responded to the probe, has received as many bytes from it as the call has, and still does
+   * not work on the call. The call is then probably lost.
    */
   private async overtakes(silence: Silence): Promise<boolean> {
     const { prober } = this.watchdog

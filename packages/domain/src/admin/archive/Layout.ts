@@ -20,7 +20,7 @@ export type Line = Readonly<Record<string, any>>
 export interface Layout {
   /** What an export reads, in this order. */
   readonly ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
-  /** The Schema of a line, with `storedValue` in the place of its value. */
+  /** The Schema of a line, with `storedValue` in place of its value. */
   readonly schemaOf: (line: Line) => Schema.Codec<Line, unknown>
   /** Which part of the collection's Schema the value of a line has. `undefined` if the kind stores no values. */
   readonly pathOf?: (line: Line) => ReadonlyArray<string>
@@ -30,7 +30,7 @@ export interface Layout {
   readonly read: (item: Item) => Line | undefined
   /** Called for items that have expired, if their absence matters to other lines. */
   readonly readExpired?: (key: Key) => Line
-  /** The cell that `write` reads. An import fetches those of many lines at once. Throws `StoreError` for a bad key. */
+  /** The cell that `write` reads. An import fetches those of many lines together. Throws `StoreError` for a bad key. */
   readonly cellOf?: (line: Line) => Key
   /** Fetches what else `write` reads for these lines. */
   readonly prefetch?: (tx: TxView, lines: ReadonlyArray<Line>) => void

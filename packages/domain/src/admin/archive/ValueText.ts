@@ -106,7 +106,10 @@ export class ValueText {
     return json === undefined ? encodeBytes({ [typeTagKey]: "stored", value: bytes }) : json
   }
 
-  /** Returns the bytes of a value, with schema number 0. Throws an error that says why the JSON does not fit. */
+  /**
+   * Returns the bytes of a value, with schema number 0. Throws an error that says why the JSON does not match the
+   * schema.
+   */
   fromJson(json: unknown, path: Path, key: Key): Uint8Array {
     if (isBytes(json)) return decodeBytes(json).value
     const cell = this.codecAt(path)

@@ -82,9 +82,9 @@ export const firstLine = (collections: ReadonlyArray<Heading>): string => JSON.s
 export const endLine = JSON.stringify({ end: true })
 
 interface LineCodec {
-  /** What was read from a store always fits. */
+  /** What was read from a store always matches the Schema. */
   readonly encode: (line: Line) => unknown
-  /** Throws an error that says why the JSON does not fit. */
+  /** Throws an error that says why the JSON does not match the Schema. */
   readonly decode: (json: unknown) => Line
 }
 

@@ -201,7 +201,7 @@ const docLayout = (base: Collection<any>): Layout => {
   }
 }
 
-/** Items that are in flight are exported as due at once, as if the process that has taken them had ended. */
+/** Items that are in flight are exported as due immediately, as if the process that has taken them had ended. */
 const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
   const schema = Schema.Struct({
     value,

@@ -1,9 +1,9 @@
 /**
- * Backs up the old place of a store that has moved, for an operator who has lost the new place. This is the option
- * `force` of `Backup.ts`.
+ * Backs up the old location of a store that has moved, for an operator who has lost the new location. This is the
+ * option `force` of `Backup.ts`.
  *
- * The old place takes no writes, so its pages are consistent without a stream of changes. It also has a *fence*, the
- * cell that sends processes on to the new place. A server lets a read pass that names the fence as its first key, as
+ * The old location takes no writes, so its pages are consistent without a stream of changes. It also has a *fence*, the
+ * cell that sends processes on to the new location. A server lets a read pass that names the fence as its first key, as
  * the reads of `Move.ts` do. So each read here does that.
  */
 import * as Effect from "effect/Effect"
@@ -24,7 +24,9 @@ import { allKeys, copyStore, pageReader } from "./copyStore.ts"
 
 const keys = [Cells.fence, restoreMarker]
 
-/** Streams the frames of a backup of the place at the address of this process, whether the store has left it or not. */
+/**
+ * Streams the frames of a backup of the location at the address of this process, whether the store has left it or not.
+ */
 export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
     Effect.gen(function* () {
@@ -50,7 +52,8 @@ export const copyFirstLocation = (backend: Backend["Service"]): Stream.Stream<Fr
         })
       )
       const identity = identityOf(yield* findStore(location, keys))
-      // The lost place has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing tokens.
+      // The lost location has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing
+      // tokens.
       const beyond = epochOf(version) < maxEpoch ? nextEpoch(version) : version
       const last: Frame = { _tag: "End", identity, version: beyond, takenMillis: yield* storeNow(location) }
       return Stream.concat(pages, Stream.succeed(last))

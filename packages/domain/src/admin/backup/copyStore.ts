@@ -156,7 +156,7 @@ export const pageReader = (backend: Pick<Backend["Service"], "read">, last = all
         }
       )
     )
-    // A server that answers reads from its own replica may be behind the change stream. Its page would lack changes
+    // A server that serves reads from its own replica may be behind the change stream. Its page would lack changes
     // that the buffer has dropped already, so such a page is read again.
     return Effect.filterOrElse(
       page,

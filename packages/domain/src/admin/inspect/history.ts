@@ -1,7 +1,7 @@
 /**
- * Reads the *history* of a store, for the dashboard and `weft problems`. Only an administrator may read it.
+ * Reads the metrics history of a store, for the dashboard and `weft problems`. Only an administrator may read it.
  *
- * Each process writes reports of its work to the store (`reports/Reporter.ts`). A *rollup* adds these *new reports* to
+ * Each process writes reports of its work to the store (`reports/Reporter.ts`). A *rollup* adds these new reports to
  * the history, and deletes them. The history has several *spans*, such as an hour or a day, and each span has *steps*
  * of equal length. A reader needs both the steps and the reports that no rollup has reached yet.
  */

@@ -20,7 +20,7 @@ export type { Row }
 /** Most queues that `queues` returns. Each costs a round trip. */
 export const maxQueues = 200
 
-/** Most rows that `remove` reads at once. */
+/** Most rows that `remove` reads at a time. */
 const pageRows = 200
 
 const read = (range: Range): Read<ReadonlyArray<Entry>> =>

@@ -24,7 +24,7 @@ import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 import { schemaContextOf } from "../../stm/engine/Engine.ts"
 
-/** An index of a map, as it is stored. Only the application can tell whether a cell still fits its entry. */
+/** An index of a map, as it is stored. Only the application can tell whether a cell still matches its entry. */
 export interface Index {
   readonly name: string
   readonly isUnique: boolean
@@ -133,7 +133,7 @@ const isBehind = (collection: string, label: string): StoreError =>
 
 /**
  * Returns whether the stored value of an entry needs a migration to reach the Schema of the handle. A tool must not
- * write such an entry back under that Schema, even if the value fits it, because that would skip the migration. For
+ * write such an entry back under that Schema, even if the value matches it, because that would skip the migration. For
  * example, a price in euros would then count as a price in cents.
  */
 export const needsMigration = (map: object, key: unknown): Effect.Effect<boolean, StoreError, Store> => {

@@ -1,6 +1,6 @@
 /**
- * Remembers in a tenant's store which releases have passed `layerCheck`. A tenant opens for each sparse visit, and the
- * request would otherwise wait for 2,000 entries of each collection.
+ * Remembers in a tenant's store which releases have passed `layerCheck`. A rarely used tenant opens for each request,
+ * which would otherwise wait for a check of 2,000 entries of each collection.
  *
  * One cell has the latest digests of each collection. A digest covers what the release declares, and the other Schemas that
  * stored values may have. So the entries are checked again once another release has written under a new Schema. The cell

@@ -1,6 +1,6 @@
 /**
  * A step of `Migrations.migrate`: retires the schemas that no value needs, such as that of a release with a typo. A new
- * release must fit every schema in the store, except the *retired* ones.
+ * release must be compatible with every schema in the store, except the *retired* ones.
  *
  * A value does not need its schema if this process's Schema can read all of it, for example because the value lacks the
  * misspelt field. Such a value is only *renumbered*: it gets the number of this process's schema. If any value needs a
@@ -41,7 +41,7 @@ export class Retirement {
   private readonly valuesPerStep: number
   /**
    * The schemas that no value has needed so far, by their *tags*: the numbers by which stored values name their schema
-   * (`ValuePlaces`).
+   * (`ValueLocations`).
    */
   private readonly unneeded = new Map<number, Retirable>()
   private renumbered = 0
@@ -82,8 +82,8 @@ export class Retirement {
    * (`readThrough`). This removes these entries. After a rollback to this Schema, they would refuse a next release that
    * makes the new field optional, and so needs no migration.
    *
-   * An entry stays if the old values also fit the later Schema as they are. It is then the only sign that they need the
-   * migration.
+   * An entry stays if the old values also match the later Schema as they are. It is then the only sign that they need
+   * the migration.
    */
   private forgetReaders(tx: TxView): void {
     const { registration } = this.base

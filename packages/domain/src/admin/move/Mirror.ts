@@ -28,7 +28,9 @@ const pagesAhead = 4
 /** Time between two rounds of copying while the mover waits for something else (`during`), in milliseconds. */
 const keepUpMillis = 100
 
-/** Prefixes that are not copied: the state of moves and restores, and priority cells. They concern only one place. */
+/**
+ * Prefixes that are not copied: the state of moves and restores, and priority cells. They concern only one location.
+ */
 const leftBehind = [moves, restoreMarker, shared.priority]
 
 const isCopied = ({ key }: BackupRecord): boolean => !leftBehind.some((prefix) => key.startsWith(prefix))
@@ -102,7 +104,7 @@ export class Mirror {
     return Effect.flatMap(this.source.confirm, (version) => this.advanceTo(version))
   }
 
-  /** Runs `wait`, and goes on copying meanwhile. Otherwise the store could forget commits before they are copied. */
+  /** Runs `wait`, and keeps copying meanwhile. Otherwise the store could forget commits before they are copied. */
   during(wait: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const ended = Effect.timeoutOption(Fiber.join(yield* Effect.forkScoped(wait)), keepUpMillis)
@@ -120,7 +122,7 @@ export class Mirror {
     )
   }
 
-  /** Reads both places page by page, and fails if they differ in a key that no commit has changed meanwhile. */
+  /** Reads both locations page by page, and fails if they differ in a key that no commit has changed meanwhile. */
   compare(onCells: OnCells): Effect.Effect<void, StoreError> {
     const comparePage = Effect.fnUntraced({ self: this }, function* (page: Page) {
       const changed = yield* this.advanceTo(page.version)

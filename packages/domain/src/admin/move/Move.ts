@@ -226,7 +226,7 @@ const handOver = Effect.fnUntraced(
   Effect.mapError((error: StoreError) => unfinished(error))
 )
 
-/** Goes on after the point of no return. */
+/** Continues after the point of no return. */
 const resume = Effect.fnUntraced(function* (mover: Mover) {
   const { begin, source, target } = mover
   const fence = source.fence!
@@ -237,7 +237,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
       `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that location as the target to finish the move, or as the source to move on. ${ifLost}`
     )
   // The copy was complete before the state became `moved`. So the target has lost its last commits since, in a
-  // failover. The old place still has everything, so it is copied again.
+  // failover. The old location still has everything, so it is copied again.
   if (!claim.isComplete) {
     yield* target.claim(source)
     yield* copy(source, target, yield* begin("copy"))
@@ -274,8 +274,8 @@ export const cancel = <E, R>(options: {
   readonly from: Layer.Layer<Backend, E, R>
   readonly to?: Layer.Layer<Backend, E, R> | undefined
   /**
-   * Cancels the move only if it goes to the place of this name. That guards against a wrong `to`: after such a cancel,
-   * no later one could delete the real copy.
+   * Cancels the move only if it goes to the location of this name. That guards against a wrong `to`: after such a
+   * cancel, no later one could delete the real copy.
    */
   readonly name?: string | undefined
 }): Effect.Effect<boolean, StoreError | E, R> =>

@@ -1,9 +1,9 @@
 /**
- * The old place of a move, as the *mover* reads and changes it: the process that runs `Move.ts`.
+ * The old location of a move, as the mover (`Move.ts`) reads and changes it.
  *
- * The old place has a *fence*, a cell with the state of the move and the name of its mover. Two movers may run at once,
- * for example after a restart. The one that has written the fence last owns the move. Each commit here checks the
- * fence, so the other mover stops with `overtaken`. docs/internals/MOVES.md has the protocol.
+ * The old location has a fence, a cell with the state of the move and the name of its mover. Two movers may run
+ * concurrently, for example after a restart. The one that has written the fence last owns the move. Each commit here
+ * checks the fence, so the other mover stops with `overtaken`. docs/internals/MOVES.md has the protocol.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
@@ -56,7 +56,7 @@ export class Source {
 
   /** Returns the store's version. Fails if the fence or the epoch has changed. */
   get confirm(): Effect.Effect<Version, StoreError> {
-    // A server that answers reads from its own replica may be behind, so this reads until it has caught up.
+    // A server that serves reads from its own replica may be behind, so this reads until it has caught up.
     const read = Effect.repeat(this.read, { until: ({ version }) => version >= this.version })
     return Effect.flatMap(read, ({ cells: [cell], version }) => {
       const isSame = (cell?.version ?? 0) === this.fenceVersion && epochOf(version) === epochOf(this.version)
@@ -64,7 +64,9 @@ export class Source {
     })
   }
 
-  /** Fails if a failover has lost the fence. The old place then takes writes again, so the target must stay closed. */
+  /**
+   * Fails if a failover has lost the fence. The old location then takes writes again, so the target must stay closed.
+   */
   get confirmFence(): Effect.Effect<void, StoreError> {
     return Effect.flatMap(this.read, ({ cells: [cell] }) =>
       cell?.version === this.fenceVersion ? Effect.void : Effect.fail(overtaken())
@@ -73,7 +75,7 @@ export class Source {
 
   /**
    * Returns the *arrivals* of this move and of all earlier ones, for the target. An arrival is a cell that records that
-   * a mover has brought the store to a new place.
+   * a mover has brought the store to a new location.
    */
   get arrivals(): Effect.Effect<ReadonlyArray<BackupRecord>, StoreError> {
     return Effect.map(this.backend.read({ keys: [Cells.fence], ranges: [Cells.arrivals] }), ({ ranges }) => [
@@ -99,10 +101,11 @@ export class Source {
   }
 
   /**
-   * Writes the next state of the move into the fence. Fails once a restore of the old place has begun: the marker of
+   * Writes the next state of the move into the fence. Fails once a restore of the old location has begun: the marker of
    * that restore is not copied, so the target would serve a half restored store.
    *
-   * `undoes` is set if the store returns to a place that it has left before. It names the mover of that earlier move.
+   * `undoes` is set if the store returns to a location that it has left before. It names the mover of that earlier
+   * move.
    */
   enter(state: Exclude<Cells.Fence["state"], "idle">, undoes?: string): Effect.Effect<void, StoreError> {
     return this.set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])

@@ -1,5 +1,5 @@
 /**
- * The new place of a move, as the *mover* fills it: the process that runs `Move.ts`. docs/internals/MOVES.md has the
+ * The new location of a move, as the mover (`Move.ts`) fills it. docs/internals/MOVES.md has the
  * protocol.
  *
  * As in a restore, the cell `restoreMarker` keeps processes away until the copy is complete. Each step checks that this
@@ -33,10 +33,10 @@ export class Target {
   readonly backend: Backend["Service"]
   /**
    * Runs before each write, and fails if a cell is too large for the target. The check before the copy is not enough,
-   * because processes go on writing within the limits of the old place.
+   * because processes keep writing within the limits of the old location.
    */
   checkSizes: (records: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError> = () => Effect.void
-  /** If the target is a place that a store has left, the mover of that earlier move. `inspect` sets it. */
+  /** If the target is a location that a store has left, the mover of that earlier move. `inspect` sets it. */
   leftBy: string | undefined
   private readonly writer: DirectWriter
   private markerVersion: Version = 0
@@ -68,7 +68,10 @@ export class Target {
     })
   }
 
-  /** Fails unless the target is empty, has only a copy that this move has begun, or is a place that this store has left. */
+  /**
+   * Fails unless the target is empty, has only a copy that this move has begun, or is a location that this store has
+   * left.
+   */
   refuseIfInUse(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { claim, fence, hasData, hasMarker } = yield* this.inspect(source.mover)
@@ -96,8 +99,8 @@ export class Target {
       // If the move was cancelled just before the marker was set, the cancel has not removed the marker. No later move
       // could then use this target, so the mover checks again, and removes the marker itself.
       if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
-      // With the new epoch, each copied cell gets a higher version than any in the old place. Otherwise a version that
-      // a user has saved there could match a different value here.
+      // With the new epoch, each copied cell gets a higher version than any in the old location. Otherwise a version
+      // that a user has saved there could match a different value here.
       yield* this.raiseEpoch(Math.max(source.version, this.version))
       for (const range of deletedRanges) yield* this.clear(range)
     })
@@ -128,7 +131,7 @@ export class Target {
       Effect.flatMap(findStore(source.backend, [Cells.fence]), (found) => {
         const epoch = epochOf(this.version) + 1
         // The target holds all commits of the store up to `upTo`. That is the last possible version before `epoch`, so
-        // it is above every version of the old place, even those of the epoch that the handover begins there.
+        // it is above every version of the old location, even those of the epoch that the handover begins there.
         const upTo = makeVersion(epoch - 1, maxNumber)
         const lastEpoch = epochOf(source.fenceVersion)
         const movedSince = (found.origin?.epoch === lastEpoch ? found.origin.movedSince : undefined) ?? lastEpoch
@@ -152,7 +155,7 @@ export class Target {
     )
   }
 
-  /** Lets SQL add jobs again in a place to which the store has come back. */
+  /** Lets SQL add jobs again in a location to which the store has come back. */
   get tellSql(): Effect.Effect<void, StoreError> {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
@@ -189,11 +192,11 @@ export class Target {
   })
 }
 
-/** Returns a version of a place in an epoch after that of `above`. */
+/** Returns a version of a location in an epoch after that of `above`. */
 export const raiseEpoch = (backend: Backend["Service"], above: Version): Effect.Effect<Version, StoreError> =>
   withRetries(() => backend.raiseEpoch!(above)).pipe(
     Effect.andThen(backend.read({ keys: [Cells.fence], ranges: [] })),
     Effect.map(({ version }) => version),
-    // A server that answers reads from its own replica may be behind, so this reads until it has caught up.
+    // A server that serves reads from its own replica may be behind, so this reads until it has caught up.
     Effect.repeat({ until: (version) => epochOf(version) > epochOf(above) })
   )

@@ -1,6 +1,6 @@
 /**
- * The checks by which `Move.run` refuses a move: the target is unfit, or a process could not follow the store there.
- * `Target.ts` refuses a target that is in use.
+ * The checks by which `Move.run` refuses a move: the target is unsuitable, or a process could not follow the store
+ * there. `Target.ts` refuses a target that is in use.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
@@ -80,7 +80,7 @@ export const sizeCheck = (from: Service, to: Service, force: boolean) => {
   })
 }
 
-/** Fails if the target can't take the place of the source. */
+/** Fails if the target can't replace the source. */
 export const refuseUnsuitable = Effect.fnUntraced(function* (
   from: Service,
   to: Service,

@@ -1,7 +1,7 @@
 /**
- * Keeps a call that destroys data, such as a restore or a reset, from following a move. Other calls go on at the new
- * place. But an operator who uses the old address may mean to clear the old place, and would then destroy the live
- * store.
+ * Keeps a call that destroys data, such as a restore or a reset, from following a move. Other calls continue at the new
+ * location. But an operator who uses the old address may mean to clear the old location, and would then destroy the
+ * live store.
  */
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../../backend/errors.ts"

@@ -21,7 +21,7 @@ import { DirectWriter } from "../DirectWriter.ts"
 
 type Service = Backend["Service"]
 
-/** Stands in for a backend without `location`. Only their versions tell such places apart. */
+/** Stands in for a backend without `location`. Only their versions tell such locations apart. */
 const nameless: Location = { name: "" }
 
 export const locationOf = (backend: Service): Location => backend.location?.() ?? nameless

@@ -5,7 +5,7 @@ import * as Predicate from "effect/Predicate"
 
 /**
  * Returns the milliseconds since 1970, or `undefined` for what is not a date. Effect takes any object for the parts of
- * a date, and one without a year for a date in 1970. A job with a `Duration` as `at` would then start at once.
+ * a date, and one without a year for a date in 1970. A job with a `Duration` as `at` would then start immediately.
  */
 export const epochMillisOf = (given: DateTime.DateTime.Input): number | undefined =>
   Predicate.isObjectOrArray(given) && !(given instanceof Date || "epochMilliseconds" in given || "year" in given)

@@ -74,7 +74,7 @@ const refusalOf = (
   advice?: Advice,
   path = ""
 ): string | undefined => {
-  // `Effect.forEach(values, set.add)` passes an index in the place of the options.
+  // `Effect.forEach(values, set.add)` passes an index instead of the options.
   if (typeof options !== "object" || options === null) return undefined
   for (const name in options) {
     const value: unknown = options[name as never]

@@ -21,7 +21,7 @@ export const storeMillis = (capabilities: Capabilities, clock: Clock.Clock): num
 /** Makes a call whose response has the store's time. */
 export const askForTime = (backend: Backend["Service"]) => Effect.asVoid(backend.read({ keys: [], ranges: [] }))
 
-/** Returns the time of a store. If the store must be asked and does not answer, returns the estimate. */
+/** Returns the time of a store. If the store must be asked and does not respond, returns the estimate. */
 export const storeNow = (backend: Backend["Service"]): Effect.Effect<number> =>
   Clock.clockWith((clock) => {
     const now = Effect.sync(() => storeMillis(backend.capabilities, clock))

@@ -1,6 +1,6 @@
 /**
  * Two kinds of waits for which `Effect.sleep` isn't enough. `sleepUntil` waits for a time of the store, which can
- * jump and goes on while the machine sleeps. `inBackground` uses timers that don't keep the process alive.
+ * jump and continues while the machine sleeps. `inBackground` uses timers that don't keep the process alive.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"

@@ -61,7 +61,7 @@ export const rules = 2
 
 export type { Known, ClientView }
 
-/** The state of a store before the batch. It must answer at least for `needs(batch)`. */
+/** The state of a store before the batch. It must cover at least `needs(batch)`. */
 export interface View {
   readonly version: Version.Version
   /** The store refuses a request from a client that it does not know, if the request's `base` is below this version. */

@@ -1,7 +1,7 @@
 /**
  * The keys and ranges that a transaction reads or writes, and tests whether writes overlap them.
  *
- * A transaction that has lost many conflicts stores its read set. Other processes then delay writes that overlap it, so
+ * A transaction that has had many conflicts stores its read set. Other processes then delay writes that overlap it, so
  * that the transaction gets through (`stm/contention/SharedPriority.ts`). To keep that cell small, a long list
  * is *widened*: one range for a whole collection replaces the keys in it.
  */
@@ -41,8 +41,8 @@ export class Footprint {
   /** Covers all keys. */
   coversAll = false
   /**
-   * Whether the footprint lists the spots of a turn instead of a read set. Spots are never widened, because the start
-   * of each range identifies its spot.
+   * Whether the footprint lists the hot ranges of a turn instead of a read set. These are never widened, because the
+   * start of a hot range identifies it.
    */
   isTurn = false
 

@@ -6,7 +6,7 @@
  * `TxView.asTake`, and the engine writes these items back (`requeueTaken`).
  *
  * Any other write of the user empties that list, and the commit stays. That write may have stored an item elsewhere,
- * and other transactions may rely on it at once.
+ * and other transactions may rely on it immediately.
  */
 import { cellPrefix, generationsKey, generationsOf, isOfTotal } from "./Generations.ts"
 import type { Range } from "./Commit.ts"

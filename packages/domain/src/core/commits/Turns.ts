@@ -12,7 +12,7 @@ import type { CommitRequest } from "./Commit.ts"
  */
 export const turnLeaseMillis = 1_000
 
-/** A read waits at most so long for its turn, in milliseconds. It is then answered without one. */
+/** A read waits at most so long for its turn, in milliseconds. It is then served without one. */
 export const maxTurnWaitMillis = 5_000
 
 /** Most keys of one turn. */
@@ -24,7 +24,7 @@ export const maxClientTurns = 16
 /** Names one turn of a client. */
 export const turnName = (client: string, turnNumber = 0): string => `${turnNumber} ${client}`
 
-/** Most turns that one user of a server holds or waits for. A further read is answered at once, without a turn. */
+/** Most turns that one user of a server holds or waits for. A further read is served immediately, without a turn. */
 export const maxUserTurns = 4096
 
 /** Returns the client whose requests in a batch obey turns, and the numbers of the turns that the batch ends. */
@@ -35,7 +35,7 @@ export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
   return { client: last.id!.client, endedTurns }
 }
 
-/** One request for a turn, from `join` to `leave`. `waiter` is what the store needs to answer it. */
+/** One request for a turn, from `join` to `leave`. `waiter` is what the store needs to respond to it. */
 interface Ticket<A> {
   readonly client: string
   readonly waiter: A
@@ -54,7 +54,7 @@ interface Link<A> {
 
 /**
  * The queue of the clients that hold or wait for turns. A client gets its turn when no client before it has or wants
- * one of its keys. It gets all its keys at once, so there can be no deadlock. Joining and leaving cost a few steps for
+ * one of its keys. It gets all its keys together, so there can be no deadlock. Joining and leaving cost a few steps for
  * each of the client's keys, however many others wait.
  */
 export class TurnQueue<A> {
@@ -66,7 +66,9 @@ export class TurnQueue<A> {
     return this.tickets.size
   }
 
-  /** Puts a client with no ticket of that number at the end of the queue. Returns whether its turn begins at once. */
+  /**
+   * Puts a client with no ticket of that number at the end of the queue. Returns whether its turn begins immediately.
+   */
   join(client: string, keys: ReadonlyArray<Key>, waiter: A, turnNumber?: number): boolean {
     const ticket: Ticket<A> = { client, waiter, links: [], blockedKeys: 0 }
     this.tickets.set(turnName(client, turnNumber), ticket)

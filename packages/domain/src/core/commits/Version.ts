@@ -62,7 +62,7 @@ export const cycleMillis = 1000 * 24 * 60 * 60 * 1000
 export const nextEpoch = (version: Version, nowMillis = 0): Version =>
   make(epochOf(version) + 1, (Math.floor(Math.abs(nowMillis)) % cycleMillis) * numbersPerMilli)
 
-/** More commits than can be lost at once. A store in its last epoch skips this many versions after a loss. */
+/** More commits than one failure can lose. A store in its last epoch skips this many versions after a loss. */
 export const maxLostCommits = 2 ** 24
 
 /** Formats a version for messages: `17` in epoch 0, `2:17` in later ones. */

@@ -1,5 +1,5 @@
 /**
- * Answers questions about the writes of a commit request without looking at the store: which keys they leave present,
+ * Analyzes the writes of a commit request without looking at the store: which keys they leave present,
  * how large they are, whether they may write in a range.
  */
 import type { CommitRequest, Count, Entry, KeyChange, RangeCheck, Refused, Take, Taken, Write } from "./Commit.ts"

@@ -16,7 +16,7 @@ export interface Next<S> {
   readonly untilMillis?: number | undefined
 }
 
-/** The state after a step, or none if it did not change, and the answer. */
+/** The state after a step, or none if it did not change, and the result. */
 export interface Step<S, A> {
   readonly answer: A
   readonly next?: Next<S> | undefined
@@ -43,7 +43,7 @@ export interface WindowRequest {
 export const isOpen = (window: { readonly endMillis: number } | undefined, now: number): boolean =>
   window !== undefined && window.endMillis > now
 
-/** Answers with the tokens taken in this window, including these, and how long it still lasts. */
+/** Returns the tokens taken in this window, including these, and how long it still lasts. */
 export const takeFromWindow = (
   before: Window | undefined,
   now: number,
@@ -78,8 +78,8 @@ export interface BucketRequest {
 }
 
 /**
- * Answers with the tokens that are left, and with the time since the last token came back. If too few tokens were
- * there, the answer is negative, and the tokens are taken only with `allowOverflow`.
+ * Returns the tokens that are left, and the time since the last token came back. If too few tokens were
+ * there, the result is negative, and the tokens are taken only with `allowOverflow`.
  */
 export const takeFromBucket = (
   before: Bucket | undefined,
@@ -137,7 +137,7 @@ const graceMillis = 60_000
 /** Longest pause that a server can ask for, in milliseconds. */
 const maxPauseMillis = 3_600_000
 
-/** Answers how long the request has to wait. */
+/** Returns how long the request has to wait. */
 export const delayRequest = (
   before: LearnedLimit | undefined,
   now: number,

@@ -3,7 +3,8 @@
  * every call is synchronous: a waiting request has a callback, `granted`.
  *
  * A request queues one ticket at each node of its paths. This takes O(depth x paths), whatever else is held. Each node
- * has a list of tickets per mode, in the order of their stamps. A count per mode shows at once if nothing conflicts.
+ * has a list of tickets per mode, in the order of their stamps. A count per mode shows immediately if nothing
+ * conflicts.
  *
  * V8's Map becomes very slow if a hot key is deleted and set again and again. So nodes without tickets stay in the map,
  * and are removed many at a time.
@@ -124,7 +125,7 @@ export class LockTable {
 
   /**
    * Upgrades a granted request, so that it also covers `target`. The request keeps its stamp. Returns `undefined` and
-   * calls `granted`, at once or when the upgrade is possible.
+   * calls `granted`, immediately or when the upgrade is possible.
    *
    * If waiting would be a deadlock, as when two readers of one node both upgrade, returns the cycle instead. The
    * request then holds what it held before.

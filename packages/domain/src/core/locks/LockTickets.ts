@@ -134,7 +134,7 @@ export const countConflicting = ({ counts, total }: NodeEntry, mode: Mode): numb
 }
 
 /**
- * Returns the latest ticket of a node in a mode before a stamp. Searches from both ends at once: new requests are near
+ * Returns the latest ticket of a node in a mode before a stamp. Searches from both ends together: new requests are near
  * the end, and those to be granted next near the start.
  */
 export const latestBefore = (entry: NodeEntry, mode: Mode, before: number): Ticket | undefined => {

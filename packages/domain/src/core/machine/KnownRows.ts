@@ -1,6 +1,6 @@
 /**
  * A cache of ranges of a store. A row is a key with its cell. The cache has every row in the ranges that it has read,
- * so it can answer reads within them.
+ * so it can serve reads within them.
  *
  * Invariant: a row is cached only if its key is in a known range.
  *
@@ -69,7 +69,7 @@ export class KnownRows {
   /**
    * Adds the rows that the store returned for an unknown range. If the cache is full, it forgets everything first.
    *
-   * A reader may need more rows at once than fit. It would then make the cache forget what it has just read, and read
+   * A reader may need more rows at a time than fit. It would then make the cache forget what it has just read, and read
    * again without end. So the reader passes as `since` the value that `overflows` had when it began. If the cache has
    * overflowed since then, the next overflow doubles the limit.
    */

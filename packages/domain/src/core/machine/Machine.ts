@@ -280,7 +280,7 @@ const none: ReadonlyArray<never> = []
  * Makes a request that settles the outcome of an id without writing: if the id is unknown, it is rejected from then on.
  * `base` is that of the original request, or `Version.none` if that is not known. The store needs it if it has
  * forgotten some clients, and does not know this one. Without a base it can't rule out that it has seen the id before,
- * and answers `TooOld`.
+ * and returns `TooOld`.
  */
 export const sealRequest = (id: Commit.CommitId, base: Version.Version): Commit.CommitRequest => ({
   id,

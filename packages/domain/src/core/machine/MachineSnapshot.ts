@@ -1,5 +1,5 @@
 /**
- * Reads a store in memory as it was at one version, while later commits go on. It keeps the cells that these commits
+ * Reads a store in memory as it was at one version, while later commits continue. It keeps the cells that these commits
  * replace in an undo log of its own, which has no limit of bytes.
  */
 import type { ReadReply, ReadRequest } from "../commits/Commit.ts"

@@ -216,8 +216,8 @@ export class RecentCommits {
     const first = this.firstDeletionAfter(this.lowWatermark)
     this.deletedKeys = this.deletedKeys.slice(first)
     this.deletedAt = this.deletedAt.slice(first)
-    // The kept commits alone may have more deletions than the old limit. The next trim would then come at once and free
-    // nothing. So it waits until the list has doubled.
+    // The kept commits alone may have more deletions than the old limit. The next trim would then come immediately and
+    // free nothing. So it waits until the list has doubled.
     this.maxDeletions = 2 * Math.max(this.maxCommits, this.deletedAt.length)
   }
 

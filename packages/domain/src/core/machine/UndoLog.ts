@@ -274,7 +274,7 @@ export class UndoLog<S extends OpenSnapshot> {
     return { entries, rest: start < end ? { start, end, limit, reverse: isReverse } : undefined }
   }
 
-  /** Like `range`, for a store that answers at once. */
+  /** Like `range`, for a store that responds synchronously. */
   rangeIn(store: { range(range: Range): ReadonlyArray<Entry> }, range: Range, version: Version): ReadonlyArray<Entry> {
     let { entries, rest } = this.range(range, store.range(range), version)
     while (rest !== undefined) {

@@ -81,8 +81,8 @@ export class WaitingStreams {
     const isProgressDue = this.skippedCommits >= Math.min(maxSkippedCommits, (recent.certainCommits ?? Infinity) / 4)
     const after = Math.max(since, emptyTo)
     if (!isProgressDue && this.unfiltered.size === 0 && !this.isAnyWanted(recent, after)) return
-    // A stream that wakes may read the store at once, which changes `recent`. So all streams that are due are collected
-    // first, and woken afterwards.
+    // A stream that wakes may read the store immediately, which changes `recent`. So all streams that are due are
+    // collected first, and woken afterwards.
     const due = new Map<WaitingStream, Version>()
     const wakeAt = (stream: WaitingStream, from: Version): void => {
       if (stream.from <= from && stream.from < version && !due.has(stream)) due.set(stream, from)

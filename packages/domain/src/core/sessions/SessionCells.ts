@@ -183,7 +183,7 @@ export interface RequeueItem {
   readonly maxDeliveries: number
   /** Key of the queue's counter of items in flight and dead letters. */
   readonly taken: Key
-  /** Where and how long the item waits after a failed delivery. With 0 it goes back to its old position at once. */
+  /** Where and how long the item waits after a failed delivery. With 0 it goes back to its old position immediately. */
   readonly backoff: { readonly delayed: Key; readonly tail: Key; readonly millis: number }
 }
 
@@ -250,7 +250,7 @@ export interface RequeueTuple extends TupleEntries {
   readonly ready: Key
   /**
    * What a failure leads to, if a handler gets the tuple. `meta` is the prefix under which the tuple then backs off, or
-   * becomes a dead letter. A plain `take` has no handler, so its tuple returns at once.
+   * becomes a dead letter. A plain `take` has no handler, so its tuple returns immediately.
    */
   readonly delivery?: { readonly meta: Key; readonly maxDeliveries: number; readonly backoffMillis: number } | undefined
 }

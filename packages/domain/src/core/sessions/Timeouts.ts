@@ -6,7 +6,7 @@
 
 /** All times are in milliseconds. The comments have their defaults. */
 export interface Timeouts {
-  /** Clients go on within this time after one server has failed: 2,000. */
+  /** Clients continue within this time after one server has failed: 2,000. */
   readonly failoverMillis: number
   /** A tick of a Raft node: 50. An election begins after 10 to 20 ticks without a leader. */
   readonly tickMillis: number
@@ -41,7 +41,7 @@ export const timeoutsOf = (failoverMillis = 2_000): Timeouts => ({
 })
 
 /**
- * How many checks in a row must go unanswered to make up `silenceMillis`. The code counts checks instead of measuring
+ * How many checks in a row must get no response to make up `silenceMillis`. The code counts checks instead of measuring
  * time. Otherwise a process whose own event loop was blocked would declare its peers lost.
  */
 export const checksPerSilence = 4

@@ -1,6 +1,6 @@
 /**
- * Recognizes upkeep: the reads and commits by which a process keeps its session, or releases what it holds. Overload must
- * not refuse them. Otherwise processes would lose their locks, or keep them too long.
+ * Recognizes keep-alive calls: the reads and commits by which a process keeps its session, or releases what it holds.
+ * Overload must not refuse them. Otherwise processes would lose their locks, or keep them too long.
  */
 import type { ReadRequest, Write } from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"

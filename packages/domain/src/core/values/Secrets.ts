@@ -11,7 +11,7 @@ import { childrenOf, Layouts } from "./ShapeLayout.ts"
 export type Path = ReadonlyArray<string>
 
 /**
- * Stands in the place of a secret. `JsonCodec` escapes objects with the field `$weft` in users' data, so no string and
+ * Replaces a secret. `JsonCodec` escapes objects with the field `$weft` in users' data, so no string and
  * no JSON of a user looks like it.
  */
 const mask: Json = { $weft: "redacted" }
@@ -48,7 +48,7 @@ const parameterFields = new Map([
 /** The result of a search if the whole JSON must be hidden: one empty path. */
 const whole: ReadonlyArray<Path> = [[]]
 
-/** Walks some JSON beside its shapes, and collects the paths of secrets. JSON that fits no shape is hidden whole. */
+/** Walks some JSON beside its shapes, and collects the paths of secrets. JSON that matches no shape is hidden whole. */
 class Finder {
   private readonly layouts: Layouts
   private readonly known = new Map<Shape, boolean>()
@@ -70,8 +70,8 @@ class Finder {
   }
 
   /**
-   * Whether the field at `path` may hold a secret. If the shape does not tell where that field is, the answer is yes if
-   * the shape has any secret.
+   * Whether the field at `path` may hold a secret. If the shape does not tell where that field is, the result is true
+   * if the shape has any secret.
    */
   hasSecretAt(shape: Shape, path: Path): boolean {
     const [name, ...rest] = path
@@ -87,7 +87,7 @@ class Finder {
 
   /**
    * Returns the paths of the secrets in some JSON. JSON does not say which member of a union it is, so this collects
-   * the secrets of every member that it fits.
+   * the secrets of every member that it matches.
    */
   find(shapes: ReadonlyArray<Shape>, json: Json): ReadonlyArray<Path> {
     if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []

@@ -240,7 +240,7 @@ class Comparison {
       if (!field.optional) this.report(at, newRequiredField)
       else if (old.index.length > 0) this.report(at, "a field was added to a record, which may have a key of that name")
     }
-    // Of several signatures, the first that fits a key decides its bytes.
+    // Of several signatures, the first that matches a key decides its bytes.
     const hasOtherKeys = old.index.length > 1 && old.index.some(([key], i) => !equal(key, next.index[i]?.[0] ?? key))
     if (old.index.length !== next.index.length || hasOtherKeys) return this.report(path, "its index signatures changed")
     old.index.forEach(([key, value], i) => {
@@ -324,7 +324,7 @@ class Comparison {
     return firsts.some((first) => layouts.stored(member).some((other) => layouts.mayAccept(first, other)))
   }
 
-  /** For each old member, the new one that takes its place. */
+  /** For each old member, the new one that replaces it. */
   private successors(old: ReadonlyArray<Shape>, next: ReadonlyArray<Shape>): ReadonlyArray<Shape | undefined> {
     const layouts = this.layouts
     const kinds = (member: Shape) => [...new Set(layouts.stored(member).map(kindOf))].toSorted().join()

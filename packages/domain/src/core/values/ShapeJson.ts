@@ -3,7 +3,7 @@
  *
  * If the JSON of two members could look alike, `JsonCodec.ts` gives one of them a type tag. So a new member can give an
  * old one a type tag, which another release does not expect. This file predicts that from shapes alone. If in doubt, it
- * answers that a type tag is possible.
+ * reports that a type tag is possible.
  */
 import type { Shape } from "./Shape.ts"
 import { kindOf, type Layouts } from "./ShapeLayout.ts"

@@ -86,8 +86,8 @@ export class Layouts {
   }
 
   /**
-   * The members that the Schema encodes to. Unlike `stored`, this does not go on to the stored form of a declared type,
-   * because only `SchemaBinary` makes that conversion, not the Schema.
+   * The members that the Schema encodes to. Unlike `stored`, this does not descend into the stored form of a declared
+   * type, because only `SchemaBinary` makes that conversion, not the Schema.
    */
   private encodedMembers(shape: Shape, seen = new Set<Shape>()): ReadonlyArray<Shape> {
     return this.flatten(shape, seen).flatMap((member) =>

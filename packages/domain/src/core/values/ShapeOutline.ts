@@ -3,8 +3,8 @@
  * is too slow to compare all pairs of these.
  *
  * For each shape, this file lists its fields and their types, each with its path. A compatible change only adds to that
- * list. So such an outline can prove that a shape does not fit another one, but never that it does. It ignores checks, and
- * the order and the layout of members.
+ * list. So such an outline can prove that a shape is incompatible with another one, but never that it is compatible. It
+ * ignores checks, and the order and the layout of members.
  */
 import { murmur3 } from "../keys/murmur3.ts"
 import { type Shape, versionOf } from "./Shape.ts"
@@ -53,8 +53,8 @@ const outlineOf = (shape: Shape): Outline => {
 }
 
 /**
- * Adds the facts about one path, and returns the places of its fields. Only a field extends a path. So the members of a
- * union, or the elements of an array, share the path of their parent.
+ * Adds the facts about one path, and returns the paths and shapes of its fields. Only a field extends a path. So the
+ * members of a union, or the elements of an array, share the path of their parent.
  */
 const addFacts = (level: Level, layouts: Layouts, [path, shapes]: PathShapes): ReadonlyArray<PathShapes> => {
   const add = (fact: string, wider = fact) => level.facts.set(fact, wider)
@@ -95,5 +95,5 @@ export const mayBeCompatible = (old: Shape, next: Shape): boolean => {
   return outlineOf(old).levels.every((level, i) => i >= levels.length || isWithin(level, levels[i]!))
 }
 
-/** Two shapes that fit each other have the same hash. */
+/** Two shapes that are compatible with each other have the same hash. */
 export const hashOf = (shape: Shape): number => outlineOf(shape).hash

@@ -26,7 +26,7 @@ class Renewals implements Participant {
     this.isInDoubt = false
   }
 
-  /** Has the reads checked even if the attempt writes nothing. A store in memory checks them at once. */
+  /** Has the reads checked even if the attempt writes nothing. A store in memory checks them immediately. */
   beforeCommit(attempt: Attempt): void {
     if (!this.isInDoubt) return
     const { reader } = attempt.engine

@@ -7,7 +7,7 @@ import { asAttempt } from "../../stm/kernel/Attempt.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import type { CleanupTask, EvictionCause } from "../../stm/client/DueWork.ts"
 
-/** The chore that removes the expired values of a collection. */
+/** The cleanup task that removes the expired values of a collection. */
 export interface ExpiringCollection extends CleanupTask {
   /** Records in the store that a value expires at this time, in case this process does not live that long. */
   readonly remind?: (tx: TxView, millis: number) => void

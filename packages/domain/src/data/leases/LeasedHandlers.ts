@@ -93,8 +93,8 @@ export interface ItemProvider<H extends LeasedItem> {
   /** Waits (`retry`) as long as `take` would, but takes nothing. `sid` is the taker's last session, if known. */
   readonly awaitItem: (tx: TxView, sid: string, reader?: number) => void
   /**
-   * Only for collections that take by allotments when processes compete (`QueueTwoPhaseTakes.ts`). `collect` does for the
-   * allotted items what `take` does for the items that it reads.
+   * Only for collections that take in two phases when processes compete (`QueueTwoPhaseTakes.ts`). `collect` does for
+   * the reserved items what `take` does for the items that it reads.
    */
   readonly twoPhase?: {
     readonly twoPhaseTakes: QueueTwoPhaseTakes
@@ -140,7 +140,7 @@ export interface Leasing<H> {
 type Done = Effect.Effect<void, StoreError>
 
 interface HandleOptions<H> {
-  /** For how long the handler may go on after its caller is interrupted. */
+  /** For how long the handler may continue after its caller is interrupted. */
   readonly graceMillis?: number | undefined
   /**
    * Returns an error if the handler has succeeded, but its result could not be stored, so that a failure was recorded
@@ -417,7 +417,7 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /**
-   * Acknowledges or requeues an item after its handler has ended. If the store does not answer, that goes on in the
+   * Acknowledges or requeues an item after its handler has ended. If the store does not respond, that continues in the
    * background, so that the item does not stay in flight.
    *
    * Returns `false` if the handler's run does not count, because the lease is known to be lost: the handler has either

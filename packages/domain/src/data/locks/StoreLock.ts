@@ -255,8 +255,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     return this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { engine, store, tree } = target
       // For the search for deadlocks, the cleanup action of a waiting request lists all locks that its caller holds.
-      // That includes locks held in a scope or by a client of a server, which may be many. A request that is granted at
-      // once can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
+      // That includes locks held in a scope or by a client of a server, which may be many. A request that is granted
+      // immediately can't be part of a deadlock, so it writes `cleanup`, which leaves these out.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       const queues = localQueuesOf(requester, cleanup)
       const request = lookingOnce(

@@ -5,7 +5,7 @@
  * because a running process may still write under that number. All that can change is in one more cell per collection,
  * the `History`. Each sub-schema, such as that of the results of a job queue, has numbers and a history of its own.
  *
- * All these cells of a name are in one of two places. The end of a drop moves them from `schemasPrefix` to
+ * All these cells of a name are in one of two key ranges. The end of a drop moves them from `schemasPrefix` to
  * `freedPrefix`, and the next write of a schema or a history moves them back. So a list of the collections reads
  * nothing for the names that were dropped, while a process that opens such a name still finds its history.
  */
@@ -53,7 +53,7 @@ export interface History extends RecordedMigrations {
   readonly dropped: ReadonlyArray<number>
   /** Whether a drop has begun and not ended. */
   readonly isDropping: boolean
-  /** Set if that drop is part of a reset, after which all processes go on. */
+  /** Set if that drop is part of a reset, after which all processes continue. */
   readonly isReset?: true
   /** The revision that began with the last drop (`revision.ts`), or 0. */
   readonly droppedIn: number

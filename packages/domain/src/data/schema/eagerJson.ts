@@ -1,6 +1,6 @@
 /**
- * Lets `Schema.fromJsonString` return its result at once. Its transformation never waits, and needs no service. But it
- * returns an effect that must be run, so each operation would stop for it (`CodecEffects.ts`).
+ * Lets `Schema.fromJsonString` return its result synchronously. Its transformation never waits, and needs no service.
+ * But it returns an effect that must be run, so each operation would stop for it (`CodecEffects.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

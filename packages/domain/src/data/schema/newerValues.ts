@@ -41,7 +41,7 @@ export const newerReading = (
   refuse: (key: Key) => StoreError
 ): NewerReading | undefined => {
   // Decodes a copy of the value. The codec would cache its result in the original. A later read would then return that
-  // result at once, and `newerReads` would not learn of that read.
+  // result immediately, and `newerReads` would not learn of that read.
   const read: ValueReader = (value, key, codec, context) => codec.decode(new Value(value.bytes), key, context)
   const reading: NewerReading = { how: "newer", shape: stored.shape, read }
   const known = withoutNewFields(stored.shape, own)

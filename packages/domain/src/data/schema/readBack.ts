@@ -3,7 +3,7 @@
  * Most Schemas keep all their values. These don't:
  *
  * - `Unknown`, `Any` and `Json` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.
- * - A union reads a value as the first member that fits, which may be another one.
+ * - A union reads a value as the first member that matches, which may be another one.
  * - A record drops the entries whose keys fail its checks.
  * - A recursive value may be nested deeper than `SchemaBinary` reads.
  * - A number with a fixed width has no `-0`.

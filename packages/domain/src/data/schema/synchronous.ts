@@ -1,5 +1,5 @@
 /**
- * Runs a Schema in a place where Weft can't wait for it, and so can't run it in its caller's fiber.
+ * Runs a Schema where Weft can't wait for it, and so can't run it in its caller's fiber.
  *
  * Such a Schema gets the context of the store's Layer. Effect's own `decodeSync` and its like use an empty context. A
  * Schema would see the default of each `Context.Reference` there, and might store a secret without encrypting it.

@@ -36,14 +36,14 @@ export interface ValueLocations {
   readonly tagOf: (schema: RegisteredSchema) => number
 }
 
-/** The places of values that are cells. Their tag is their schema number. */
+/** The locations of values that are cells. Their tag is their schema number. */
 export const cellsOf = (name: string): ValueLocations => ({
   spans: Effect.sync(() => [keysOf(name)]),
   tagIn: ({ value }) => schemaNumberOf(value.bytes),
   tagOf: ({ number }) => number
 })
 
-/** Reads the first cells of a range. `next`: where to go on, if there may be more. */
+/** Reads the first cells of a range. `next`: where to continue, if there may be more. */
 export const readPage = (
   store: StoreKey<any>,
   { end, start }: KeySpan
@@ -57,7 +57,7 @@ export const readPage = (
     )
   )
 
-/** Whether a value of a schema is stored. Reads the places until it finds such a value. */
+/** Whether a value of a schema is stored. Reads the locations until it finds such a value. */
 export const hasValueOf = Effect.fnUntraced(function* (
   store: StoreKey<any>,
   locations: ValueLocations,

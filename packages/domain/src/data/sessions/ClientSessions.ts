@@ -71,7 +71,7 @@ const knownOf = (engine: Engine): Known => {
 
 /**
  * Opens a session unless it is open. `permit` runs first, and may refuse. Fails with `InvalidInput` for a lease that
- * does not fit the store. `name` is what operators see. The client chooses it, so it proves nothing.
+ * does not suit the store. `name` is what operators see. The client chooses it, so it proves nothing.
  */
 export const open = <Id, R>(
   store: StoreKey<Id>,

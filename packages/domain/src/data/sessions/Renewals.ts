@@ -18,7 +18,7 @@ interface Options {
   readonly sinceMillis: number
   /**
    * After this process was paused, its lease may be over, although no other process has removed the session. If this is
-   * set, the session is not given up at once. One more heartbeat is sent, and has a quarter of a lease to be
+   * set, the session is not given up immediately. One more heartbeat is sent, and has a quarter of a lease to be
    * acknowledged.
    */
   readonly asksAfterPause: boolean
@@ -27,7 +27,9 @@ interface Options {
 export class Renewals implements Heartbeats {
   private readonly options: Options
   private readonly periodMillis: number
-  /** When the last acknowledged heartbeat was sent. `unanswered` has the times at which the later ones were sent. */
+  /**
+   * When the last acknowledged heartbeat was sent. `unacknowledged` has the times at which the later ones were sent.
+   */
   private acknowledgedMillis: number
   private unacknowledged: Array<number> = []
   /** When `run` should run next. If it runs later, the event loop was blocked. */

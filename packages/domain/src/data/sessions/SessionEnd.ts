@@ -93,7 +93,9 @@ export abstract class SessionEnd {
   /** Waits until the session has ended, and so has all work that `whenLost` interrupts. */
   protected readonly idle: Effect.Effect<void> = Deferred.await(this.#idle)
 
-  /** Calls `listener` once when the session ends, or at once if it has ended. The returned function unsubscribes. */
+  /**
+   * Calls `listener` once when the session ends, or immediately if it has ended. The returned function unsubscribes.
+   */
   readonly whenLost = (listener: () => void): (() => void) => {
     if (this.#lost) listener()
     else this.#lostListeners.add(listener)

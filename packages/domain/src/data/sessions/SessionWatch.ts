@@ -52,7 +52,7 @@ const defaultLeaseMillis = timeoutsOf().leaseMillis
 /** One in so many ticks also looks for leftovers. */
 const ticksPerSearch = 16
 
-/** Most suspects that a process watches at once, and most sessions of a user that it removes at once. */
+/** Most suspects that a process watches concurrently, and most sessions of a user that it removes together. */
 const maxSuspects = 64
 
 /**
@@ -101,7 +101,7 @@ class SessionWatch {
   private waiter: Fiber.Fiber<unknown> | undefined
   /**
    * The monotonic time before which a leftover does not start the ticks. A leftover that this process can't handle stays,
-   * and would otherwise start them again at once.
+   * and would otherwise start them again immediately.
    */
   private nextSearchMillis = Number.NEGATIVE_INFINITY
 

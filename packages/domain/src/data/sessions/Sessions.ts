@@ -3,7 +3,7 @@
  *
  * A process keeps its session alive by a heartbeat every quarter of a lease. Every process with a session also
  * *observes* the others. If a session's heartbeat does not change for a lease, the observer removes that session. The
- * observer measures by its own monotonic clock, and counts only time in which the store answers. The removal conflicts
+ * observer measures by its own monotonic clock, and counts only time in which the store responds. The removal conflicts
  * if a heartbeat has arrived after all (`SessionWatch.ts`).
  *
  * Whatever must be released when a session ends (queue items in progress, lock requests) is recorded as a cleanup
@@ -18,7 +18,7 @@
  *
  * A session belongs to the epoch in which it opened. A store in a new epoch may have lost releases, so it may show
  * locks and items that the process no longer holds. The process therefore ends its work under the session, and closes
- * the session. Other processes still wait for the lease, because a holder that can't reach the store goes on working
+ * the session. Other processes still wait for the lease, because a holder that can't reach the store continues to work
  * until then.
  */
 import * as Clock from "effect/Clock"
@@ -245,7 +245,7 @@ const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<voi
   closeById(store, session.id, () => session.isStopped || session.isOutdated())
 
 /**
- * Ends and closes a session when the store begins a new epoch. If the store does not answer then, the session expires
+ * Ends and closes a session when the store begins a new epoch. If the store does not respond then, the session expires
  * like that of a dead process.
  */
 const closeInNewEpoch = <Id>(store: StoreKey<Id>, engine: Engine, session: OpenSession) =>
@@ -483,7 +483,7 @@ const closing = <A, Id>(
   )
 }
 
-/** Closes the shared session once it has held nothing for a lease, or after a shift. */
+/** Closes the shared session once it has held nothing for a lease, or after its workers' active period. */
 const closeWhenUnused = Effect.fnUntraced(function* <Id>(
   store: StoreKey<Id>,
   engine: Engine,

@@ -3,14 +3,14 @@
  * imports nothing of the engine.
  *
  * Many handlers can become runnable in one iteration of the event loop: a take brings 16 jobs, their timers are due
- * together, or one response answers them all. If each then computes for a second, no heartbeat leaves for 16 seconds.
+ * together, or one response wakes them all. If each then computes for a second, no heartbeat leaves for 16 seconds.
  * So the handlers of one iteration share a *time slice*. Once that has lasted for `longSliceMillis`, it is *long*, and
- * handlers that want to start or to go on wait for a later slice. If a heartbeat is due then, they also wait for its
+ * handlers that want to start or to continue wait for a later slice. If a heartbeat is due then, they also wait for its
  * response. A handler can only be stopped where it waits anyway, so an endless loop still loses the lease.
  *
- * A fiber that waits for a slice can be interrupted, as at any other yield. Otherwise the loser of a race would go on,
- * and take an item that nobody gets. This has a consequence for code that resumes a fiber with an item. The fiber may
- * be interrupted before it sees the item, so the finalizer of that wait must give the item back.
+ * A fiber that waits for a slice can be interrupted, as at any other yield. Otherwise the loser of a race would
+ * continue, and take an item that nobody gets. This has a consequence for code that resumes a fiber with an item. The
+ * fiber may be interrupted before it sees the item, so the finalizer of that wait must give the item back.
  *
  * All sessions of a process share its event loop. So there is one `TimeSlices` for all stores, queues and locks.
  */
@@ -49,7 +49,7 @@ export interface Heartbeats {
 export class TimeSlices {
   private readonly loop: EventLoop
   private readonly heartbeats = new Set<Heartbeats>()
-  /** The handlers that wait for their start, and those that wait to go on. */
+  /** The handlers that wait for their start, and those that wait to continue. */
   private readonly starts: Array<Task> = []
   private readonly resumptions: Array<Task> = []
   /** The present slice, from when a handler first ran in it. */
@@ -76,7 +76,7 @@ export class TimeSlices {
   noteHeartbeat(): void {
     if (this.endHold === undefined || this.isHeartbeatDue()) return
     this.endHold()
-    // The handlers can go on now. But the caller is the fiber of a heartbeat, which must not run them. So the hold
+    // The handlers can continue now. But the caller is the fiber of a heartbeat, which must not run them. So the hold
     // stays, without a timer, until the end of this iteration.
     this.endHold = () => {}
     const hold = this.endHold

@@ -69,7 +69,7 @@ const kinds: Kinds = {
       requeue(tx, { ...action, backoff }, endOf(tx, key))
     }
   },
-  // Moves the items of an allotment back into their queue.
+  // Moves the reserved items of a two-phase take back into their queue.
   moveBack: {
     schema: Schema.Struct({ kind: Schema.Literal("moveBack"), from: StoredKey, to: StoredKey }),
     prefixes: ({ from, to }) => [from, to],

@@ -45,7 +45,7 @@ export interface Session {
   /** Waits for the end of the session, then fails. */
   readonly lost: Effect.Effect<never, SessionLost>
   /**
-   * Calls `listener` once when the session ends, or at once if it has ended. The returned function unsubscribes.
+   * Calls `listener` once when the session ends, or immediately if it has ended. The returned function unsubscribes.
    * `listener` must not throw. Until then, it pins the session.
    */
   readonly whenLost: (listener: () => void) => () => void
@@ -71,7 +71,7 @@ export const OfClient = Context.Reference<
 
 /**
  * Returns the lease in milliseconds, or fails with `InvalidInput`. A lease must be finite, or the locks of a dead
- * process would never be released. A lease of 0 would be lost at once.
+ * process would never be released. A lease of 0 would be lost immediately.
  */
 export const leaseOf = (
   lease: Duration.Input | undefined,

@@ -81,7 +81,10 @@ export const closeOwn = (tx: TxView, sid: string, isPlanned: boolean): boolean =
   return hasActions
 }
 
-/** Cleanup actions that `closeIfEmpty` reads at once. The first of them usually shows that a session holds something. */
+/**
+ * Cleanup actions that `closeIfEmpty` reads together. The first of them usually shows that a session holds
+ * something.
+ */
 const actionsPerRead = 16
 
 /** The range that `closeIfEmpty` reads first. */

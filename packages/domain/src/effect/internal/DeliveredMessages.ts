@@ -5,7 +5,7 @@
 import type { EntityAddress } from "effect/cluster/EntityAddress"
 
 /**
- * How long a message is not handed out again, in milliseconds. Normally its request is answered or requeued by then.
+ * How long a message is not handed out again, in milliseconds. Normally its request has a reply or is requeued by then.
  * This is for a message that was lost between the store and its entity.
  */
 const redeliverMillis = 60_000

@@ -39,10 +39,11 @@ export class TakenTokens {
       for (const earlier of takes) {
         if (earlier.request !== id || !isDropped(earlier.owner)) continue
         earlier.owner = owner
-        // The cast is right, because equal requests have the same type of answer.
+        // The cast is right, because equal requests have the same type of result.
         return Fiber.join(earlier.fiber as Fiber.Fiber<A, E>)
       }
-      // The end of an attempt may interrupt the caller after the store has taken the tokens. Another fiber keeps the answer.
+      // The end of an attempt may interrupt the caller after the store has taken the tokens. Another fiber keeps the
+      // result.
       const fiber = Effect.runForkWith(caller.context)(take)
       const taken = { request: id, fiber, owner }
       takes.add(taken)

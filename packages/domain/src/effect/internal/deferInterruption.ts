@@ -1,7 +1,7 @@
 /**
- * Lets the handler of a `DurableQueue` go on for a while, its *grace*, after its worker is interrupted
- * (`WeftPersistedQueue.ts`). Effect runs such a handler in the fiber of its worker, so the stop of the worker would cut
- * it off at once.
+ * Lets the handler of a `DurableQueue` continue for a while, its *grace*, after its worker is interrupted
+ * (`WeftPersistedQueue.ts`). Effect runs such a handler in the fiber of its worker, so stopping the worker would
+ * interrupt it immediately.
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"

@@ -38,7 +38,7 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
           ? messages.saveRequest(options)
           : Effect.as(messages.saveFollowUp(options.envelope), MessageStorage.SaveResultEncoded.Success())
       ),
-    // The client must see a chunk before the handler goes on, so it can't wait for the handler's transaction.
+    // The client must see a chunk before the handler continues, so it can't wait for the handler's transaction.
     saveReply: (reply) => {
       const saved = run(messages.saveReply(reply))
       return reply._tag === "Chunk" ? withOwnCommits("A chunk of a reply", saved) : saved

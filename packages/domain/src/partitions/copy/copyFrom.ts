@@ -3,7 +3,7 @@
  *
  * 1. It reads the source, and fails unless everything has a partition (`survey.ts`).
  * 2. It closes all new partitions (`marker.ts`), and begins an epoch above those of the source. So running processes
- *    notice the markers, and fencing tokens and the versions that clients see go on rising.
+ *    notice the markers, and fencing tokens and the versions that clients see keep rising.
  * 3. It closes the source for writes (`closeSource.ts`). If the source has changed meanwhile, it repeats step 1.
  * 4. It writes the collections (`fill.ts`), and the stored outcomes of calls (`outcomes.ts`).
  * 5. It names the sources as the predecessors of each partition (`core/StoreIdentity.ts`), and opens the partitions.
@@ -124,7 +124,7 @@ export const copyFrom = Effect.fnUntraced(function* <E, E2>(
     const total = found.placed.reduce((sum, { entries }) => sum + entries, 0)
     yield* fillAll(sources, targets, found.placed, outcomes, progressOf("copy", total))
     const inherited = yield* Effect.forEach(closings, ({ confirm }) => confirm, unbounded)
-    // Without the outcomes, a client that goes on could make a call take effect twice.
+    // Without the outcomes, a client that continues could make a call take effect twice.
     yield* Markers.inherit(targets, outcomes.length === outcomeMaps.length ? inherited.flat() : [])
     return found
   }).pipe(Effect.scoped)

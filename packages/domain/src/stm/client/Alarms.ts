@@ -1,7 +1,7 @@
 /**
  * Calls a function for each of many items at a time of the store, with one timer. It never keeps the process alive.
  *
- * `DueWork.ts` sets an alarm for each chore that waits for its time.
+ * `DueWork.ts` sets an alarm for each cleanup task that waits for its time.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -56,7 +56,7 @@ export class Alarms<A> {
     this.engine.fork(Effect.provideService(inBackground(work), Clock.Clock, this.clock))
   }
 
-  /** The caller may be in the middle of an operation, so the timer's fiber goes on only afterwards. */
+  /** The caller may be in the middle of an operation, so the timer's fiber continues only afterwards. */
   private wake(): void {
     if (this.isRunning) this.engine.fork(this.firstChanged.open)
   }

@@ -1,8 +1,8 @@
 /**
  * Runs this process's share of the cleanup in one store. docs/internals/CLEANUP.md has the whole picture.
  *
- * A *chore* is cleanup that goes in bounded steps, such as the removal of a collection's expired values. Any process
- * may run a step at any time. This process runs a chore when it is due, and when the store closes. It forgets a chore
+ * A cleanup task, such as the removal of a collection's expired values, runs in bounded steps. Any process
+ * may run a step at any time. This process runs a task when it is due, and when the store closes. It forgets a task
  * once no further time is scheduled for it.
  */
 import type * as Clock from "effect/Clock"
@@ -17,7 +17,7 @@ import type { StoreClient } from "./StoreClient.ts"
 import { type Alarm, Alarms } from "./Alarms.ts"
 
 export interface CleanupTask {
-  /** Identifies the chore within its store. That of a collection begins with the collection's name. */
+  /** Identifies the task within its store. That of a collection begins with the collection's name. */
   readonly key: Key
   /** The `StoreKey` of the store. Naming that type here would be circular. */
   readonly store: Context.Key<any, any>
@@ -26,14 +26,14 @@ export interface CleanupTask {
    * past if work is left now, and `undefined` if nothing more is due.
    */
   readonly step: Effect.Effect<number | undefined, StoreError, any>
-  /** Makes the same chore without a reference to the collection's handle. */
+  /** Makes the same task without a reference to the collection's handle. */
   readonly withoutHandle?: (() => CleanupTask) | undefined
 }
 
 /** Whether this process or another one wrote the value that expires. */
 export type EvictionCause = "ownWrite" | "foreignWrite"
 
-/** Least time between two runs of a chore, in milliseconds. Values that expire within it are removed together. */
+/** Least time between two runs of a task, in milliseconds. Values that expire within it are removed together. */
 const intervalMillis = 20
 
 /**
@@ -46,17 +46,17 @@ const foreignDelayMillis = 50
 const retryMillis = 1_000
 
 /**
- * A waiting chore keeps the handle of its collection in memory, with kilobytes of codecs, even if another process has
+ * A waiting task keeps the handle of its collection in memory, with kilobytes of codecs, even if another process has
  * dropped the collection. So after this many milliseconds, it is replaced by `withoutHandle`. The time is short enough
  * that the estimate of the store's clock is still fresh, so that alarm needs no call to the store.
  */
 const keepHandleMillis = 300_000
 
-/** How long a store that closes runs its chores at most, in milliseconds. */
+/** How long a store that closes runs its tasks at most, in milliseconds. */
 export const closeMillis = 2_000
 
 /**
- * A store that closes runs this many steps of each chore, and one more for each `writesPerStep` expiring values that it
+ * A store that closes runs this many steps of each task, and one more for each `writesPerStep` expiring values that it
  * has written. So short processes remove more than they add.
  */
 const stepsAtClose = 4
@@ -66,7 +66,7 @@ const never = Number.POSITIVE_INFINITY
 
 interface Entry {
   /**
-   * The chore as the most recently used handle has made it. After a drop or a `migrate` of the collection, an earlier
+   * The task as the most recently used handle has made it. After a drop or a `migrate` of the collection, an earlier
    * handle may no longer write.
    */
   task: CleanupTask
@@ -75,12 +75,12 @@ interface Entry {
   /** Whether a step should run now, or is running. */
   isPending: boolean
   readonly alarms: Alarms<Entry>
-  /** The alarm for its next run. `undefined` while a fiber is running the chore, or is about to. */
+  /** The alarm for its next run. `undefined` while a fiber is running the task, or is about to. */
   alarm: Alarm<Entry> | undefined
 }
 
 export class DueWork {
-  /** Runs after the chores when the store closes, and has its own time limit. `SessionWatch.ts` sets it. */
+  /** Runs after the tasks when the store closes, and has its own time limit. `SessionWatch.ts` sets it. */
   lastStep: Effect.Effect<void> = Effect.void
   private readonly engine: StoreClient
   private readonly entries = new Map<Key, Entry>()
@@ -92,18 +92,18 @@ export class DueWork {
     this.engine = engine
   }
 
-  /** The number of chores that this process knows. */
+  /** The number of tasks that this process knows. */
   get size(): number {
     return this.entries.size
   }
 
   /**
-   * Records that a chore is due at a time of the store. Processes that have ended may have left work for it. So a chore
-   * that is new to this process also runs at once.
+   * Records that a task is due at a time of the store. Processes that have ended may have left work for it. So a task
+   * that is new to this process also runs immediately.
    */
   schedule(task: CleanupTask, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
     const entry = this.entries.get(task.key) ?? this.add(task, clock)
-    // If the chore has its handle again, the alarm must be set anew, so that it lets go of that handle in time.
+    // If the task has its handle again, the alarm must be set anew, so that it lets go of that handle in time.
     const regainsHandle = entry.task.withoutHandle === undefined && task.withoutHandle !== undefined
     entry.task = task
     if (cause === "ownWrite") {
@@ -115,7 +115,7 @@ export class DueWork {
     if (entry.alarm !== undefined) this.wait(entry, this.engine.nowMillis(clock))
   }
 
-  /** Forgets the chores whose keys are in a range. */
+  /** Forgets the tasks whose keys are in a range. */
   cancel({ end, start }: KeySpan): void {
     for (const [key, { alarm, alarms }] of this.entries) {
       if (key < start || key >= end) continue
@@ -140,7 +140,7 @@ export class DueWork {
     return entry
   }
 
-  /** Sets the alarm of a chore, or forgets the chore if it is never due again. */
+  /** Sets the alarm of a task, or forgets the task if it is never due again. */
   private wait(entry: Entry, nowMillis: number): void {
     const { alarm, alarms, task, delayMillis, dueMillis } = entry
     if (dueMillis === never) return void this.entries.delete(task.key)
@@ -151,7 +151,7 @@ export class DueWork {
 
   private readonly onTime = (entry: Entry, nowMillis: number): void => {
     entry.alarm = undefined
-    // The chore is not due yet, so this alarm is the one for letting go of the handle (`keepHandleMillis`).
+    // The task is not due yet, so this alarm is the one for letting go of the handle (`keepHandleMillis`).
     if (nowMillis < entry.dueMillis) {
       entry.task = entry.task.withoutHandle?.() ?? entry.task
       return this.wait(entry, nowMillis)
@@ -184,7 +184,7 @@ export class DueWork {
         StoreError
       >
       const next = yield* step.pipe(
-        // After an error, try again later. But give the chore up if a retry can't help, as when the user may only read,
+        // After an error, try again later. But give the task up if a retry can't help, as when the user may only read,
         // or when the collection was dropped or migrated. Other processes then do the work.
         Effect.catch((error) =>
           Effect.succeed(endsWaits(error) || error.reason._tag === "SchemaMismatch" ? never : now + retryMillis)
@@ -201,7 +201,7 @@ export class DueWork {
   }
 
   /**
-   * Runs some steps of each chore that is due. Otherwise a process that lives for milliseconds would never clean up.
+   * Runs some steps of each task that is due. Otherwise a process that lives for milliseconds would never clean up.
    */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const { backend, clock, grace } = this.engine

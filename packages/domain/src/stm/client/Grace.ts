@@ -6,7 +6,7 @@
  * program up for the sum of them. So the waits share one *grace period*. A wait ends as soon as any of these three
  * times reaches that period:
  *
- * - the time of all waits in a *row* since the store last answered a write. Waits are in a row if less than
+ * - the time of all waits in a *row* since the store last responded to a write. Waits are in a row if less than
  *   `maxGapMillis` lies between them;
  * - the time of all waits of one interrupted fiber, which matters if the store is only slow;
  * - the time since the store began to close.
@@ -49,7 +49,7 @@ export class Grace {
     this.owner = owner
   }
 
-  /** Called when the store has answered a write. Reads don't count, because a store may answer only those. */
+  /** Called when the store has responded to a write. Reads don't count, because a store may serve only those. */
   noteResponse(): void {
     this.owner.log.isDown = false
     if (this.waits > 0) this.silentSinceMillis = this.now()

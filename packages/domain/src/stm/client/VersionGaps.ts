@@ -12,7 +12,7 @@ export class VersionGaps {
   private readonly open = new Map<Version, number>()
 
   /**
-   * Notes a commit at `version`, where `last` was the newest so far. `unanswered` further commits are in flight, up to
+   * Notes a commit at `version`, where `last` was the newest so far. `inFlight` further commits have no response, up to
    * `position`.
    */
   committed(version: Version, last: Version, inFlight: number, position: number): void {
@@ -30,7 +30,7 @@ export class VersionGaps {
     }
   }
 
-  /** Whether `unanswered` commits of this engine can account for all gaps after `base`. */
+  /** Whether `inFlight` commits of this engine can account for all gaps after `base`. */
   mayBeOwn(base: Version, inFlight: number): boolean {
     if (this.foreign > base) return false
     let count = 0

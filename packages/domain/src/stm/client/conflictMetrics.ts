@@ -11,7 +11,7 @@ import { useLabel } from "../../backend/metricSeries.ts"
 import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import { decodePart, format } from "../../core/keys/KeyDecode.ts"
 
-/** Keys of one conflict that count. A long transaction may lose on thousands, which would replace all series. */
+/** Keys of one conflict that count. A long transaction may conflict on thousands, which would replace all series. */
 const maxCountedKeys = 8
 
 /** The collection of Weft's own keys, and of a conflict that names no key. */
@@ -33,7 +33,10 @@ export interface LostReads {
   readonly ranges: ReadonlyArray<KeySpan>
 }
 
-/** Counts once for each collection in which the transaction has lost. All ranges of a collection have the key `range`. */
+/**
+ * Counts once for each collection in which the transaction has had a conflict. All ranges of a collection have the key
+ * `range`.
+ */
 export const updateConflictMetrics = (
   { byCollection, byKey }: ConflictCounters,
   { keys, ranges }: LostReads,

@@ -21,7 +21,9 @@ import {
   unknownCommit
 } from "./PendingCommit.ts"
 
-/** Backoff before an unanswered batch is sent again, in milliseconds. Doubles from the first value to the second. */
+/**
+ * Backoff before a batch without a response is sent again, in milliseconds. Doubles from the first value to the second.
+ */
 const firstResendMillis = 2
 const maxResendMillis = 250
 
@@ -41,7 +43,8 @@ export class Batch {
   /** Whether all further commits wait until the outcomes of this batch are recorded. */
   blocksQueue: boolean
   /**
-   * The answers, one for each commit, once they have arrived. They are kept here until all earlier batches have theirs.
+   * The responses, one for each commit, once they have arrived. They are kept here until all earlier batches have
+   * theirs.
    */
   responses: ReadonlyArray<CommitResponse> | undefined = undefined
   private footprintIfMade: BatchFootprint | undefined
@@ -134,7 +137,7 @@ const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, ma
  */
 const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 
-/** The answer for a commit that was sent, and whose outcome has not arrived. `exit` says why. */
+/** The response for a commit that was sent, and whose outcome has not arrived. `exit` says why. */
 export const unknownOutcome = (
   engine: StoreClient,
   { sequence }: PendingCommit,

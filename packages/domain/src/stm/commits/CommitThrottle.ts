@@ -17,7 +17,7 @@ const heartbeatFactor = 8
 
 /**
  * After a stall, the queue gets at least so many times `maxQueueMillis` to catch up. It must not get all of the time
- * above again: the stall may be a large batch on a slow line, and the lease has run meanwhile.
+ * above again: the stall may be a large batch on a slow link, and the lease has run meanwhile.
  */
 const afterStallFactor = 2
 

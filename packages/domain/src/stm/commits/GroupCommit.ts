@@ -1,15 +1,15 @@
 /**
- * Sends commits to stores that answer asynchronously, many in one batch. docs/internals/COMMITS.md has the whole
+ * Sends commits to stores that respond asynchronously, many in one batch. docs/internals/COMMITS.md has the whole
  * picture.
  *
  * - A new commit may have read something that an earlier commit of this process overwrites. The store would reject the
- *   new commit, so `enqueue` rejects it at once. It is never sent, and no transaction sees its writes.
+ *   new commit, so `enqueue` rejects it immediately. It is never sent, and no transaction sees its writes.
  * - Several batches may be in flight, and the store may apply them in any order. So a batch is sent beside others only
  *   if their order does not matter (`BatchFootprint.ts`).
  * - Batches leave the queue, and their outcomes are recorded, in the order of their commits. So once a commit that was
  *   sent has its outcome, all earlier commits have theirs.
- * - A notified transaction goes on at once, and may look at other commits of its batch. So all outcomes of a batch are
- *   recorded before any transaction is notified.
+ * - A notified transaction continues immediately, and may look at other commits of its batch. So all outcomes of a
+ *   batch are recorded before any transaction is notified.
  * - After a defect, such as a broken invariant, later commits could have wrong conditions. So the engine stops
  *   (`stop`).
  */
@@ -281,7 +281,7 @@ export class GroupCommit {
     else writingLabels.delete(label)
   }
 
-  /** Whether several commits were lately open at once. */
+  /** Whether several commits were lately open concurrently. */
   get hasCompany(): boolean {
     return this.calls.company > 1
   }
@@ -312,7 +312,7 @@ export class GroupCommit {
 
   // Sending -----------------------------------------------------------------------------------------------------------
 
-  /** Sends the queue at once if a wait would gain nothing. Otherwise leaves it to the fiber of `run`. */
+  /** Sends the queue immediately if a wait would gain nothing. Otherwise leaves it to the fiber of `run`. */
   flush(): void {
     if (this.isComplete && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
       this.isCallerSending = true
@@ -323,8 +323,8 @@ export class GroupCommit {
   }
 
   /**
-   * Whether the queue has all the commits that are worth waiting for, so that it should be sent at once. That is so for
-   * the commit of a caller that is usually alone.
+   * Whether the queue has all the commits that are worth waiting for, so that it should be sent immediately. That is so
+   * for the commit of a caller that is usually alone.
    *
    * It is also so if half of the usual company is queued. If all callers shared one batch, the store and this process
    * would take turns in being idle. But a second batch only pays if it needs no sync, need not wait for the first, and
@@ -341,7 +341,7 @@ export class GroupCommit {
     return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - gaps.foreign > 2 * company
   }
 
-  /** The fiber that sends the batches which `flush` has not sent at once. Runs as long as the store is open. */
+  /** The fiber that sends the batches which `flush` has not sent immediately. Runs as long as the store is open. */
   readonly run: Effect.Effect<void> = Effect.suspend(() => {
     const backOff = Effect.map(Effect.sleep(overloadBackoffMillis), () => void (this.mustBackOff = false))
     const ask = Effect.catch(this.unknownOutcomes.ask, (error) =>
@@ -379,7 +379,7 @@ export class GroupCommit {
     // If a store has a writer lease, a further batch would only wait for the first.
     if (engine.backend.hasWriterLease !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
     // The store must still know the ids of the oldest batch when that batch is sent again. And an overloaded server
-    // should get no more at once than it allows for one batch.
+    // should get no more at a time than it allows for one batch.
     const maxCommits = Math.min(engine.limits.outcomesPerClient / 2, this.throttle?.maxBatchLength ?? Infinity)
     const max = maxBatchesInFlight(engine.backend.capabilities)
     return sentCount + queue.length <= maxCommits && inFlight.length < max && deservesCall(queue.length, sentCount, max)
@@ -452,7 +452,7 @@ export class GroupCommit {
     this.calls.start(this.orStop(rest))
   }
 
-  /** Calls the store, and records the answers when they arrive. */
+  /** Calls the store, and records the responses when they arrive. */
   private send(batch: Batch, requests: ReadonlyArray<CommitRequest>): void {
     const { engine, sentCount, throttle } = this
     const { length } = requests
@@ -471,8 +471,8 @@ export class GroupCommit {
       this.recordInOrder(batch, responses)
     }
     const handle = (exit: Exit.Exit<ReadonlyArray<CommitResponse>, StoreError>): void => {
-      // The store has answered synchronously, before the caller has begun to wait. If the caller were interrupted now,
-      // the items that its commit has taken could be lost. So the answer is handled after a yield.
+      // The store has responded synchronously, before the caller has begun to wait. If the caller were interrupted now,
+      // the items that its commit has taken could be lost. So the response is handled after a yield.
       if (this.isCallerSending) return this.fork(Effect.map(Effect.yieldNow, () => handle(exit)))
       // The engine has stopped or closes, which gives each commit an outcome.
       if (batch.last.isResolved || (engine.isClosed && Exit.hasInterrupts(exit))) return
@@ -496,7 +496,7 @@ export class GroupCommit {
 
   /**
    * Handles a batch that the store has refused as a whole. One commit may be the reason, because it reads a corrupted
-   * cell or deletes too much at once. The others should not fail with it. So each commit is sent again by itself, once
+   * cell or deletes too much. The others should not fail with it. So each commit is sent again by itself, once
    * all earlier ones have their outcomes. The commits keep their ids, because an interrupted caller may ask for an
    * outcome.
    *
@@ -598,10 +598,10 @@ export class GroupCommit {
 
   // Outcomes ---------------------------------------------------------------------------------------------------------
 
-  /** Keeps the answers of a batch. Then records those of the oldest batches, and notifies their transactions. */
+  /** Keeps the responses of a batch. Then records those of the oldest batches, and notifies their transactions. */
   private recordInOrder(completed: Batch, responses: ReadonlyArray<CommitResponse>): void {
     completed.responses = responses
-    // A notified fiber runs at once, and may get here again. The loop below then finds its answers.
+    // A notified fiber runs immediately, and may get here again. The loop below then finds its responses.
     if (this.isRecording) return
     this.isRecording = true
     for (let batch = this.inFlight[0]; batch?.responses !== undefined; batch = this.inFlight[0]) {
@@ -666,7 +666,7 @@ export class GroupCommit {
   }
 
   /**
-   * Whether only this engine has committed between two versions, as far as it knows. `unanswered` of its
+   * Whether only this engine has committed between two versions, as far as it knows. `inFlight` of its
    * commits may be among them.
    */
   isLocalSince(base: Version, now: Version, inFlight = this.sentCount): boolean {

@@ -159,7 +159,7 @@ export class PendingCommit {
     return cell
   }
 
-  /** Calls `observer` when the outcome is known, or at once if it already is. */
+  /** Calls `observer` when the outcome is known, or immediately if it already is. */
   observe(observer: Observer): void {
     if (this.resolution !== undefined) observer(this.resolution)
     else if (this.observer === undefined) this.observer = observer

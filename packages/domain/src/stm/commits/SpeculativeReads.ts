@@ -9,8 +9,8 @@
  * instead of reading from them.
  *
  * `rows` caches the keys and ranges that transactions have read, as they are in the newest speculative state. Every
- * write of this process updates the cache. So the next consumer of a queue finds the first item at once, and need not
- * skip all items that pending commits delete.
+ * write of this process updates the cache. So the next consumer of a queue finds the first item immediately, and need
+ * not skip all items that pending commits delete.
  */
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
@@ -391,8 +391,8 @@ export class SpeculativeReads {
 
   /**
    * Called when a commit took effect, in the order of positions. If the commit got the version right after the
-   * lineage's, no other process has committed in between, and the lineage goes on. Otherwise a new lineage begins. That
-   * also happens if the store has applied a later batch of this process first, because that leaves the same gap.
+   * lineage's, no other process has committed in between, and the lineage continues. Otherwise a new lineage begins.
+   * That also happens if the store has applied a later batch of this process first, because that leaves the same gap.
    */
   committed(pending: PendingCommit, version: Version): void {
     invariant(pending.position > this.committedPosition, "commits are recorded in their order")

@@ -1,6 +1,6 @@
 /**
  * The writes of this process that the store has not acknowledged yet, sorted by key. `SpeculativeReads.ts` keeps this
- * index to answer reads from pending commits. The newest write of a key wins. Appends, takes and deleted ranges are
+ * index to serve reads from pending commits. The newest write of a key wins. Appends, takes and deleted ranges are
  * kept as ranges, because their keys are not known yet. Each call costs O(log n), except `computeValue`.
  */
 import type { Cell, Write } from "../../core/commits/Commit.ts"

@@ -21,7 +21,7 @@ import type { StoreClient } from "../client/StoreClient.ts"
 /** The engine remembers so many outcomes that it has asked for. An outage adds fewer than `outcomesPerClient`. */
 const maxRememberedOutcomes = 65_536
 
-/** Questions in flight at once. */
+/** Questions in flight concurrently. */
 const maxQuestions = 16
 
 export class UnknownOutcomes {
@@ -85,8 +85,8 @@ export class UnknownOutcomes {
 
   /**
    * Gives up on the outcomes of commits from earlier epochs. Called when `ask` has failed. After a move, the question
-   * for such an outcome goes to the old place, which may never answer again. That must not hold up commits to the new
-   * place.
+   * for such an outcome goes to the old location, which may never respond again. That must not hold up commits to the
+   * new location.
    */
   private readonly dropEarlierEpochs: Effect.Effect<void, StoreError> = Effect.suspend(() =>
     Effect.map(this.engine.backend.read(noReads), ({ version }) => {

@@ -1,14 +1,11 @@
 /**
- * Holds all that one transaction does to get its commit through when it keeps conflicting with others. It gathers the
- * facts, and lets `nextMove.ts` decide. Then it queues for keys within this process (`KeyQueues.ts`), waits in line for
- * a turn (`TurnQueue.ts`), or takes priority (`HeldPriority.ts`).
+ * Gets one transaction to commit although it keeps conflicting with others. After a conflict or a stale read from the
+ * cache, this gathers the facts, and lets `nextMove.ts` decide. The transaction then queues for keys within this
+ * process (`KeyQueues.ts`), waits for a turn (`TurnQueue.ts`), or takes priority (`HeldPriority.ts`). Turns and
+ * priority may write a priority cell, which makes the writers of other processes wait (`SharedPriority.ts`).
  *
- * An attempt *loses* if it has a conflict, or has made a *wrong guess*: it has used a cached or assumed cell that was
- * outdated. An *external* transaction is one that commits with the user's SQL. A *priority cell* is the cell by which a
- * transaction or a turn makes the writers of other processes wait (`SharedPriority.ts`).
- *
- * After each conflict, the caller's retry policy first decides whether to go on, if there is one. Its delay replaces
- * the default backoff. During that delay, the transaction holds nothing.
+ * After each conflict, the caller's retry policy, if there is one, first decides whether to continue. Its delay
+ * replaces the default backoff. During that delay, the transaction holds nothing.
  *
  * A transaction gets its contender only when it meets others. The run loop then calls `afterLoss` or `lineUp` between
  * two attempts, and `willRead` before each read.
@@ -62,7 +59,7 @@ export interface ContendedEngine extends TurnEngine {
   readonly turnQueue: TurnQueue
   contenderOf(transaction: RunningTransaction): Contender
   trialRunOf(attempt: Attempt): TrialRun
-  /** Called after each real conflict, and after each wait in line. */
+  /** Called after each real conflict, and after each wait in the turn queue. */
   noteConflict(transaction: RunningTransaction, conflict: OutdatedRead): void
   noteTurnWait(transaction: RunningTransaction, millis: number): void
 }
@@ -73,23 +70,30 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** How the current attempt competes (`nextMove.ts`). */
   standing: Standing = "new"
   /**
-   * The keys that the transaction holds in `KeyQueues`. `place` is its entry in the line, and `priority` its priority.
+   * The keys that the transaction holds in `KeyQueues`. `ticket` is its entry in the turn queue, and `priority` its
+   * priority.
    */
   readonly heldKeys: Array<Key> = []
   private ticket: Ticket | undefined = undefined
   priority: HeldPriority | undefined = undefined
   /** The attempt that has called `pausePriority`. */
   private pausedIn: Attempt | undefined = undefined
-  /** Set while the transaction waits in line. The effect ends when the transaction may go on. */
+  /** Set while the transaction waits in the turn queue. The effect ends when the transaction may continue. */
   wait: Effect.Effect<void> | undefined = undefined
   /** `History` in `nextMove.ts` explains these counts. */
   private local = 0
   private foreign = 0
   private lostTurns = 0
   private hasOutlastedTurn = false
-  /** The keys that the transaction queues for: each key on which it has lost, and the bounds of each such range. */
+  /**
+   * The keys that the transaction queues for: each key on which it has had a conflict, and the bounds of each such
+   * range.
+   */
   private lostKeys: Set<Key> | undefined = undefined
-  /** The names of the spots on which it has lost to other processes since the last wait. Set at the first such loss. */
+  /**
+   * The names of the ranges on which it has conflicted with other processes since the last wait. Set at the first such
+   * conflict.
+   */
   lostHotRanges: Set<Key> | undefined = undefined
   /** The time of the first conflict. */
   private startMillis: number | undefined = undefined
@@ -106,7 +110,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   policyStep: PolicyState["policyStep"] = undefined
   /**
    * Collected over the attempts since the last wait for a change. `reads` is what they have read, and `contested` is
-   * what they have written or lost on.
+   * what they have written or conflicted on.
    */
   private footprints: { readonly reads: Footprint; readonly contested: Footprint } | undefined = undefined
 
@@ -136,8 +140,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   /**
    * The costliest mechanism that the transaction may use. The body of an external transaction may wait for SQL locks,
-   * and with priority all other writers would wait with it. So by default it may only line up, because a turn ends with
-   * its lease.
+   * and with priority all other writers would wait with it. So by default it may only wait for a turn, because a turn
+   * ends with its lease.
    */
   private get limit(): History["limit"] {
     const { context, options } = this.transaction
@@ -181,16 +185,16 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Called if the first read includes hot `spots`, or if its `key` has a queue. Returns what the read must wait for, or
-   * `undefined` if the attempt goes on at once.
+   * Called if the first read includes `hotRanges`, or if its `key` has a queue. Returns what the read must wait for, or
+   * `undefined` if the attempt continues immediately.
    */
   beforeFirstRead(key: Key, hotRanges: ReadonlyArray<HotRange>, reads: Reads): Effect.Effect<void> | undefined {
     const { label, number, options } = this.transaction
     this.standing = hotRanges.length === 0 ? "queued" : "optimistic"
     if (hotRanges.length === 0) return this.engine.keyQueues.take(key, this)
     this.beforeBody()
-    // A trial run goes on without waiting, to find out what the transaction reads. Only a first attempt of a
-    // transaction whose label needs no trial run waits in line right away.
+    // A trial run continues without waiting, to find out what the transaction reads. Only a first attempt of a
+    // transaction whose label needs no trial run waits in the turn queue right away.
     const isTrial = number > 1 || options.readOnly === true || this.engine.turnQueue.needsTrialRun(label)
     return isTrial || !hotRanges.some(({ isWorthTurns }) => isWorthTurns)
       ? undefined
@@ -198,7 +202,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Called before each read. Suspends a member of a turn until the member holds its spots, and adds the read to what
+   * Called before each read. Suspends a member of a turn until the member holds its ranges, and adds the read to what
    * the transaction's priority protects.
    */
   willRead(read: Key | Range): void {
@@ -216,7 +220,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     else priority.reads.addRange(read.start, read.end)
   }
 
-  /** Decides what follows a loss. The effect ends when the next attempt may begin, or fails if there must be none. */
+  /**
+   * Decides what follows a conflict or a stale read. The effect ends when the next attempt may begin, or fails if there
+   * must be none.
+   */
   afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown> {
     const lost = loss.local ? [] : this.conflictRangesOf(attempt, loss)
     const repeated = lost.filter(({ start }) => this.lostHotRanges?.has(start))
@@ -241,9 +248,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Returns the error for a transaction that has used up `maxPriorityTime`, and has lost again. Further retries would
-   * delay other writers again and again. A single operation, or a transaction of Weft itself, is short. Only a pause or
-   * an outage can have used up its time, so it gets that time anew instead of an error.
+   * Returns the error for a transaction that has used up `maxPriorityTime`, and has conflicted again. Further retries
+   * would delay other writers again and again. A single operation, or a transaction of Weft itself, is short. Only a
+   * pause or an outage can have used up its time, so it gets that time anew instead of an error.
    */
   private refusalOfRetry(): Effect.Effect<never, StoreError> | undefined {
     const { priority, transaction } = this
@@ -268,8 +275,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Asks `nextMove` how the next attempt competes, and takes that step. `lost` are the spots on which this attempt has
-   * lost to another process. `repeated` are those among them on which an earlier attempt has lost, too.
+   * Asks `nextMove` how the next attempt competes, and takes that step. `lost` are the hot ranges on which this attempt
+   * has conflicted with another process. `repeated` are those among them on which an earlier attempt has conflicted,
+   * too.
    */
   private move(
     attempt: Attempt,
@@ -280,19 +288,19 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const { engine, ticket, transaction, turn } = this
     const { contested, reads } = (this.footprints ??= { reads: new Footprint(), contested: new Footprint() })
     // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has
-    // lost on a key that no earlier attempt has read. In these cases the cell covers the whole collections in which the
-    // conflict was.
+    // conflicted on a key that no earlier attempt has read. In these cases the cell covers the whole collections in
+    // which the conflict was.
     const unsure = [
       ...loss.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
       ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
     ]
     addAttempt(reads, contested, attempt, loss)
-    // Whether the transaction was in line, and another process has still changed one of the spots that it was in line
-    // for.
+    // Whether the transaction was in the turn queue, and another process has still changed one of the ranges that it
+    // has waited for.
     const isBeaten = ticket?.hotRanges.some((range) => lost.some(({ start }) => start === range.start)) === true
     // Whether another attempt within the same turn can win. It can after a conflict within this process. It also can if
     // it was beaten and the turn has a priority cell, because the other process has learned of that cell from the reply
-    // to its commit. It can't after a loss on other data, because a turn protects only its spots.
+    // to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
     const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.loseTurn()
     const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesLine(attempt, range))]
@@ -337,11 +345,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
   }
 
-  // The line ---------------------------------------------------------------------------------------------------------
+  // The turn queue ---------------------------------------------------------------------------------------------------
 
   /**
-   * Returns the spots on which an attempt has lost. For a range, the conflict names only the part that the read has
-   * returned. The spot is the whole range that the body has asked for.
+   * Returns the keys and ranges on which an attempt has conflicted. For a range, the conflict names only the part that
+   * the read has returned. The result has the whole range that the body has asked for.
    */
   private conflictRangesOf(attempt: Attempt, { keys, ranges }: OutdatedRead): ReadonlyArray<Range> {
     const { engine } = this
@@ -354,17 +362,17 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Whether a spot becomes hot, after the transaction has lost on it for the second time.
+   * Whether a range becomes hot, after the transaction has conflicted on it for the second time.
    *
-   * In two cases it takes more than `fewLosses` conflicts. If the transaction only reads the spot, a turn would
+   * In two cases it takes more than `fewConflicts` conflicts. If the transaction only reads the range, a turn would
    * needlessly keep it apart from other readers. And on a store with a writer lease, most retries win anyway once their
    * process has the lease.
    */
   private deservesLine(attempt: Attempt, range: Range): boolean {
     const { capabilities, hasWriterLease } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
-    // A body that reads a range, and then fetches the keys that it found there, mostly loses at that fetch. It has not
-    // come to its write then, so it is assumed to change the range.
+    // A body that reads a range, and then fetches the keys that it found there, mostly conflicts at that fetch. It has
+    // not come to its write then, so it is assumed to change the range.
     const mayChange = changes(attempt, range) || (!attempt.hasBodyEnded && range.end !== successor(range.start))
     return this.foreign > fewConflicts || (hasWriterLease === undefined && mayChange)
   }
@@ -375,16 +383,16 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return turnQueue.hotRangesAmong(concat({ keys: [], ranges: first }, this.engine.trialRunOf(attempt).reads))
   }
 
-  /** Waits in line after an attempt that was not allowed to commit, because it needs a turn on hot spots. */
+  /** Waits in the turn queue after an attempt that was not allowed to commit, because it needs a turn on hot ranges. */
   lineUp(attempt: Attempt, { hotRanges }: LineUp): Effect.Effect<void> {
     const { engine, ticket, transaction } = this
-    // The transaction has skipped its trial run and waited in line, but now needs further spots. A trial run would have
-    // shown that. Noting a high cost makes later transactions with this label do one.
+    // The transaction has skipped its trial run and waited in the turn queue, but now needs further ranges. A trial run
+    // would have shown that. Noting a high cost makes later transactions with this label do one.
     if (ticket !== undefined && transaction.number === 1) engine.turnQueue.noteCost(transaction.label, averageWindow)
     else this.loseTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
-    // The spots are heated only if some are not hot yet. If lining up always kept a spot hot, a busy process would go
-    // on taking turns long after the other processes have left.
+    // The ranges are heated only if some are not hot yet. If waiting for a turn always kept a range hot, a busy process
+    // would keep taking turns long after the other processes have left.
     if (engine.turnQueue.hotRangesAmong({ keys: [], ranges: hotRanges }).length < hotRanges.length)
       for (const range of hotRanges) engine.turnQueue.heat(range)
     return this.waitInLine(this.hotRangesOf(attempt, hotRanges), engine.trialRunOf(attempt).reads)
@@ -425,9 +433,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Estimates how long the body of an external transaction needs its spots. After that time the next member of the turn
+   * Estimates how long the body of a SQL transaction needs its ranges. After that time the next member of the turn
    * may start, and their bodies overlap. That risks a conflict. So the estimate is doubled, and is used only if the
-   * body runs longer than that before it first reads a spot. Otherwise the result is `Infinity`.
+   * body runs longer than that before it first reads a range. Otherwise the result is `Infinity`.
    */
   private holdMillisOf(hotRanges: ReadonlyArray<HotRange>): number {
     const leadMillis = Math.min(...hotRanges.map(({ start }) => this.readMillis?.get(start) ?? 0))
@@ -436,8 +444,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Leaves the line without a commit. If the oldest member of a turn fails, the later members often fail with it. If
-   * each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
+   * Leaves the turn queue without a commit. If the oldest member of a turn fails, the later members often fail with it.
+   * If each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
    */
   private loseTurn(): void {
     if (this.ticket?.wasOldest === true) this.lostTurns++
@@ -450,8 +458,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Called when another transaction's priority holds back this commit. Gives up the keys and the place in line, so that
-   * others need not wait, too. This does not count as a lost turn.
+   * Called when another transaction's priority holds back this commit. Gives up the keys and the position in the turn
+   * queue, so that others need not wait, too. This does not count as a lost turn.
    */
   stepAside(): void {
     this.releaseKeys()
@@ -469,7 +477,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock.
+   * Queues for all keys on which the transaction has had a conflict. All take their keys in sorted order, so they can't
+   * deadlock.
    */
   private queueForKeys(keysBefore: number | undefined): Effect.Effect<void> {
     const lost = [...this.lostKeys!].sort()
@@ -558,7 +567,7 @@ export const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
 /** Returns the contender of a transaction that has one. The cast is right, because the engine makes no others. */
 export const contenderIn = ({ contender }: RunningTransaction) => contender as Contender | undefined
 
-/** Whether a transaction lines up for hot data. Any other commits without regard to turns. */
+/** Whether a transaction waits for a turn on hot data. Any other commits without regard to turns. */
 export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): boolean => {
   // A member may be waiting for this transaction in its body, and the next turn waits for that member.
   if (engine.isClosing || (engine.turnQueue.hasMembers && Context.get(transaction.context, IsOutside))) return false
@@ -571,6 +580,6 @@ export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransact
 /** Returns the turn in which the body of a transaction runs. */
 export const turnOf = (tx: TxView): Turn | undefined => contenderIn(asAttempt(tx).transaction)?.turn
 
-/** Whether an earlier attempt has lost to another process since the last wait. */
+/** Whether an earlier attempt has conflicted with another process since the last wait. */
 export const hasLostToOtherProcess = (tx: TxView): boolean =>
   contenderIn(asAttempt(tx).transaction)?.lostHotRanges !== undefined

@@ -5,7 +5,7 @@
  * The time that it waits for an earlier priority does not count.
  *
  * `Contender.ts` owns this object. `LocalPriority.ts` delays the writers of this process. `SharedPriority.ts` delays
- * those of other processes, by a *priority cell* in the store.
+ * those of other processes, by a priority cell in the store.
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"

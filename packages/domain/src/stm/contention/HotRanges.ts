@@ -1,11 +1,12 @@
 /**
- * The keys and ranges for which the writers of this process line up. Pure.
+ * The keys and ranges for which the writers of this process wait for a turn. Pure.
  *
- * A *spot* is a range, or a single key as a range with one key. A spot is identified by its start, which is called its
+ * A single key counts as a range with one key. A range is identified by its start, which is called its
  * *name*. That stays the same while entries in the range come and go.
  *
- * A spot becomes *hot* when a transaction keeps losing on it to other processes (`Contender.ts`). Each turn that finds
- * a change by another process keeps it hot for longer. Once it has cooled, writers commit without waiting again.
+ * A range becomes *hot* when a transaction keeps conflicting on it with other processes (`Contender.ts`). Each turn
+ * that finds a change by another process keeps it hot for longer. Once it has cooled, writers commit without waiting
+ * again.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
@@ -19,7 +20,7 @@ import { fewConflicts } from "./nextMove.ts"
 const firstHeatMillis = 100
 
 /**
- * A turn that was needed keeps its spots hot for this many times as long as it took. If writes are rarer than that,
+ * A turn that was needed keeps its ranges hot for this many times as long as it took. If writes are rarer than that,
  * they mostly win without a turn.
  */
 const hotTurns = 16
@@ -28,8 +29,8 @@ const hotTurns = 16
 export const averageWindow = 16
 
 /**
- * A turn also makes those writers wait for each other that only read the spot, and write elsewhere. That pays only if
- * at least this share of the spot's writers change it.
+ * A turn also makes those writers wait for each other that only read the range, and write elsewhere. That pays only if
+ * at least this share of the range's writers change it.
  */
 const minWriteShare = 0.25
 
@@ -37,13 +38,13 @@ export class HotRange {
   readonly start: Key
   end: Key
   /**
-   * How many transactions are in line for this spot. The spot stays hot while there are any. Otherwise later
-   * transactions of this process would skip the line, and defeat those that wait.
+   * How many transactions wait for a turn on this range. The range stays hot while there are any. Otherwise later
+   * transactions of this process would skip the turn queue, and defeat those that wait.
    */
   users = 0
-  /** Without users, the spot is hot until this monotonic time. */
+  /** Without users, the range is hot until this monotonic time. */
   untilMillis = 0
-  /** After a slow turn, the spot shares no turn with unrelated spots until this monotonic time. */
+  /** After a slow turn, the range shares no turn with unrelated ranges until this monotonic time. */
   slowUntilMillis = 0
   /** The store's version after its last turn in this process. */
   version: Version = -1
@@ -61,7 +62,8 @@ export class HotRange {
   }
 
   /**
-   * Whether so many of its writers change the spot that they should line up at once, instead of trying to commit first.
+   * Whether so many of its writers change the range that they should wait for a turn immediately, instead of trying to
+   * commit first.
    */
   get isWorthTurns(): boolean {
     return this.writeShare >= minWriteShare
@@ -72,8 +74,8 @@ export class HotRange {
   }
 
   /**
-   * Extends or shortens the time for which the spot stays hot, after a turn. `wasNeeded` says that another process has
-   * changed the spot since the turn before. `askedMillis` is when the turn was asked for.
+   * Extends or shortens the time for which the range stays hot, after a turn. `wasNeeded` says that another process has
+   * changed the range since the turn before. `askedMillis` is when the turn was asked for.
    */
   noteTurn(wasNeeded: boolean, askedMillis: number, nowMillis: number): void {
     this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
@@ -127,7 +129,7 @@ export class HotRanges {
     return hotRange
   }
 
-  /** Returns the hot spots among some reads, as many as fit into a turn. */
+  /** Returns the hot ranges among some reads, as many as fit into a turn. */
   among({ keys, ranges }: Reads, nowMillis: number): ReadonlyArray<HotRange> {
     if (nowMillis - this.sweptMillis > turnLeaseMillis) this.sweep(nowMillis)
     const found = new Set<HotRange>()
@@ -145,11 +147,11 @@ export class HotRanges {
 }
 
 /**
- * Groups the waiters into up to `max` new turns, and returns the spots of each turn. `wanted` has the spots of each
+ * Groups the waiters into up to `max` new turns, and returns the ranges of each turn. `wanted` has the ranges of each
  * waiter, the oldest first, and `busy` those of the turns that exist.
  *
- * Waiters that are linked by common spots share a turn. Unrelated waiters share one only if there would otherwise be
- * more than `max`. A waiter that needs a busy spot gets no turn yet, and neither does a later one that shares a spot
+ * Waiters that are linked by common ranges share a turn. Unrelated waiters share one only if there would otherwise be
+ * more than `max`. A waiter that needs a busy range gets no turn yet, and neither does a later one that shares a range
  * with it.
  */
 export const groupsOf = <A>(wanted: Iterable<ReadonlyArray<A>>, busy: Iterable<A>, max: number): Array<Set<A>> => {

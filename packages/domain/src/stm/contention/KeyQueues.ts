@@ -10,7 +10,7 @@
  * and takes the key from each holder that the previous check has already seen.
  *
  * A reader can't be told from a writer before its first write, so readers queue too. Many slow readers could then keep
- * a writer waiting without end. So a waiter that has not written goes on without the key, once it has waited behind
+ * a writer waiting without end. So a waiter that has not written continues without the key, once it has waited behind
  * readers for a few checks.
  *
  * Only keys with recent conflicts have a queue. All other transactions pay for one comparison.
@@ -55,8 +55,8 @@ const maxIdleReleases = 64
  */
 const maxIdleQueues = 1024
 /**
- * After this many checks behind readers, a waiter that has not written goes on without the key. One check would be too
- * few, because a writer that has to fetch its key looks like a slow reader at first.
+ * After this many checks behind readers, a waiter that has not written continues without the key. One check would be
+ * too few, because a writer that has to fetch its key looks like a slow reader at first.
  */
 const maxReaderChecks = 3
 /** How many waiting transactions are resumed in one task, so that other work can run. */
@@ -68,7 +68,7 @@ export class KeyQueues {
   private readonly queues = new Map<Key, KeyQueue>()
   /** The queues that have had waiters since the last check. The checks run while there are any. */
   private readonly awaited = new Set<KeyQueue>()
-  /** Resumes the transactions that have got their key, or may go on without it. `resumeGranted` calls these. */
+  /** Resumes the transactions that have got their key, or may continue without it. `resumeGranted` calls these. */
   private readonly ready: Array<() => void> = []
   private isResuming = false
   private readonly engine: StoreClient
@@ -150,7 +150,9 @@ export class KeyQueues {
     for (const resume of this.ready.splice(0)) resume()
   }
 
-  /** Takes the key from each holder that the previous call has already seen. Returns whether the checks must go on. */
+  /**
+   * Takes the key from each holder that the previous call has already seen. Returns whether the checks must continue.
+   */
   private expireHolders(): boolean {
     for (const queue of this.awaited) {
       if (queue.hadReader || (queue.wasChecked && queue.holder?.isWriter === false)) this.releaseReaders(queue)

@@ -10,8 +10,9 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 
 /**
- * Each change of its reads wakes a transaction, which runs again and mostly goes on waiting. A limit may end during such an
- * attempt. So a transaction still counts as waiting for this time after a wait, but at most for half of its limit.
+ * Each change of its reads wakes a transaction, which runs again and mostly continues waiting. A limit may end during
+ * such an attempt. So a transaction still counts as waiting for this time after a wait, but at most for half of its
+ * limit.
  */
 const maxAwakeMillis = 1_000
 

@@ -1,11 +1,12 @@
 /**
- * Prevents starvation within one process. A transaction that has lost several times gets priority: commits that would
- * invalidate its reads wait until it ends. This affects fairness, never correctness.
+ * Prevents starvation within one process. A transaction that has had several conflicts gets priority: commits that
+ * would invalidate its reads wait until it ends. This affects fairness, never correctness.
  *
- * Several transactions can have priority at once, so a slow one does not delay those that compete for other keys. They
- * have an order, and a transaction waits only for those before it. So they can't deadlock. First come the transactions
- * that also have priority over other processes, by a cell in the store (`SharedPriority.ts`). They are in the order of
- * these cells, which is the same in all processes. The others follow in the order in which they have asked.
+ * Several transactions can have priority concurrently, so a slow one does not delay those that compete for other keys.
+ * They have an order, and a transaction waits only for those before it. So they can't deadlock. First come the
+ * transactions that also have priority over other processes, by a cell in the store (`SharedPriority.ts`). They are in
+ * the order of these cells, which is the same in all processes. The others follow in the order in which they have
+ * asked.
  *
  * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer commits after 96
  * ms. Without local priority, it does not commit within 3 s.
@@ -28,7 +29,7 @@ export interface Priority {
 
 interface Request {
   readonly priority: Priority
-  /** What the transaction writes, or has lost on. */
+  /** What the transaction writes, or has conflicted on. */
   readonly contested: Footprint
   /** Set while the transaction waits. */
   grant: (() => void) | undefined
@@ -77,7 +78,9 @@ export class LocalPriority {
     return this.foreign.some((priority) => hasEarlierCell(priority, own) && priority.reads.overlapsWrites(writes))
   }
 
-  /** Waits until a transaction loses or changes its priority. Ends at once if the last one has ended since `blocks`. */
+  /**
+   * Waits until a transaction loses or changes its priority. Ends immediately if the last one has ended since `blocks`.
+   */
   readonly changed: Effect.Effect<void> = Effect.suspend(() =>
     this.isInUse ? Deferred.await((this.change ??= Deferred.makeUnsafe())) : Effect.void
   )

@@ -1,10 +1,10 @@
 /**
- * Prevents starvation across processes. A transaction that keeps losing to other processes writes a *priority cell*,
- * which lists the keys and ranges that it needs. Other processes delay the commits that overlap them. If two cells
- * overlap, the cell that was written first goes first. This affects fairness, never correctness. Behind a server,
- * priority holds only between the processes of one user.
+ * Prevents starvation across processes. A transaction that keeps conflicting with other processes writes a
+ * *priority cell*, which lists the keys and ranges that it needs. Other processes delay the commits that overlap them.
+ * If two cells overlap, the cell that was written first goes first. This affects fairness, never correctness. Behind a
+ * server, priority holds only between the processes of one user.
  *
- * A cell may also stand for a turn of a whole process (`Turn.ts`). Writers of its keys then line up.
+ * A cell may also stand for a turn of a whole process (`Turn.ts`). Writers of its keys then wait for a turn.
  *
  * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer in another
  * process commits after 193 ms. Without shared priority, it does not commit within 3 s.
@@ -182,7 +182,7 @@ export class SharedPriority {
     this.localPriority.setForeign(priorities.map(({ footprint, key }) => ({ reads: footprint, sharedKey: key })))
   }
 
-  /** Returns a spot that has one of the writes, and on which another process has or wants a turn by a cell. */
+  /** Returns a hot range that has one of the writes, and on which another process has or wants a turn by a cell. */
   takenRangeOf(writes: ReadonlyArray<Write>): Range | undefined {
     if (this.foreignTurns.length === 0) return undefined
     return this.foreignTurns.find((turn) => turn.rangeWith(writes))?.rangeWith(writes)
@@ -190,7 +190,7 @@ export class SharedPriority {
 
   /**
    * Whether another process has or wants a turn, by a cell, that overlaps a footprint. The cell that was seen last may
-   * have been removed meanwhile. So before it answers yes, this reads the cells again.
+   * have been removed meanwhile. So before it returns true, this reads the cells again.
    */
   isWanted(footprint: Footprint): Effect.Effect<boolean, StoreError> {
     const overlaps = () => this.foreignTurns.some((turn) => turn.overlapsFootprint(footprint))

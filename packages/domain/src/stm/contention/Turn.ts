@@ -1,10 +1,10 @@
 /**
- * One turn of this process on some hot spots. A store with `hasKeyTurns` grants the turn in its reply to a read. If the
- * store grants none, the process gets the turn by writing a *priority cell*, which makes the writers of other processes
- * wait (`SharedPriority.ts`). The call that gets the turn also fetches what its members will read.
+ * One turn of this process on some hot ranges. A store with `hasKeyTurns` grants the turn in its reply to a read. If
+ * the store grants none, the process gets the turn by writing a priority cell, which makes the writers of other
+ * processes wait (`SharedPriority.ts`). The call that gets the turn also fetches what its members will read.
  *
- * A member *holds* all its spots from its first read of one of them until its commit is queued. Several members can
- * hold a spot together if they only read it. So members that would conflict run one after the other, and each sees the
+ * A member *holds* all its ranges from its first read of one of them until its commit is queued. Several members can
+ * hold a range together if they only read it. So members that would conflict run one after the other, and each sees the
  * writes of the one before. All other members run concurrently.
  *
  * `TurnQueue.ts` creates a turn and calls `run`. The turn is acquired, starts its members, and ends when their commits have
@@ -27,7 +27,7 @@ import type { HotRange } from "./HotRanges.ts"
 
 /**
  * Members may begin only within this many milliseconds after the start of the turn. Transactions that have not begun by
- * then stay in line.
+ * then stay in the turn queue.
  */
 const sliceMillis = turnLeaseMillis / 10
 
@@ -47,23 +47,23 @@ const maxReads = 4096
 /** The most rows of a range that a member reads ahead for the others. */
 const maxRowsAhead = 1024
 
-/** A transaction in line. */
+/** A transaction in the turn queue. */
 export interface Ticket {
   readonly transaction: RunningTransaction
   readonly hotRanges: ReadonlyArray<HotRange>
-  /** The spots that the transaction's trial run has changed. `undefined` if the transaction has made no trial run. */
+  /** The ranges that the transaction's trial run has changed. `undefined` if the transaction has made no trial run. */
   readonly changed: ReadonlyArray<HotRange> | undefined
   /** What it will probably read. */
   readonly reads: Reads
   /**
-   * Whether the transaction has lost in an earlier turn, to a writer that the store's turns don't stop. Its next turn
-   * then also writes a priority cell.
+   * Whether the transaction has conflicted in an earlier turn, with a writer that the store's turns don't stop. Its
+   * next turn then also writes a priority cell.
    */
   readonly needsCell: boolean
   /**
-   * Set only for a transaction that commits with the user's SQL. It must not wait for its spots while its SQL
+   * Set only for a transaction that commits with the user's SQL. It must not wait for its ranges while its SQL
    * transaction is open. So it holds them from its start, but at most for this many milliseconds. Bodies that use their
-   * spots only at their end can then still overlap.
+   * ranges only at their end can then still overlap.
    */
   readonly holdMillis: number | undefined
   readonly resume: () => void
@@ -117,7 +117,7 @@ export class Turn {
   isInStore = false
   private readonly engine: TurnEngine
   private readonly waiters: Set<Ticket>
-  /** The members that hold their spots, and those that wait for them in the middle of their bodies. */
+  /** The members that hold their ranges, and those that wait for them in the middle of their bodies. */
   private readonly holders = new Set<Ticket>()
   private readonly blocked = new Map<Ticket, Deferred.Deferred<void>>()
   private readonly commits: Array<MemberCommit> = []
@@ -141,7 +141,8 @@ export class Turn {
   }
 
   /**
-   * Acquires the turn, runs its members, and ends it. `dismissWaiters` lets the remaining waiters go on without a turn.
+   * Acquires the turn, runs its members, and ends it. `dismissWaiters` lets the remaining waiters continue without a
+   * turn.
    */
   run(dismissWaiters: () => void): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
@@ -150,7 +151,7 @@ export class Turn {
       else yield* this.serve()
       const last = this.commits.at(-1)
       // No member has written anything, as when an article is sold out. The remaining waiters will probably not write
-      // either, so they go on at once instead of waiting for further turns.
+      // either, so they continue immediately instead of waiting for further turns.
       if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
         dismissWaiters()
       if (last !== undefined) yield* Effect.callback<void>((resume) => last.observe(() => resume(Effect.void)))
@@ -163,7 +164,7 @@ export class Turn {
   }
 
   /**
-   * Marks the spots as slow for a while if this turn is slow (`slowCommits`). Slow spots get turns of their own, so
+   * Marks the ranges as slow for a while if this turn is slow (`slowCommits`). Slow ranges get turns of their own, so
    * that they don't delay unrelated data.
    */
   noteIfSlow(): void {
@@ -193,12 +194,12 @@ export class Turn {
     })
   }
 
-  /** Each request ends the previous turn with this number, so a request without spots only ends the turn. */
+  /** Each request ends the previous turn with this number, so a request without ranges only ends the turn. */
   private requestFor(hotRanges: ReadonlyArray<HotRange>): TurnRequest {
     return { client: this.engine.clientId, turnNumber: this.turnNumber, keys: hotRanges.map(({ start }) => start) }
   }
 
-  /** Returns the oldest waiters whose spots all belong to this turn. */
+  /** Returns the oldest waiters whose ranges all belong to this turn. */
   private coveredWaiters(): ReadonlyArray<Ticket> {
     const covered: Array<Ticket> = []
     for (const ticket of this.waiters)
@@ -241,7 +242,7 @@ export class Turn {
     })
   }
 
-  /** Whether another process may have changed the spot since this process last had a turn on it. */
+  /** Whether another process may have changed the range since this process last had a turn on it. */
   private hasChangedElsewhere(range: HotRange): boolean {
     const { readCache } = this.engine.backend
     const version = readCache?.version() ?? this.engine.gaps.foreign
@@ -251,8 +252,8 @@ export class Turn {
   }
 
   /**
-   * Lets a member hold its spots, before it reads one of them. If another member is in the way, returns an effect that
-   * waits until the spots are free.
+   * Lets a member hold its ranges, before it reads one of them. If another member is in the way, returns an effect that
+   * waits until the ranges are free.
    */
   hold(ticket: Ticket): Effect.Effect<void> | undefined {
     if (ticket.holdMillis !== undefined) return undefined
@@ -289,7 +290,7 @@ export class Turn {
     if (this.blocked.delete(ticket)) Deferred.doneUnsafe(held!, Effect.void)
   }
 
-  /** Removes a member, whose body has ended or run out of time, and starts those that have waited for its spots. */
+  /** Removes a member, whose body has ended or run out of time, and starts those that have waited for its ranges. */
   leave(ticket: Ticket, commit?: MemberCommit): void {
     if (!this.members.delete(ticket)) return
     if (commit !== undefined) this.commits.push(commit)
@@ -300,9 +301,9 @@ export class Turn {
   }
 
   /**
-   * Starts or unblocks every transaction that can go on now. Most members run to their end inside `resume`, and so call
-   * this method again through `leave`. That inner call returns at once, and the loop here continues, which keeps the
-   * stack flat.
+   * Starts or unblocks every transaction that can continue now. Most members run to their end inside `resume`, and so
+   * call this method again through `leave`. That inner call returns immediately, and the loop here continues, which
+   * keeps the stack flat.
    */
   private startMembers(): void {
     if (this.isStarting) return

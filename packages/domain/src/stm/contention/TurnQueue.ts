@@ -1,6 +1,6 @@
 /**
- * The line in which the writers of this process wait for data that other processes want, too. It is served oldest
- * first, in turns (`Turn.ts`). A waiter never leaves the line because it has waited long. The more writers wait, the
+ * The queue in which the writers of this process wait for data that other processes want, too. It is served oldest
+ * first, in turns (`Turn.ts`). A waiter never leaves the queue because it has waited long. The more writers wait, the
  * more of them share each turn, so a backlog drains.
  *
  * This affects speed and fairness, never correctness. docs/internals/TURNS.md has the whole picture.
@@ -15,13 +15,13 @@ import type { Key } from "../../core/keys/Key.ts"
 import { averageWindow, groupsOf, HotRanges, HotRange } from "./HotRanges.ts"
 import { maxMembers, type MemberCommit, type Ticket, Turn, type TurnEngine } from "./Turn.ts"
 
-/** The most labels of transactions whose costs the line remembers. With more, it forgets all. */
+/** The most labels of transactions whose costs the queue remembers. With more, it forgets all. */
 const maxLabels = 1024
 
 /**
- * A made-up spot that makes all fast waiters share one turn. A spot is *slow* for a while after a turn on it has taken
- * long. `plan` adds this spot to each waiter that has no slow spot, and waiters with a common spot share a turn. In a
- * benchmark of orders, a separate turn for each warehouse took twice the CPU time.
+ * A made-up range that makes all fast waiters share one turn. A range is *slow* for a while after a turn on it has
+ * taken long. `plan` adds this range to each waiter that has no slow range, and waiters with a common range share a
+ * turn. In a benchmark of orders, a separate turn for each warehouse took twice the CPU time.
  */
 const allFast = /* @__PURE__ */ new HotRange({ start: "", end: "" })
 
@@ -30,7 +30,7 @@ export class TurnQueue {
   private readonly engine: TurnEngine
   private readonly waiters = new Set<Ticket>()
   /**
-   * The turns that the process has or has asked for, each with a `Deferred` for its end. No two have a spot in common.
+   * The turns that the process has or has asked for, each with a `Deferred` for its end. No two have a range in common.
    */
   private readonly turns = new Map<Turn, Deferred.Deferred<void>>()
   private isPlanning = false
@@ -56,7 +56,7 @@ export class TurnQueue {
     this.hotRanges.heat(range, monotonicMillis(this.engine.clock))
   }
 
-  /** Returns about how many members the next turn will have on the spot that starts at `name`. */
+  /** Returns about how many members the next turn will have on the range that starts at `name`. */
   countFor(name: Key): number {
     return this.turns.size === 0
       ? 0
@@ -64,8 +64,8 @@ export class TurnQueue {
   }
 
   /**
-   * Whether a transaction should run once before it lines up, so that its turn can fetch its reads ahead. The answer is
-   * no only if earlier transactions with this label would not have delayed a turn.
+   * Whether a transaction should run once before it waits for a turn, so that its turn can fetch its reads ahead. The
+   * result is false only if earlier transactions with this label would not have delayed a turn.
    */
   needsTrialRun(label: string | undefined): boolean {
     return label === undefined || Math.round(this.costs.get(label) ?? 1) > 0
@@ -82,13 +82,13 @@ export class TurnQueue {
   join(ticket: Ticket): void {
     this.waiters.add(ticket)
     for (const range of ticket.hotRanges) range.users++
-    // If a current turn has this waiter's first spot, the waiter can't get a turn yet, and the end of that turn plans
+    // If a current turn has this waiter's first range, the waiter can't get a turn yet, and the end of that turn plans
     // anyway.
     if (![...this.turns.keys()].some(({ hotRanges }) => hotRanges.has(ticket.hotRanges[0]!))) this.planSoon()
   }
 
   /**
-   * Takes a transaction out of the line, or out of its turn. `commit` is given if it is a member that has queued its
+   * Takes a transaction out of the queue, or out of its turn. `commit` is given if it is a member that has queued its
    * commit, which is not sent yet.
    */
   leave(ticket: Ticket, commit?: MemberCommit): void {
@@ -113,12 +113,12 @@ export class TurnQueue {
   }
 
   /**
-   * Groups the waiters by their spots, oldest first, and asks for a turn for each group that no current turn overlaps.
+   * Groups the waiters by their ranges, oldest first, and asks for a turn for each group that no current turn overlaps.
    */
   private plan(): void {
     const { engine, turns, waiters } = this
     this.isPlanning = false
-    // A transaction that comes back after a loss is older than those that have come meanwhile.
+    // A transaction that comes back after a conflict is older than those that have come meanwhile.
     const sorted = [...waiters].sort((a, b) => a.transaction.startNumber - b.transaction.startNumber)
     waiters.clear()
     for (const ticket of sorted) waiters.add(ticket)
@@ -155,7 +155,9 @@ export class TurnQueue {
     }
   }
 
-  /** Lets waiters go on without a turn. If the store has failed or is closed, they learn that from their own calls. */
+  /**
+   * Lets waiters continue without a turn. If the store has failed or is closed, they learn that from their own calls.
+   */
   dismissWaiters(of?: ReadonlySet<HotRange>): void {
     const all = [...this.waiters].filter(({ hotRanges }) => hotRanges.some((range) => of?.has(range) ?? true))
     for (const ticket of all) this.leave(ticket)

@@ -1,6 +1,6 @@
 /**
  * The checks for contention that each transaction passes before its first read and before its commit: must it queue for
- * a key, line up for a turn, or wait for another transaction's priority?
+ * a key, or wait for a turn or for another transaction's priority?
  *
  * Most transactions meet no other. So these functions return early in that case, and create no `Contender`.
  */
@@ -34,8 +34,8 @@ export const beforeFirstRead = (
   if (keyQueues.size === 0 && turnQueue.hotRanges.isEmpty) return undefined
   const { number, options } = transaction
   const { standing = "new", wait } = contenderIn(transaction) ?? {}
-  // A body may have several fibers. If one of them waits in line already, the others must wait with it. Otherwise their
-  // reads would fix a snapshot that is outdated when the turn comes.
+  // A body may have several fibers. If one of them waits in the turn queue already, the others must wait with it.
+  // Otherwise their reads would fix a snapshot that is outdated when the turn comes.
   if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
   const first = reads ?? { keys: [key], ranges: [] }
   const hotRanges =
@@ -45,7 +45,7 @@ export const beforeFirstRead = (
 }
 
 /**
- * Decides whether an attempt must wait in line for a turn, instead of committing `writes`. If so, returns the ending
+ * Decides whether an attempt must wait for a turn, instead of committing `writes`. If so, returns the abort reason
  * `LineUp`, and the attempt counts as the trial run. Returns `undefined` if the attempt may commit.
  */
 export const beforeCommit = (

@@ -1,9 +1,9 @@
 /**
- * Decides how the next attempt of a transaction competes after a *loss*: a conflict or a wrong guess. `Contender.ts`
+ * Decides how the next attempt of a transaction competes after a conflict or a stale read. `Contender.ts`
  * gathers the facts, and takes the step. Pure.
  *
- * The mechanisms in `Standing` go from cheap to costly for other writers. Only losses move a transaction to a costlier
- * mechanism. The time that it has waited never does.
+ * The mechanisms in `Standing` go from cheap to costly for other writers. Only conflicts move a transaction to a
+ * costlier mechanism. The time that it has waited never does.
  */
 import { maxTurnKeys } from "../../core/commits/Turns.ts"
 
@@ -48,17 +48,17 @@ export interface Facts extends History {
   readonly isHot: boolean
   /** Whether its first body was cut short, so that a turn could not bring all its reads. */
   readonly needsTrialRun: boolean
-  /** Whether it is a member of a turn, and can still commit in that turn if it runs again at once. */
+  /** Whether it is a member of a turn, and can still commit in that turn if it runs again immediately. */
   readonly canWinInTurn: boolean
   /** Whether only a few of its attempts fit into `maxPriorityTime`. */
   readonly isSlow: boolean
-  /** The number of keys on which it has lost. */
+  /** The number of keys on which it has had a conflict. */
   readonly lostKeys: number
 }
 
 /**
- * After so many losses, plain retries are unlikely to help. `urgentLosses` applies instead if `History.isUrgent` is
- * set.
+ * After so many conflicts, plain retries are unlikely to help. `urgentConflicts` applies instead if `History.isUrgent`
+ * is set.
  */
 export const fewConflicts = 3
 const urgentConflicts = 2
@@ -72,8 +72,8 @@ const manyConflicts = 12
 const maxBackoffMillis = 32
 
 /**
- * Whether a transaction may wait in line. After too many lost turns it leaves the line to get priority. If its limit
- * allows no priority, it stays in line.
+ * Whether a transaction may wait for a turn. After too many lost turns it leaves the turn queue to get priority. If its
+ * limit allows no priority, it stays in the turn queue.
  */
 export const mayLineUp = (standing: Standing, { exceedsTurn, isUrgent, limit, lostTurns }: History): boolean => {
   if (limit === "optimistic" || standing === "sharedPriority" || exceedsTurn) return false
@@ -89,13 +89,13 @@ export const nextMove = (standing: Standing, facts: Facts): Move => {
   const hasPriority = standing === "localPriority" || standing === "sharedPriority"
   const hasManyKeys = facts.lostKeys > maxTurnKeys
   const withoutPriority = hasManyKeys ? "optimistic" : "queued"
-  // A wrong guess earns no priority, but the transaction does queue for its keys. All writers of a process have the
+  // A stale read earns no priority, but the transaction does queue for its keys. All writers of a process have the
   // same outdated cache. Without a queue, they would all fetch the new value together, and then conflict.
   if (facts.isWrongGuess && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
   const needsLocal = hasPriority || local >= (hasManyKeys ? urgentConflicts : fewConflicts)
   // Shared priority also stops the writers of other processes. A slow transaction that needs local priority gets the
-  // shared one at once: only a few of its attempts fit into the time limit of a priority, so it can't afford to lose
-  // one of them to another process.
+  // shared one immediately: only a few of its attempts fit into the time limit of a priority, so it can't afford a
+  // conflict with another process.
   const needsShared =
     !isServed || foreign >= (facts.isUrgent ? urgentConflicts : manyConflicts) || (needsLocal && facts.isSlow)
   if (needsShared && limit === "sharedPriority") return "sharedPriority"

@@ -23,13 +23,15 @@ export const readsMoreThan = ({ entries, ranges }: Journal, max: number): boolea
   return count > max
 }
 
-/** Whether an attempt is a reader's, and has read so much that it should rather go on at its version than run again. */
+/**
+ * Whether an attempt is a reader's, and has read so much that it should rather continue at its version than run again.
+ */
 export const isLongReader = ({ journal, transaction }: Attempt): boolean =>
   !transaction.isWriter && readsMoreThan(journal, maxShortReads)
 
 /**
  * Whether an attempt has not written, and its caller has given a Schedule. A conflict counts for that Schedule only if
- * the transaction writes, which only the rest of the body can tell. So the attempt goes on at its version if it can.
+ * the transaction writes, which only the rest of the body can tell. So the attempt continues at its version if it can.
  */
 export const isReaderWithPolicy = (engine: StoreClient, { transaction }: Attempt): boolean =>
   !transaction.isWriter && hasPolicy(engine, transaction)
@@ -37,7 +39,7 @@ export const isReaderWithPolicy = (engine: StoreClient, { transaction }: Attempt
 /** Whether the current attempt holds its version from its first read on. */
 export const holdsFromStart = ({ isWriter, keepsSnapshot }: RunningTransaction): boolean => keepsSnapshot && !isWriter
 
-/** Whether the attempt after a loss holds its version from its first read on. */
+/** Whether the attempt after a conflict or a stale read holds its version from its first read on. */
 export const needsSnapshot = (engine: StoreClient, attempt: Attempt, { _tag }: OutdatedRead): boolean => {
   const { isWriter, keepsSnapshot, lastAbortReason } = attempt.transaction
   if (isWriter) return false

@@ -10,7 +10,7 @@ import type { TxView } from "../kernel/TxView.ts"
 /** What to do instead of a refused call. A plain string needs a place outside the transaction. */
 export type Remedy = string | { readonly inside: string; readonly outside: string }
 
-/** Takes the place of the advice to leave the transaction. It is a participant only so that the transaction keeps it. */
+/** Replaces the advice to leave the transaction. It is a participant only so that the transaction keeps it. */
 export class OwnAdvice implements Participant {
   static readonly is = typeId(this, "OwnAdvice")
   readonly text: string

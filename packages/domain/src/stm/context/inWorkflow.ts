@@ -9,8 +9,8 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 
 /**
- * Inside a workflow, a function that returns why the fiber must not go on, or `undefined` if it may. `holds` names what
- * the fiber wants to take. Without `holds`, the fiber wants to write.
+ * Inside a workflow, a function that returns why the fiber must not continue, or `undefined` if it may. `holds` names
+ * what the fiber wants to take. Without `holds`, the fiber wants to write.
  */
 export const InWorkflow = /* @__PURE__ */ Context.Reference<((holds?: string) => string | undefined) | undefined>(
   "@weft/domain/InWorkflow",

@@ -39,10 +39,11 @@ export const despiteErrors = <R, Id>(
   })
 
 /**
- * Like `despiteOutages`, for an effect that writes. Each of its transactions is *patient*: it runs again by itself, and
+ * Like `despiteOutages`, for an effect that writes. Each of its transactions runs again by itself, and
  * finds out the outcome of a commit that got no response. So each takes effect exactly once.
  *
- * Inside a transaction, this makes that transaction patient. A branch does not, because `Tx.orElse` must not wait.
+ * Inside a transaction, this applies to that whole transaction. In a branch it does not, because `Tx.orElse` must not
+ * wait.
  */
 export const retryingInOutages = <A, E, R, Id>(
   store: StoreKey<Id>,

@@ -63,7 +63,7 @@ class WriteFences implements Participant {
 
   /**
    * Adds the cells of the fences to the read set. If the store is in memory, or the attempt has read such a cell
-   * already, the versions are compared at once instead.
+   * already, the versions are compared immediately instead.
    */
   beforeCommit(attempt: Attempt, isWriting: boolean): void {
     if (!isWriting) return

@@ -3,7 +3,7 @@
  * steps of a child were undone and now run again.
  *
  * Say a child has booked a room, and its compensation has cancelled the booking. If the step ran again with its old
- * key, the vendor would answer with the cancelled booking.
+ * key, the vendor would respond with the cancelled booking.
  *
  * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to
  * it. So `handleJob.ts` gives such an execution a `WebCrypto` that puts a salt before the hashed text.

@@ -9,7 +9,7 @@ import type { AnyFiber } from "./fibers.ts"
 
 const ownSides = /* @__PURE__ */ sharedByCopies("ownSides", () => new WeakSet<AnyFiber>())
 
-/** Marks a side of a race whose other sides need not go on while its transaction waits for a change. */
+/** Marks a side of a race whose other sides need not continue while its transaction waits for a change. */
 export const asOwnSide = <A, E, R>(side: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     if (fiber.cache.supervisor !== undefined) ownSides.add(fiber)

@@ -5,8 +5,8 @@
  * body has ended. That suits `Effect.race(a.take, b.take)`, but two other programs would hang:
  * - In `Effect.timeout` and `Effect.raceFirst`, the bailout decides the race. So the timer is gone when the wait
  *   begins.
- * - In `Effect.race`, the body goes on with the other sides. If they wait for a timer or a `Deferred`, no commit wakes
- *   it.
+ * - In `Effect.race`, the body continues with the other sides. If they wait for a timer or a `Deferred`, no commit
+ *   wakes it.
  *
  * The alternative is to keep the attempt open during the wait. But that would hold its snapshot and its SQL
  * transaction, and each conflict would restart the timer. The option `timeout` of a transaction has neither problem, so
@@ -81,8 +81,8 @@ class Races {
       const kind = raceKindOf(side)
       if (kind === "race") this.racesWithWait.add(race)
       if (kind !== "raceFirst") return
-      // The race passes the bailout to its caller, which could catch it and go on as if the timeout had expired. So the
-      // caller counts as waiting, too.
+      // The race passes the bailout to its caller, which could catch it and continue as if the timeout had expired. So
+      // the caller counts as waiting, too.
       branch.addWaitingFiber(caller)
       // Don't refuse yet: `Tx.orElse` may still succeed with another branch. The refusal applies only if the
       // transaction really comes to wait.
@@ -91,8 +91,8 @@ class Races {
   }
 
   /**
-   * Schedules a check whether the whole body is blocked. It can't be done at once: Effect first tells the supervisor
-   * about `fiber`, and only then resumes the fibers that wait for it.
+   * Schedules a check whether the whole body is blocked. It can't be done immediately: Effect first tells the
+   * supervisor about `fiber`, and only then resumes the fibers that wait for it.
    */
   private checkSoon(fiber: AnyFiber): void {
     if (this.racesWithWait.size === 0 || this.running.size > 0 || this.isCheckScheduled) return

@@ -120,7 +120,7 @@ export const inheritWork = (fiber: AnyFiber, starter: AnyFiber, attempt: Guarded
 export const noteBlocked = (): void => void state.blocked++
 
 /**
- * Called when a blocked fiber of a body goes on. If it was resumed by a batch of requests that has used the store
+ * Called when a blocked fiber of a body continues. If it was resumed by a batch of requests that has used the store
  * outside the fiber's transaction, this refuses that transaction.
  */
 export const noteResumed = (fiber: AnyFiber, attempt: GuardedAttempt): void => {

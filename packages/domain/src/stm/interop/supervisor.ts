@@ -1,5 +1,5 @@
 /**
- * Follows the fibers of a transaction's body with a `Supervisor` of Effect. When one starts, blocks, goes on or ends,
+ * Follows the fibers of a transaction's body with a `Supervisor` of Effect. When one starts, blocks, continues or ends,
  * this tells the two *guards* that refuse what can't work in a body: `sharedWork.ts` and `races.ts`.
  */
 import * as Context from "effect/Context"

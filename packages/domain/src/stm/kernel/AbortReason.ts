@@ -1,4 +1,4 @@
-/** Why an attempt has ended without a result. `RunLoop.ts` says what follows each ending. */
+/** Why an attempt has ended without a result. `RunLoop.ts` says what follows each reason. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -27,7 +27,7 @@ export interface Restart {
   readonly first?: Effect.Effect<void, StoreError, any> | undefined
 }
 
-/** The attempt has used hot data outside its turn, so its commit would probably lose, or make others lose. */
+/** The attempt has used hot data outside its turn, so its commit would probably conflict, or make others conflict. */
 export interface LineUp {
   readonly _tag: "LineUp"
   /** That data. A key is a range of one. */
@@ -48,7 +48,7 @@ interface Refused {
 export type AbortReason = OutdatedRead | LineUp | Restart | Wait | Refused
 
 /**
- * The endings that are final, whatever the body goes on to do. A wait is not final: `Tx.orElse` or a race may find
+ * The reasons that are final, whatever the body does next. A wait is not final: `Tx.orElse` or a race may find
  * another way.
  */
 export type Abort = Exclude<AbortReason, Wait>
@@ -67,5 +67,5 @@ export const newEpoch: Restart = { _tag: "Restart", reason: "the store had start
 
 export const oldTime: Restart = { _tag: "Restart", reason: "its time was too old for a write" }
 
-/** The store has answered `TooOld`. */
+/** The store has returned `TooOld`. */
 export const tooOld: Restart = { _tag: "Restart", reason: "the store no longer accepted the version that it had read" }

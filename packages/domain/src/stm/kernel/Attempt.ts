@@ -170,10 +170,10 @@ export class Attempt implements TxView, TransactionHandle {
     return this.transaction.label
   }
 
-  // Endings ----------------------------------------------------------------------------------------------------------
+  // Abort reasons ----------------------------------------------------------------------------------------------------
 
   /**
-   * Keeps the attempt from committing. If this is called several times, the first ending counts, except that `Refused`
+   * Keeps the attempt from committing. If this is called several times, the first reason counts, except that `Refused`
    * replaces any other. Aborting a branch only makes that branch run again. So a feature that wants to abort the whole
    * transaction calls this on the `root`.
    */
@@ -230,8 +230,8 @@ export class Attempt implements TxView, TransactionHandle {
    *
    * `Tx.retry` ends its fiber with a bailout. A body could catch that bailout with `catchCause`, and commit although its
    * condition is not met. So the attempt waits if a fiber has called `Tx.retry`, and has not ended with the bailout. A
-   * forked fiber that has ended with the bailout does not count: the body may go on without that fiber, as a race does
-   * when another fiber wins.
+   * forked fiber that has ended with the bailout does not count: the body may continue without that fiber, as a race
+   * does when another fiber wins.
    */
   isBlocked(exit: Exit.Exit<unknown, unknown>): boolean {
     if (Exit.isFailure(exit) && hasBailout(exit.cause, this.root.retryBailout)) return true

@@ -1,6 +1,6 @@
 /**
  * The interfaces by which the kernel uses the rest of the engine: to read, to commit, to compete with other
- * transactions, and to wait. The other folders of `transaction/` implement them. So the kernel imports none of these
+ * transactions, and to wait. The other folders of `stm/` implement them. So the kernel imports none of these
  * folders, and knows no kind of store.
  */
 import type * as Cause from "effect/Cause"
@@ -52,7 +52,7 @@ export interface EngineParts {
   nextStartNumber(): number
 }
 
-/** Answers the reads of an attempt, all from one state. Each method may throw `suspend` or `restart` (`bailouts.ts`). */
+/** Serves the reads of an attempt, all from one state. Each method may throw `suspend` or `restart` (`bailouts.ts`). */
 export interface ReadSource {
   /** Loads `entry.base`. */
   cell(attempt: Attempt, entry: JournalEntry): void
@@ -98,7 +98,7 @@ export interface Contender {
   beforeBody(): void
   afterBody(): void
   /**
-   * Called after a *loss*, which is a conflict or a wrong guess. Waits until the next attempt should begin. Only a
+   * Called after a conflict or a stale read. Waits until the next attempt should begin. Only a
    * `Conflict` is counted, and asks the caller's Schedule. Fails if that Schedule has ended. For a transaction that has
    * not written, this may set `keepsSnapshot` instead, so that the next attempt holds its version.
    */
@@ -112,7 +112,7 @@ export interface Contender {
    * that no commit changes it while it is being fetched. May throw `suspend`.
    */
   willRead(read: Key | Range): void
-  /** Leaves the queues for keys, so that the next transactions in these queues can go on. */
+  /** Leaves the queues for keys, so that the next transactions in these queues can continue. */
   releaseKeys(): void
   /** Like `releaseKeys`, and also gives up the transaction's priority and its turn. */
   releaseAll(): void

@@ -47,7 +47,7 @@ export interface Participant {
   onConflict?(conflict: OutdatedRead): Restart | undefined
   /** The commit has failed. If the store has refused the participant's own writes, it may turn the error into a restart. */
   onFailedCommit?(error: StoreError): Restart | undefined
-  /** Wraps all that the transaction does between an ending and its next attempt. */
+  /** Wraps all that the transaction does between an abort and its next attempt. */
   aroundWait?(wait: Effect.Effect<void, unknown>, abortReason: AbortReason): Effect.Effect<void, unknown>
   /** The transaction has ended, in whatever way. */
   afterEnd?(exit: Exit.Exit<unknown, unknown>): void

@@ -1,10 +1,10 @@
 /**
- * The life of a transaction. Begin here, and then read `Ending`, `Participant`, `EngineParts` and `Attempt`.
+ * The life of a transaction. Begin here, and then read `AbortReason`, `Participant`, `EngineParts` and `Attempt`.
  *
- * A store holds *cells*: keys with a value, and with the *version* of the commit that wrote it. A commit of this process
- * is *pending* until the store has answered.
+ * A store holds cells: keys with a value, and with the version of the commit that wrote it. A commit of this process
+ * is pending until the store has responded.
  *
- * Transactions are optimistic. A transaction runs its *body* in an *attempt*. The attempt reads one *snapshot* of the
+ * Transactions are optimistic. A transaction runs its *body* in an *attempt*. The attempt reads one snapshot of the
  * store, and notes all its reads and writes in a journal. At the commit, the store applies the writes if and only if all
  * reads are still valid. That check makes transactions serializable. An attempt that does not commit has changed nothing,
  * so the body can always run again.
@@ -12,34 +12,34 @@
  *     begin ──▶ body ──▶ commit ──▶ finish: the effects of `onCommit`, then the result
  *       ▲         │         │
  *       │         ▼         ▼
- *       └──────── an ending
+ *       └──────── an abort
  *
- * A body is an Effect, and uses the store through *operations*: synchronous functions over a `TxView`. If an operation
+ * A body is an Effect, and uses the store through operations: synchronous functions over a `TxView`. If an operation
  * needs data that is not in memory, the reader fetches it, and only that operation runs again. A body that only reads, or
  * that fails, goes through `commit`, too: it writes nothing, but its outcome may rest on reads that need a check.
  *
- * Unless it is interrupted or its store fails, an attempt that gives no result has one *ending*:
+ * Unless it is interrupted or its store fails, an attempt that gives no result has one abort reason:
  *
- *     ending      because                                  and then
- *     Conflict    another commit has changed a read        the caller's Schedule decides; then the line, and at last priority
+ *     reason      because                                  and then
+ *     Conflict    another commit has changed a read        the caller's Schedule decides; then a turn, at last priority
  *     WrongGuess  a read from a cache was outdated         runs again, and asks the store first
- *     LineUp      it has used hot data outside its turn    waits in line, and runs again in a turn of its process
- *     Restart     what Weft has relied on no longer holds  runs again, after the ending's `first`
+ *     LineUp      it has used hot data outside its turn    waits for a turn of its process, and runs again in it
+ *     Restart     what Weft has relied on no longer holds  runs again, after the reason's `first`
  *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
  *     Refused     the body has broken a rule               dies
  *
  * `WrongGuess`, `LineUp` and `Restart` are *free*: they are not the caller's doing, so they never ask the caller's
  * Schedule. If a value from the cache turns out to be outdated, the process can't tell whether it changed before or
- * during the attempt. The first time, this counts as a wrong guess. The next attempt takes its snapshot from the store,
- * so any later change is a real conflict. After `maxRestarts` restarts in a row, the transaction fails with an error
- * that is not transient. A `Wait` resets the count of restarts, and allows one more wrong guess.
+ * during the attempt. The first time, this counts as a `WrongGuess`. The next attempt takes its snapshot from the
+ * store, so any later change is a real conflict. After `maxRestarts` restarts in a row, the transaction fails with an
+ * error that is not transient. A `Wait` resets the count of restarts, and allows one more `WrongGuess`.
  *
- * A transaction is a *reader* until it writes. If a reader is long, or has had to run again twice because of other
- * commits, it *holds* its snapshot: its version stays readable, whatever others commit. So a reader always ends, asks
+ * A transaction is a reader until it writes. If a reader is long, or has had to run again twice because of other
+ * commits, it holds its snapshot: its version stays readable, whatever others commit. So a reader always ends, asks
  * no Schedule, and never gets priority.
  *
- * An error of the store ends the transaction, unless that is *patient*, because it has waited or its caller says so.
- * A patient transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
+ * An error of the store ends the transaction, unless it has waited before, or its caller wants it to retry in outages.
+ * Such a transaction begins again after a transient error and a backoff (`outliveOutages`).
  *
  * The kernel knows no kind of store, and nothing that is built on transactions:
  * - The engine's parts read, commit, manage contention and wait (`EngineParts.ts`).
@@ -74,9 +74,9 @@ type Rest<A, R> = Effect.Effect<A, unknown, R>
 export class RunLoop<A, E, R> {
   declare private readonly transaction: RunningTransaction
   declare private readonly body: Effect.Effect<A, E, R>
-  /** The restarts since the last ending of another kind. */
+  /** The restarts since the last abort of another kind. */
   private restarts = 0
-  /** Whether an outdated read has been excused as a wrong guess since the last wait. Only one is. */
+  /** Whether an outdated read has been excused as a `WrongGuess` since the last wait. Only one is. */
   private hasGuessedWrong = false
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
@@ -137,7 +137,7 @@ export class RunLoop<A, E, R> {
     attempt.hasBodyEnded = true
     if (isBlocked) return this.waitForChange(attempt)
     if (Exit.isFailure(exit)) {
-      // A bailout of this attempt would have come with an ending or a wait, and there is neither. So the bailout
+      // A bailout of this attempt would have come with an abort or a wait, and there is neither. So the bailout
       // belongs to another attempt, and has leaked into this body. Running the body again would only meet it again.
       if (isBailout(exit.cause)) return Exit.die(new ForeignBailout(attempt.label, Cause.squash(exit.cause)))
       if (Cause.hasInterruptsOnly(exit.cause)) return exit
@@ -167,7 +167,7 @@ export class RunLoop<A, E, R> {
     return Effect.andThen(transaction.runHooks(), exit)
   }
 
-  // Endings ----------------------------------------------------------------------------------------------------------
+  // Abort reasons ----------------------------------------------------------------------------------------------------
 
   private afterAbort(attempt: Attempt, found: Abort): Rest<A, R> {
     const { transaction } = this
@@ -214,7 +214,7 @@ export class RunLoop<A, E, R> {
     })
   }
 
-  /** Goes on as `afterBody`, but from now on a transient error starts another attempt. */
+  /** Continues as `afterBody`, but from now on a transient error starts another attempt. */
   private outliveOutages(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const { transaction } = this
     transaction.outageRetries = "active"

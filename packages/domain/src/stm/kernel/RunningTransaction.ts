@@ -43,11 +43,11 @@ export class RunningTransaction {
   attempt: Attempt | undefined = undefined
   /** Number of the current attempt, from 1. */
   number = 0
-  /** The ending of the attempt before. */
+  /** The abort reason of the attempt before. */
   lastAbortReason: AbortReason | undefined = undefined
   /**
-   * Set if the transaction is patient: a transient error of the store starts another attempt instead of ending it.
-   * `wanted`: this begins after the current body. `active`: the run loop has begun it (`outliveOutages`).
+   * Set if the transaction retries in outages: a transient error of the store starts another attempt instead of ending
+   * it. `wanted`: this begins after the current body. `active`: the run loop has begun it (`outliveOutages`).
    */
   outageRetries: "wanted" | "active" | undefined = undefined
   /** The reads and commits that all its attempts have sent to the store. */

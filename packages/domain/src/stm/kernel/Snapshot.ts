@@ -37,7 +37,7 @@ export class Snapshot implements ReadPoint {
    * newest, in milliseconds of the monotonic clock.
    */
   declare heldSinceMillis: number | undefined
-  /** Set if a version that the attempt held has become unreadable, and the attempt has gone on at a newer one. */
+  /** Set if a version that the attempt held has become unreadable, and the attempt has continued at a newer one. */
   declare hasMovedWhileHeld: true | undefined
 
   get state(): SnapshotState {

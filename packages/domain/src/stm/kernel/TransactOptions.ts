@@ -74,7 +74,9 @@ export interface Conflict {
   readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
   /** Ranges in which another transaction wrote or deleted something. */
   readonly ranges: ReadonlyArray<KeySpan>
-  /** The attempt that lost, counted from 1. Only attempts with a conflict count, since the last `Tx.retry`. */
+  /**
+   * The attempt that had the conflict, counted from 1. Only attempts with a conflict count, since the last `Tx.retry`.
+   */
   readonly attempt: number
   /** Milliseconds since the first attempt failed. */
   readonly elapsedMillis: number

@@ -1,5 +1,5 @@
 /**
- * A *bailout* is how a transaction ends its running body, to run it again at once or after a change.
+ * A *bailout* is how a transaction ends its running body, to run it again immediately or after a change.
  *
  * The bailouts travel as defects, so `Effect.catch`, `catchTag` and `Effect.retry` inside a body never see them.
  * `catchCause` may see a bailout but can't swallow it, because the attempt remembers that it is aborted or waiting.
@@ -30,7 +30,7 @@ export class Bailout {
 /** Thrown by a read if data is not in memory yet. The operation runs again after the attempt's `suspension`. */
 export const suspend: unique symbol = Symbol.for("@weft/domain/suspend")
 
-/** Thrown by each use of an attempt that is aborted, with whatever ending. */
+/** Thrown by each use of an attempt that is aborted, for whatever reason. */
 export const restart: Bailout = sharedByCopies("restart", () => new Bailout("restart"))
 
 /** `restart` as the result of an effect. */

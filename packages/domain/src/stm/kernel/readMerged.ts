@@ -42,7 +42,7 @@ export const readMerged = (
     const wanted = own.reduce((sum, { kind }) => (kind === WriteKind.delete ? sum + 1 : sum), chunkLimit)
     const chunk = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
     // Either list may have been cut at its limit. Beyond the nearer cut, one of them is incomplete, so the merge stops
-    // there and the next chunk goes on.
+    // there and the next chunk continues.
     const bound = nearerKey(
       reverse,
       own.length >= chunkLimit ? own[own.length - 1]!.key : undefined,

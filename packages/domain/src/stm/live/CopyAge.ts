@@ -22,7 +22,7 @@ export class CopyAge {
   private readonly maxMillis: number
   private readonly clock: Clock.Clock
   private readonly scope: Scope.Scope
-  /** When the copy was last known to be current. This is a wall time, which goes on while the machine sleeps. */
+  /** When the copy was last known to be current. This is a wall time, which continues while the machine sleeps. */
   private currentMillis = -Infinity
   /**
    * A new object for each read, by which a confirmation can tell whether the copy was read again meanwhile. `undefined`
@@ -62,7 +62,7 @@ export class CopyAge {
   /** Succeeds when the copy was current at most `maxAge` before the call. Otherwise fails with `Unavailable`. */
   readonly untilRecent: Effect.Effect<void, StoreError> = Effect.suspend(() => {
     const startMillis = this.now()
-    // Beyond half of `maxAge`, the store is asked. A reader waits for the answer only if the whole `maxAge` is over.
+    // Beyond half of `maxAge`, the store is asked. A reader waits for the response only if the whole `maxAge` is over.
     if (Math.abs(startMillis - this.currentMillis) <= this.maxMillis / 2) return Effect.void
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
     const isRecent = () => this.currentMillis >= startMillis - this.maxMillis && this.currentMillis <= this.now()

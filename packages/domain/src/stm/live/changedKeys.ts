@@ -3,7 +3,7 @@
  * of them (`isUntouched` in `liveQuery.ts`).
  *
  * After a write, each reader of a shared query asks this same question, to check that it is still authorized. Without a
- * cache, each would search all commits in between, also those of other collections. So the last answers are kept. After
+ * cache, each would search all commits in between, also those of other collections. So the last results are kept. After
  * 500 such commits, a reader took 100 µs without the cache, and takes 3 µs with it.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
@@ -12,7 +12,7 @@ import type { Channel } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Engine } from "../engine/Engine.ts"
 
-/** Most answers that are kept for one store. */
+/** Most results that are kept for one store. */
 const maxResults = 32
 
 const kept = sharedByCopies("changedKeys", () => new WeakMap<Engine, Map<string, ReadonlyArray<Key>>>())

@@ -109,7 +109,7 @@ export const keptBytes = ({ attempt: { engine, journal } }: QueryResult<unknown>
   return bytes
 }
 
-/** Waits until a result may be outdated. Ends at once if it is already. */
+/** Waits until a result may be outdated. Ends immediately if it is already. */
 export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {
     attempt.engine.stats.waits++
@@ -118,7 +118,7 @@ export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<
 
 /**
  * Asks the store whether a result is still current, without relying on the stream of changes. Returns `false` if the
- * store refuses to compare so much at once.
+ * store refuses to compare so much in one request.
  */
 export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<boolean, StoreError> => {
   const { backend, reader } = engineIn(attempt)

@@ -125,7 +125,7 @@ export class SyncReader implements Reader {
 
   /**
    * Called when the store has changed since the last read. If the read set is unchanged, the snapshot moves. Otherwise
-   * the attempt is abandoned. But a long reader, or one with a retry policy, holds its old version and goes on there.
+   * the attempt is abandoned. But a long reader, or one with a retry policy, holds its old version and continues there.
    */
   private moveForward(attempt: SyncAttempt): void {
     const conflict = this.conflictOf(attempt)

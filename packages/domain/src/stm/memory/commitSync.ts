@@ -96,8 +96,8 @@ export class SyncCommitter implements Committer {
     const failure = commitSync(engine, attempt)
     if (failure !== undefined && !restartsAfter(attempt, failure)) return Exit.fail(failure)
     if (attempt.abortReason !== undefined) return Exit.succeed(false)
-    // Close the attempt at once, because the scheduler may pause this fiber before the transaction ends. If a forked
-    // fiber or a promise wrote to the attempt during that pause, the write would seem to succeed, but be lost.
+    // Close the attempt immediately, because the scheduler may pause this fiber before the transaction ends. If a
+    // forked fiber or a promise wrote to the attempt during that pause, the write would seem to succeed, but be lost.
     attempt.active = false
     return committed
   }

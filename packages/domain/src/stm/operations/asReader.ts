@@ -52,7 +52,7 @@ class ReadOnlyBody implements Participant {
   }
 
   beforeCommit(attempt: Attempt): void {
-    // If this attempt loses, the next one should hold its version, and not get priority.
+    // If this attempt has a conflict, the next one should hold its version, and not get priority.
     if (this.reads === "kept") attempt.transaction.isWriter = false
     if (this.reads === "forgotten" && this.call?.mayMissCommits === false)
       attempt.abort({ _tag: "Restart", reason: "an earlier call of its client had written" })

@@ -51,7 +51,7 @@ export const committedStamp = (collection: string, suffix: Key): Key => {
   )
 }
 
-/** Like `tx.peek`, with own writes. It is for an answer to the caller that must cause no conflict. */
+/** Like `tx.peek`, with own writes. It is for a returned value that must cause no conflict. */
 export const peekWithOwnWrites = (tx: TxView, range: Range): ReadonlyArray<Item> => {
   const { journal, parent } = asAttempt(tx)
   const peek = (chunk: Range) => (parent === undefined ? tx.peek(chunk) : peekWithOwnWrites(parent, chunk))

@@ -29,7 +29,7 @@ import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
  */
 const probeMillis = 1000
 
-/** The delay before a read is repeated, if a replica that lags has answered it with too old a version. */
+/** The delay before a read is repeated, if a replica that lags has served it with too old a version. */
 const lagBackoff = /* @__PURE__ */ Schedule.spaced("5 millis")
 
 /** The store, as a snapshot reads it. */

@@ -4,7 +4,7 @@
  * outlives the log of its store. docs/internals/READS.md has the whole picture.
  *
  * All snapshots of a process share that log, and the one stream of changes that fills it. The stream runs only while a
- * snapshot is open. A store in memory needs none, because it tells of each commit at once.
+ * snapshot is open. A store in memory needs none, because it tells of each commit immediately.
  *
  * The stream has only old values, and only of the collections that the snapshots read. So a snapshot tracks key ranges
  * (`TrackedRanges.ts`): one for each collection that it has read, and the *reserve*, the range of all keys for what it
@@ -37,9 +37,9 @@ import type { TrackedRange } from "./TrackedRanges.ts"
 import { lostAtLimit, lostInEpoch, lostInGap, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /**
- * A short reader seldom needs the stream of changes, so the stream does not start at once. But for a long reader, it
- * must start before the store forgets the reader's version. So it starts when a read needs it, or when a range has been
- * open for one to two of these intervals, in milliseconds.
+ * A short reader seldom needs the stream of changes, so the stream does not start immediately. But for a long reader,
+ * it must start before the store forgets the reader's version. So it starts when a read needs it, or when a range has
+ * been open for one to two of these intervals, in milliseconds.
  */
 const checkMillis = 50
 
@@ -87,7 +87,7 @@ export class Past implements Owner {
   private isLingering = false
   /** The store may soon forget the commits up to this version. */
   private expiring: Version = -1
-  /** Each wakes a read that waits for the stream, if the read can go on. */
+  /** Each wakes a read that waits for the stream, if the read can continue. */
   private readonly waiters = new Set<() => void>()
 
   constructor(options: PastOptions) {

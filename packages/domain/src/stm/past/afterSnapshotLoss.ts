@@ -19,7 +19,10 @@ const lostSnapshot: Restart = { _tag: "Restart", reason: "it had lost its snapsh
 /** Whether the previous attempt has lost its version. This one then follows the changes from its start. */
 export const followsSnapshotLoss = ({ transaction }: Attempt): boolean => transaction.lastAbortReason === lostSnapshot
 
-/** Whether the attempt can go on at a newer version, provided that its reads are unchanged. `readOnly` keeps no read set. */
+/**
+ * Whether the attempt can continue at a newer version, provided that its reads are unchanged. `readOnly` keeps no read
+ * set.
+ */
 export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boolean =>
   transaction.options.readOnly !== true && loss.cause !== "other store"
 

@@ -1,8 +1,8 @@
 /**
  * Compares a read set of any size with one version of the store.
  *
- * An attempt that has lost its snapshot uses this to go on at a newer version (`reads/PastReader.ts`). Its read set may
- * be too large for one request, so the comparison splits it.
+ * An attempt that has lost its snapshot uses this to continue at a newer version (`reads/PastReader.ts`). Its read set
+ * may be too large for one request, so the comparison splits it.
  */
 import * as Effect from "effect/Effect"
 import { isTooLarge } from "../../backend/errors.ts"
@@ -19,7 +19,7 @@ type Read = JournalEntry | RangeRead
 
 const isRange = (read: Read): read is RangeRead => "entries" in read
 
-/** `read` must answer all its calls at the same version. It is called at least once, and once at a time. */
+/** `read` must serve all its calls at the same version. It is called at least once, and once at a time. */
 export const areUnchanged = (
   journal: Journal,
   read: (reads: Reads) => Effect.Effect<ReadReply, StoreError>
@@ -47,7 +47,7 @@ export const areUnchanged = (
         ),
       onFailure: (error) => {
         if (!isTooLarge(error)) return Effect.fail(error)
-        // The store has answered each of these reads before. If a single read is too large now, its data has changed.
+        // The store has served each of these reads before. If a single read is too large now, its data has changed.
         return reads.length > 1 ? inHalves(reads) : Effect.succeed(false)
       }
     })

@@ -1,7 +1,7 @@
 /**
- * Reads for transactions on stores that answer asynchronously. Operations of collections are synchronous, so this reader
- * answers from memory only. If a value is not there, the read throws `suspend`. The `Fetcher` then gets it, and the
- * operation runs again.
+ * Reads for transactions on stores that respond asynchronously. Operations of collections are synchronous, so this
+ * reader serves them from memory only. If a value is not there, the read throws `suspend`. The `Fetcher` then gets it,
+ * and the operation runs again.
  *
  * An attempt begins by reading only what the store has acknowledged. When the attempt reads a key that a pending commit
  * of this process writes, the stored value would lead to a conflict. So the attempt switches to speculative reads, and
@@ -44,7 +44,7 @@ const maxAwaitedCommits = 8
 
 /**
  * On a store on this host, a `prefetch` of at most this many ranges does not fetch them. The read cache of such a store
- * can usually answer when the ranges are read.
+ * can usually serve them when the ranges are read.
  */
 const maxNearRanges = 2
 
@@ -81,7 +81,8 @@ export class AsyncReader implements Reader {
   }
 
   /**
-   * Whether the next attempt must ask the store first, because the cache would probably repeat the last one's ending.
+   * Whether the next attempt must ask the store first, because the cache would probably repeat the last one's abort
+   * reason.
    */
   private distrustsCacheAfter({ journal, transaction }: Attempt, abortReason: Abort): boolean {
     // A member of a turn can trust the cache, because the reply that granted the turn has brought it up to date.
@@ -90,8 +91,8 @@ export class AsyncReader implements Reader {
     // A writer can use the cache if it has the new values already. A reader asks the store anyway, because it would
     // otherwise need that round trip at its end, to check what it has read from the cache.
     if (journal.hasWrites && this.hasValuesAfter(abortReason)) return false
-    // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
-    // this host is an exception, because its cache has caught up by now.
+    // The last attempt conflicted with another process, so the read cache probably has outdated values of the same
+    // keys. A store on this host is an exception, because its cache has caught up by now.
     return abortReason.local ? abortReason._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
   }
 
@@ -127,7 +128,7 @@ export class AsyncReader implements Reader {
     if (cause !== undefined) return false
     if (snapshot.hasAssumptions || keys.some(({ key }) => this.rememberedCells.has(key))) return true
     // `local` is only an estimate of who has caused the conflict. If a commit of this process has really overwritten
-    // one of the reads, the conflict is certain, and no wrong guess.
+    // one of the reads, the conflict is certain, and no `WrongGuess`.
     return snapshot.needsCheck && (!local || this.speculativeReads.findOverwritten(journal, snapshot) === undefined)
   }
 
@@ -152,8 +153,8 @@ export class AsyncReader implements Reader {
    * Called before each read. Suspends the operation while a request of this attempt is in flight, or while other
    * transactions are ahead in the queue of its first key.
    *
-   * The read cache answers best at its own version. If commits of this process have moved the cache past the attempt's
-   * snapshot, this moves the snapshot there, too.
+   * The read cache serves reads best at its own version. If commits of this process have moved the cache past the
+   * attempt's snapshot, this moves the snapshot there, too.
    */
   private beginRead(attempt: AsyncAttempt, key: Key, reads?: Reads): void {
     const { snapshot } = attempt
@@ -562,8 +563,8 @@ export class AsyncReader implements Reader {
     if (first === undefined) return
     const contender = contenderIn(attempt.transaction)
     const isMember = contender?.turn !== undefined
-    // A member of a turn first waits until it holds its spots. If it fetched before that, the members ahead of it would
-    // still overwrite what it has fetched.
+    // A member of a turn first waits until it holds its ranges. If it fetched before that, the members ahead of it
+    // would still overwrite what it has fetched.
     if (isMember) for (const read of [...unread, ...ranges]) contender.willRead(read)
     this.beginRead(attempt, first, { keys: unread, ranges })
     const hasRows = isMember && ranges.some((range) => this.startsWithRows(attempt, range))
@@ -585,7 +586,7 @@ export class AsyncReader implements Reader {
     const fetched = attempt.snapshot.fetchedIfAny
     const version = this.cacheVersion(attempt)
     // The read cache of a file store reads a range from the file each time, and does not keep the result. Asking it
-    // here would read the range twice, so the range simply counts as known. If the cache can't answer later, the
+    // here would read the range twice, so the range simply counts as known. If the cache can't serve it later, the
     // operation is suspended and runs again, which is cheap for a few ranges.
     const isNear = version >= 0 && this.engine.backend.capabilities.reach === "host" && ranges.length <= maxNearRanges
     const isKnown = (range: Range) =>

@@ -1,5 +1,5 @@
 /**
- * The snapshot of an attempt on a store that answers asynchronously. It also has all that `AsyncReader` and `Fetcher`
+ * The snapshot of an attempt on a store that responds asynchronously. It also has all that `AsyncReader` and `Fetcher`
  * keep for that attempt: its request in flight, and the data that it has fetched.
  */
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
@@ -10,7 +10,7 @@ import { Snapshot } from "../kernel/Snapshot.ts"
 import type { Fetch } from "./Fetch.ts"
 import { Fetched } from "./Fetched.ts"
 
-/** Answers reads at a held version (`PastReader.ts`). Like any read, they may throw `suspend` or `restart`. */
+/** Serves reads at a held version (`PastReader.ts`). Like any read, they may throw `suspend` or `restart`. */
 export interface HeldReads {
   cell(key: Key): Cell | undefined
   range(range: Range): ReadonlyArray<Entry>
@@ -41,7 +41,7 @@ export class AsyncSnapshot extends Snapshot {
   private movedMillis = Number.NEGATIVE_INFINITY
   /** The position of the newest commit that this process had queued when the attempt began. */
   queuedBefore = -1
-  /** Answers all reads of an attempt that holds its version, or will with its first read. */
+  /** Serves all reads of an attempt that holds its version, or will with its first read. */
   past: HeldReads | undefined = undefined
   private ownFetched: Fetched | undefined = undefined
 

@@ -54,7 +54,7 @@ export class Fetched {
   private cachedChannels: Set<Channel> | undefined = undefined
 
   /**
-   * Keeps the part of a reply that answers some keys and ranges. That part begins at the indexes `firstCell` and
+   * Keeps the part of a reply that is for some keys and ranges. That part begins at the indexes `firstCell` and
    * `firstRange` of the reply.
    */
   add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {

@@ -71,7 +71,7 @@ export class Fetcher {
   // Gathering --------------------------------------------------------------------------------------------------------
 
   /**
-   * Adds reads to the attempt's request, and suspends the running operation until the store has answered. If the
+   * Adds reads to the attempt's request, and suspends the running operation until the store has responded. If the
    * pending commit `behind` is given, the request is sent only after its outcome.
    */
   fetch(attempt: AsyncAttempt, wanted: Reads, behind?: PendingCommit): never {
@@ -99,8 +99,8 @@ export class Fetcher {
   /** Sends a request once the attempt's other fibers have stopped adding reads to it. */
   private gatherThenSend(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     // Usually the request waits for one iteration, so that other fibers of the attempt can add their reads. A
-    // transaction of one operation has no other fibers. A store on this host answers at once, and the wait would only
-    // let other transactions run in between and cause conflicts.
+    // transaction of one operation has no other fibers. A store on this host responds immediately, and the wait would
+    // only let other transactions run in between and cause conflicts.
     if (attempt.transaction.isOneOperation || this.engine.backend.capabilities.reach === "host")
       return this.send(attempt, fetch)
     const { operations } = fetch
@@ -139,7 +139,7 @@ export class Fetcher {
     const isInterrupted = Exit.hasInterrupts(exit)
     fetch.exit = isInterrupted || (error._tag === "Some" && isBatchRefused(error.value)) ? Exit.void : exit
     // A race interrupts its losing branches one after the other, and the sender may be the first of them. If the next
-    // loser resumed at once, it could finish and merge its writes. So after an interruption the others yield first.
+    // loser resumed immediately, it could finish and merge its writes. So after an interruption the others yield first.
     for (const resume of fetch.waiters) resume(isInterrupted ? Effect.yieldNow : fetch.exit)
   }
 
@@ -191,8 +191,8 @@ export class Fetcher {
     const { snapshot, transaction } = attempt
     const isFar = this.engine.backend.capabilities.reach !== "host"
     // This first attempt needs a second round trip, and may need many more. All transactions in the queue of its key
-    // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads at
-    // once.
+    // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads
+    // together.
     if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.contender?.releaseKeys()
     const turn = contenderIn(transaction)?.turn
     if (turn !== undefined) {
@@ -206,7 +206,7 @@ export class Fetcher {
     if (typeof reached === "object") {
       if (this.holds.whenOvertaken(attempt)) return Effect.void
       // A commit of this process has overwritten a read, so this attempt can't commit. On a distant store the attempt
-      // still goes on at its old version. The retry then knows all reads, and fetches them in one round trip.
+      // still continues at its old version. The retry then knows all reads, and fetches them in one round trip.
       if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
         return this.readAtSnapshot(attempt, wanted, this.speculativeReads.positionAt(snapshot.version))
       snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
@@ -253,7 +253,7 @@ export class Fetcher {
    * `position` is that of the last commit of this process that the reply includes. By default, the reply includes all
    * commits that have an outcome. But an attempt may stay at an old snapshot, because a pending commit has overwritten
    * one of its reads. It then passes the position of that snapshot. The pending commit may still fail, and the attempt
-   * go on. Its reads must then be compared with all commits since the snapshot.
+   * continue. Its reads must then be compared with all commits since the snapshot.
    */
   private readAtSnapshot(
     attempt: AsyncAttempt,
@@ -283,7 +283,7 @@ export class Fetcher {
 
   /**
    * Returns the keys that have changed between the snapshot and a newer reply. If the reply does not name them, the
-   * read cache may know them. The cache follows only some channels, so it can answer only if these cover all that the
+   * read cache may know them. The cache follows only some channels, so it can tell only if these cover all that the
    * attempt has read or fetched.
    */
   private changedSince(attempt: AsyncAttempt, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
@@ -327,7 +327,7 @@ export class Fetcher {
 
   /**
    * Stores the data of a reply in the attempt's `Fetched`. The request has asked for three groups of reads, in this
-   * order: those of the fifth argument, then `wanted`, then `ahead`. The answers to the first group are skipped.
+   * order: those of the fifth argument, then `wanted`, then `ahead`. The results of the first group are skipped.
    */
   private keep(
     { snapshot: { fetched, version } }: AsyncAttempt,
@@ -402,7 +402,7 @@ export class Fetcher {
   /** Returns the first part of a range that the speculative rows lack. */
   missingPart(range: Range): Range {
     // Ask for more rows than this read needs: one for each pending commit, and one for each transaction that waits in
-    // line for the range. In a busy queue, about that many transactions will soon want the next rows.
+    // the turn queue for the range. In a busy queue, about that many transactions will soon want the next rows.
     const more = this.groupCommit.openCount + this.engine.turnQueue.countFor(range.start)
     const limit = range.limit === undefined ? undefined : range.limit + more
     const { end, start } = this.speculativeReads.rows.firstUnknownPart(range)
@@ -432,7 +432,7 @@ export class Fetcher {
   checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
     // If the read cache won't learn which keys have changed in these channels, a newer version alone says nothing about
-    // the reads. So read them again at once, which saves a round trip.
+    // the reads. So read them again immediately, which saves a round trip.
     if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false && !isLargeReader(attempt))
       return Effect.asVoid(this.check(attempt))
     return Effect.flatMap(this.request(attempt, noReads), ({ version }) => {

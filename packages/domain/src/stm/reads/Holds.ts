@@ -4,7 +4,7 @@
  *
  * Usually an attempt moves its snapshot forward, and runs again if a commit has changed one of its reads. Beside busy
  * writers, a long reader might never finish that way. So `AsyncReader.ts` and `Fetcher.ts` ask this class before they
- * abort an attempt or check its reads. Once an attempt holds its version, a `PastReader` answers all its reads.
+ * abort an attempt or check its reads. Once an attempt holds its version, a `PastReader` serves all its reads.
  */
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
@@ -15,7 +15,7 @@ import { PastReader } from "./PastReader.ts"
 
 /**
  * A long reader holds its version only if it has run for so many milliseconds. A younger attempt runs again instead.
- * Its retry fetches all its reads at once, and so mostly needs no stream of changes.
+ * Its retry fetches all its reads together, and so mostly needs no stream of changes.
  */
 const maxLostMillis = 50
 
@@ -34,7 +34,7 @@ export class Holds {
     this.groupCommit = groupCommit
   }
 
-  /** Returns what answers the reads of an attempt that holds its version, or is to hold it from its first read on. */
+  /** Returns what serves the reads of an attempt that holds its version, or is to hold it from its first read on. */
   readerOf(attempt: AsyncAttempt): HeldReads | undefined {
     const { snapshot } = attempt
     if (snapshot.state === "empty" && holdsFromStart(attempt.transaction) && !attempt.hasBodyEnded)
@@ -42,7 +42,7 @@ export class Holds {
     return snapshot.past
   }
 
-  /** Called when a commit has overwritten a read. Returns whether the attempt goes on at its version. */
+  /** Called when a commit has overwritten a read. Returns whether the attempt continues at its version. */
   whenOvertaken(attempt: AsyncAttempt): boolean {
     return (this.isWorthKeeping(attempt) || isReaderWithPolicy(this.engine, attempt)) && this.tryToHold(attempt)
   }

@@ -1,8 +1,8 @@
 /**
- * Answers the reads of one attempt that holds its version, whatever others commit (`past/Past.ts`). The attempt neither
+ * Serves the reads of one attempt that holds its version, whatever others commit (`past/Past.ts`). The attempt neither
  * queues for keys nor reads pending commits. If it writes after all, its commit is validated as any other.
  *
- * If the snapshot is lost, the attempt holds a newer version, and goes on there if all its reads are unchanged.
+ * If the snapshot is lost, the attempt holds a newer version, and continues there if all its reads are unchanged.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
@@ -54,7 +54,7 @@ const cellBytes = 400
 
 /**
  * After each lost snapshot, `check` reads the whole read set again. An attempt that has lost more snapshots than this
- * gives up instead, so that it can't go on checking for ever.
+ * gives up instead, so that it can't continue checking for ever.
  */
 const maxChecks = 256
 
@@ -241,7 +241,7 @@ export class PastReader implements HeldReads {
   /**
    * Called after the snapshot was lost. Reads the whole read set again, and moves the attempt to the present if nothing
    * has changed. The first reply of this check fixes the new version. That request also fetches the `wanted` reads and
-   * `failedReads`, so the attempt makes progress even if each new snapshot is lost at once.
+   * `failedReads`, so the attempt makes progress even if each new snapshot is lost immediately.
    */
   private check(loss: SnapshotLoss, wanted: Reads): Effect.Effect<void, StoreError> {
     const { attempt, source } = this

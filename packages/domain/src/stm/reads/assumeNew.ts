@@ -14,7 +14,7 @@ import { assume, mayGuess, readerOf } from "./guesses.ts"
 
 /**
  * A call adds 1 to the credit if all its keys were free, and else subtracts `takenCost`. Calls guess while the credit
- * is at least `creditToGuess`. So they go on guessing as long as 4 of 5 guesses would be right.
+ * is at least `creditToGuess`. So they continue guessing as long as 4 of 5 guesses would be right.
  */
 const takenCost = 4
 const creditToGuess = 4

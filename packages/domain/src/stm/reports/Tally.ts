@@ -19,7 +19,7 @@ import { innermostOf, isFault, isFaultWithoutName, kindOf } from "./faults.ts"
 const timedCalls = 256
 const sampleStride = 17
 
-/** Most keys whose conflicts are counted at once. */
+/** Most keys whose conflicts are counted at a time. */
 const maxKeys = 64
 
 /** A call that has not ended. `beganMillis` is by the monotonic clock. */
@@ -143,7 +143,7 @@ export class Tally {
     this.buckets[Histogram.bucketOf(millis)]! += weight
   }
 
-  /** Counts an attempt that has lost on these keys. */
+  /** Counts an attempt that has conflicted on these keys. */
   conflict(keys: ReadonlyArray<Key>): void {
     if (!this.isActive) this.activate()
     this.conflicts++

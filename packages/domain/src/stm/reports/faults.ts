@@ -31,7 +31,7 @@ export const isEndOfWait = (error: unknown): boolean => {
 }
 
 /**
- * Whether a typed error is a fault. A duplicate key or a missing permission is only an answer to the caller, and a
+ * Whether a typed error is a fault. A duplicate key or a missing permission is only a result for the caller, and a
  * closed store only means that its process ends.
  */
 const isUnexpected = (error: unknown): boolean => {
@@ -46,7 +46,7 @@ export const isFault = (cause: Cause.Cause<unknown>): boolean =>
 
 /**
  * Like `isFault`, for a transaction without a name. Weft's own operations have no name either, and they meet outages
- * and limits in their normal work. So only a defect counts, or an error which says that code and data don't fit.
+ * and limits in their normal work. So only a defect counts, or an error which says that code and data don't match.
  */
 export const isFaultWithoutName = (cause: Cause.Cause<unknown>): boolean => {
   if (Cause.hasDies(cause)) return true

@@ -4,7 +4,7 @@
  * span, and removes the steps that are too old.
  *
  * `Reporter.ts` does that now and then in any process of an administrator, and a server does it for its users. If two
- * roll up at once, the store rejects one of them, so no report counts twice.
+ * roll up concurrently, the store rejects one of them, so no report counts twice.
  *
  * This is no transaction of the engine. So it has no priority, waits for none, and is in no report itself.
  */

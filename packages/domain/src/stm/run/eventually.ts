@@ -30,7 +30,7 @@ type Duty = "release" | "requeue"
  * Runs a transaction, and retries it until it has taken effect exactly once.
  *
  * The caller waits for the first try, but only for the grace period (`Grace.ts`), so that a process can end while its
- * store does not answer. Further tries run in the background, with `context`.
+ * store does not respond. Further tries run in the background, with `context`.
  */
 export const eventually = <R>(
   engine: Engine,
@@ -40,7 +40,7 @@ export const eventually = <R>(
 ): Effect.Effect<void, never, R> => {
   const work = { transaction, ofRetries: () => context, duty }
   return Effect.uninterruptible(
-    // A store in memory answers at once, so the first try needs no time limit.
+    // A store in memory responds immediately, so the first try needs no time limit.
     engine.sync === undefined
       ? Effect.contextWith((ofCaller: Context.Context<R>) => beginEventually(engine, work, ofCaller))
       : Effect.provideService(firstTry(engine, work), IsReleasing, true)
@@ -55,7 +55,7 @@ interface Work<R> {
 }
 
 /**
- * Starts the work of `eventually` at once, on a store that answers asynchronously. The first try has the context
+ * Starts the work of `eventually` immediately, on a store that responds asynchronously. The first try has the context
  * `ofCaller`. Returns an effect by which the caller waits for that try. A caller that wants to stop waiting earlier
  * passes `waited`, and completes it.
  */
@@ -172,7 +172,7 @@ export const withoutFences = <A, E, R>(
   Context.get(context, Fences).length === 0 ? self : Effect.provideService(self, Fences, [])
 
 /**
- * Runs a transaction that releases something, such as a lock or a taken item. If the store doesn't answer, retries it
+ * Runs a transaction that releases something, such as a lock or a taken item. If the store doesn't respond, retries it
  * in the background until the store is closed.
  *
  * `undone` is the exit of the work that is being taken back. If the outcome of that work's commit is unknown, the

@@ -90,8 +90,8 @@ export class ExternalCommit {
     this.restore = restore
     this.ids = idsByEngine.get(engine) ?? new ExternalIds(engine)
     idsByEngine.set(engine, this.ids)
-    // If some keys are hot, this attempt may turn out to be the trial run before a turn. The line uses the times of
-    // that run to plan when the next member of the turn can begin, so they are recorded from here on.
+    // If some keys are hot, this attempt may turn out to be the trial run before a turn. The turn queue uses the times
+    // of that run to plan when the next member of the turn can begin, so they are recorded from here on.
     if (!engine.turnQueue.hotRanges.isEmpty) engine.contenderOf(attempt.transaction).beforeBody()
   }
 
@@ -209,7 +209,7 @@ export class ExternalCommit {
 
   /**
    * Waits for the response to the commit. If the caller is interrupted, the commit may still take effect. So the wait
-   * goes on for half of the grace period. The other half is left for asking the store about the outcome.
+   * continues for half of the grace period. The other half is left for asking the store about the outcome.
    */
   private awaitResponse<E>(sent: Effect.Effect<Reply, E>): Effect.Effect<Exit.Exit<Reply, E>> {
     return Effect.gen({ self: this }, function* () {
@@ -223,7 +223,7 @@ export class ExternalCommit {
   }
 
   /**
-   * Asks the store for an outcome until it answers. If it does not within the grace period, the outcome counts as
+   * Asks the store for an outcome until it responds. If it does not within the grace period, the outcome counts as
    * `Forgotten`.
    */
   private outcomeOf(id: AskedId): Effect.Effect<Outcome> {

@@ -18,7 +18,7 @@ import { ExternalCommit } from "./ExternalCommit.ts"
 
 /**
  * Runs `attempt` as often as `Tx.transact` would run a body. Each time it begins an external transaction, runs the
- * user's body, and ends that transaction by the given commit or by a rollback. The store must answer asynchronously,
+ * user's body, and ends that transaction by the given commit or by a rollback. The store must respond asynchronously,
  * and the caller must not be in a transaction.
  */
 export const transactExternally = (

@@ -17,7 +17,7 @@ import { hasEndedAsReader } from "../operations/asReader.ts"
 
 /**
  * Priority can't keep entries from expiring, so a slow writer among entries that keep expiring would never end. After
- * so many restarts, the attempt goes on with the time that it has read. It still conflicts with each writer that has
+ * so many restarts, the attempt continues with the time that it has read. It still conflicts with each writer that has
  * relied on the end of an entry (`expiredReads.ts`).
  */
 const maxExpiryRestarts = 2

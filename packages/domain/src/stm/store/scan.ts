@@ -2,7 +2,7 @@
  * Reads whole collections that are too large for one read, as they were at one version.
  *
  * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. There are
- * two ways to deal with that. `scan` holds the version of the first page, and so can pass on each page at once.
+ * two ways to deal with that. `scan` holds the version of the first page, and so can pass on each page immediately.
  * `scanToEnd` follows the store's stream of changes instead, and returns the pages together with what has changed up to
  * the last one.
  */
@@ -143,8 +143,8 @@ export const scanToEnd = <A, R>(
     while (next !== undefined && changes.error === undefined) {
       nowMillis = yield* now
       const page: PageReply = yield* read(next)
-      // A store that lags, or has lost commits, may answer from before the first page. No change would correct that
-      // page.
+      // A store that lags, or has lost commits, may return a state from before the first page. No change would
+      // correct that page.
       if (page.version < first.version) return undefined
       newest = Math.max(newest, page.version)
       next = page.next

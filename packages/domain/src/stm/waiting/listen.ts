@@ -68,7 +68,8 @@ const bufferElements = 16
 
 /**
  * Starts a stream, and returns it once it listens, as `PubSub.subscribe` does. It then has everything that commits
- * afterwards, in any process. It runs until the scope ends. Each run of the result goes on where the last one stopped.
+ * afterwards, in any process. It runs until the scope ends. Each run of the result continues where the last one
+ * stopped.
  *
  * Use it for `changes`, `messages`, `events` and `notify`, also of remote handles, and also after `Stream.map` or
  * `Stream.filter`. For any other stream, it waits for the first element.

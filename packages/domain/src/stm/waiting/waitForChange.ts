@@ -81,7 +81,7 @@ const waiterOf = (
 const waitForCommitInMemory = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> =>
   Effect.callback<void, StoreError>((resume) => {
     // The check and the registration are one synchronous step, so no change is missed between them. A closed store
-    // would never wake the waiter, so the wait ends at once, and the next read fails.
+    // would never wake the waiter, so the wait ends immediately, and the next read fails.
     if (engine.isClosed || (SyncReader.is(engine.reader) && engine.reader.isChanged(attempt))) {
       resume(Effect.void)
       return undefined

@@ -327,8 +327,8 @@ export const show = Effect.fnUntraced(function* (found: Found, id: string) {
 /**
  * Interrupts or aborts an execution. Returns `false` if the execution has ended or does not exist.
  *
- * `abort` ends the execution at once, as interrupted. That needs no worker, and no code that can read the execution.
- * But it runs no compensation. `show` then lists the work that was not undone, as `owed`.
+ * `abort` ends the execution immediately, as interrupted. That needs no worker, and no code that can read the
+ * execution. But it runs no compensation. `show` then lists the work that was not undone, as `owed`.
  */
 export const stop = Effect.fnUntraced(function* (
   { executions, tag }: Found,

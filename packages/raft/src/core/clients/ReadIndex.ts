@@ -1,6 +1,6 @@
 /**
- * Answers linearizable reads without a log entry for each (Raft thesis, 6.4). The leader notes its commit index and
- * sends heartbeats. Once a majority has answered, it is certain that it still leads. It answers the reads when it has
+ * Serves linearizable reads without a log entry for each (Raft thesis, 6.4). The leader notes its commit index and
+ * sends heartbeats. Once a majority has responded, it is certain that it still leads. It serves the reads when it has
  * applied the log up to that index. All reads of a cycle share one round of heartbeats. Before a leader has committed an
  * entry of its own term it does not know the commit index, so reads wait. Followers ask the leader for an index and
  * read from their own state.
@@ -40,13 +40,13 @@ export const receiveReadIndex = (s: State, message: ReadIndex): void => {
   s.newReads.push(entry)
 }
 
-/** Answers a read with its index; 0 refuses it. */
+/** Replies to a read with its index; 0 refuses it. */
 const finishRead = (s: State, one: LeaderRead, index: Index): void => {
   const { remote } = one
   if (remote !== undefined) {
     const { batch, runId, peer } = remote
     s.messages.push({ _tag: "ReadIndexReply", from: s.id, to: peer, term: s.term, batch, runId, index })
-    // The follower can answer its reads only when it knows that `index` is committed, so it must be told at once.
+    // The follower can serve its reads only when it knows that `index` is committed, so it must be told immediately.
     const progress = s.progress.get(peer)
     if (progress !== undefined) progress.commitWanted = Math.max(progress.commitWanted, index)
     s.isReplicationDue = true
@@ -58,7 +58,7 @@ const awaitApplied = (s: State, requestId: number, index: Index): void => {
   s.confirmedReads.push({ requestId, index, until: s.now + s.limits.requestTicks })
 }
 
-/** The leader has answered with an index for a batch of reads, or has refused them. */
+/** The leader has replied with an index for a batch of reads, or has refused them. */
 export const receiveReadIndexReply = (s: State, message: ReadIndexReply): void => {
   if (message.runId !== s.runId) return
   const batch = s.batches.get(message.batch)
@@ -98,7 +98,7 @@ export const confirmNewReads = (s: State): void => {
   }
 }
 
-/** Finishes the rounds that a majority of every set of voters has answered. */
+/** Finishes the rounds that a majority of every set of voters has acknowledged. */
 export const finishConfirmedRounds = (s: State): void => {
   if (s.rounds.length === 0) return
   const reached = reachedByQuorum(s.voterSets, (peer: Progress) => peer.round)
@@ -111,7 +111,7 @@ export const finishConfirmedRounds = (s: State): void => {
   if (done > 0) s.rounds.splice(0, done)
 }
 
-/** Answers the reads whose index has been applied. */
+/** Replies to the reads whose index has been applied. */
 export const replyToAppliedReads = (s: State): void => {
   if (s.confirmedReads.length === 0) return
   const later: typeof s.confirmedReads = []

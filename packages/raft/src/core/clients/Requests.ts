@@ -1,7 +1,8 @@
 /**
  * Tracks the requests of this node's clients, from the proposal to the reply. A waiting request is identified by index
- * AND term, so another leader's entry at the same index does not answer it. A truncated entry is not lost yet, because
- * a later leader may still have it. So the response waits until its index or an entry of a later term is committed.
+ * AND term, so another leader's entry at the same index does not complete it. A truncated entry is not lost yet,
+ * because a later leader may still have it. So the response waits until its index or an entry of a later term is
+ * committed.
  *
  * The leader appends a proposal to its log. A follower *forwards* it to the leader, learns its index from the reply,
  * and then waits for that entry like the leader does.
@@ -134,7 +135,9 @@ export const forwardDropped = (s: State, { requestId }: Forward): void => {
   if (removeForward(s, requestId)) refuse(s, requestId, "NotLeader")
 }
 
-/** Handles a follower's proposal. The reply has its index; the follower answers its client after applying the entry. */
+/**
+ * Handles a follower's proposal. The reply has its index; the follower replies to its client after applying the entry.
+ */
 export const receiveForward = (s: State, message: Forward): void => {
   const reason =
     s.role === "leader" ? (permanentRefusal(s, message.proposal) ?? currentRefusal(s, message.proposal)) : "NotLeader"
@@ -163,7 +166,7 @@ export const receiveForwardReply = (s: State, message: ForwardReply): void => {
   handleAppended(s, message.index, message.entryTerm, message.requestId, atAppend)
 }
 
-/** The leader has the proposal in its log. Answers at once if that is enough. */
+/** The leader has the proposal in its log. Replies immediately if that is enough. */
 const handleAppended = (s: State, index: Index, term: Term, requestId: number, atAppend: boolean): void => {
   if (atAppend) s.replies.push({ _tag: "Appended", requestId, index, term })
   else awaitCommit(s, index, term, requestId)
@@ -181,7 +184,7 @@ export const awaitEntry = (s: State, index: Index, term: Term, requestId: number
 const isAfter = (request: WaitingRequest, index: Index, term: Term): boolean =>
   request.term > term || (request.term === term && request.index > index)
 
-/** Lets a request wait for its entry. Answers it at once if the entry at that index has been applied already. */
+/** Lets a request wait for its entry. Replies immediately if the entry at that index has been applied already. */
 const awaitCommit = (s: State, index: Index, term: Term, requestId: number): void => {
   if (index <= s.applied) return reply(s, index, term, s.log.termAt(index), requestId)
   awaitEntry(s, index, term, requestId)
@@ -193,10 +196,10 @@ const reply = (s: State, index: Index, term: Term, committedTerm: Term, requestI
 }
 
 /**
- * Called when the entry at `index` with this term is committed. Answers all requests whose outcome that decides. These
- * are the requests up to `index`, and also all requests of earlier terms. Terms never decrease along a log, so their
- * entries can no longer be committed at a higher index. They end now, because on an idle cluster the log might never
- * reach their index.
+ * Called when the entry at `index` with this term is committed. Replies to all requests whose outcome that decides.
+ * These are the requests up to `index`, and also all requests of earlier terms. Terms never decrease along a log, so
+ * their entries can no longer be committed at a higher index. They end now, because on an idle cluster the log might
+ * never reach their index.
  */
 export const replyToCommitted = (s: State, index: Index, term: Term): void => replyUpTo(s, index, term, term)
 
@@ -228,7 +231,7 @@ export const expireForwards = (s: State): void => {
   }
 }
 
-/** A new leader is known. Gives up what was forwarded to earlier ones, because a deposed leader rarely answers. */
+/** A new leader is known. Gives up what was forwarded to earlier ones, because a deposed leader rarely replies. */
 export const abandonStaleForwards = (s: State): void => {
   for (const [requestId, { term }] of s.forwards) {
     if (term === s.term) continue
@@ -249,7 +252,7 @@ export const replyToTransfers = (s: State, leader: NodeId): void => {
   s.pendingTransfers = undefined
 }
 
-/** Answers every open request when the node stops. */
+/** Replies to every open request when the node stops. */
 export const endAllRequests = (s: State): void => {
   // This ends every request that waits for an entry as `Unknown`.
   replyBySnapshot(s, Infinity, Infinity)

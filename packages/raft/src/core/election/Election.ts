@@ -100,7 +100,7 @@ export const receivePreVote = (s: State, message: PreVote): void => {
 
 export const receivePreVoteReply = (s: State, message: PreVoteReply): void => {
   if (s.role !== "preCandidate") return
-  // A grant names the term that this node would campaign in. One with another term answers an earlier pre-vote.
+  // A grant names the term that this node would campaign in. One with another term belongs to an earlier pre-vote.
   if (message.granted && message.term !== s.term + 1) return
   if (!s.votes.has(message.from)) s.votes.set(message.from, message.granted)
   concludeElection(s)
@@ -127,8 +127,8 @@ export const receiveVoteReply = (s: State, message: VoteReply): void => {
 }
 
 /**
- * The leader transfers leadership: campaign at once, without pre-vote. Voters then vote although they have just heard
- * from that leader (3.10).
+ * The leader transfers leadership: campaign immediately, without pre-vote. Voters then vote although they have just
+ * heard from that leader (3.10).
  */
 export const receiveTimeoutNow = (s: State, message: TimeoutNow): void => {
   if (message.term !== s.term || s.role === "leader" || !Role.mayCampaign(s)) return

@@ -40,7 +40,7 @@ const isOrWasVoter = (s: State): boolean => {
 export const canVote = (s: State): boolean =>
   !s.failed && !s.diskHung && s.recoverTo === 0 && s.installing === undefined && s.log.lastTerm >= 0
 
-/** Changes the role, and reports it. Refuses reads that wait for the old leader, because it may never answer them. */
+/** Changes the role, and reports it. Refuses reads that wait for the old leader, because it may never reply to them. */
 const changeRole = (s: State, role: Role): void => {
   refuseUnconfirmedReads(s)
   s.role = role

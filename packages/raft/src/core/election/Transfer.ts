@@ -1,7 +1,7 @@
 /**
  * Transfers leadership to another node (Raft thesis, 3.10). The leader stops accepting proposals, brings the target up
- * to date, and asks it to campaign at once. From then on its lease is void, because the target may win without waiting
- * for it.
+ * to date, and asks it to campaign immediately. From then on its lease is void, because the target may win without
+ * waiting for it.
  */
 import { isVoter } from "../membership/Configurations.ts"
 import type { Progress } from "../replication/Progress.ts"

@@ -119,13 +119,13 @@ export const admit = (s: State, message: Message): boolean => {
   const { stamp = 0 } = message
   const own = configuration.lineage?.identity ?? 0
   const stage = stamp % stages
-  // A node that is founding a cluster answers only founders with the same list of first members. If it voted for
+  // A node that is founding a cluster responds only to founders with the same list of first members. If it voted for
   // founders with different lists, it could help each of them to a cluster of its own.
   if (stage === founding) return wouldFound(s) ? stamp === foundingStamp(s) : settledLineage(s) === undefined
   if (Math.floor(stamp / stages) === own) return true
   if (settledLineage(s) !== undefined) return stage === proposed && isHarmless(message)
   if (stage === settledWithReceiver) abstain(s)
-  // A leader has another identity than the one proposed in this node's log, so that proposal has lost. Raft's
+  // A leader has another identity than the one proposed in this node's log, so that proposal is overruled. Raft's
   // comparison of terms may not remove its entry, because two clusters can have the same terms. So truncate it here.
   const isOverruled = own !== 0 && stamp !== 0 && isFromLeader(message) && message.term >= s.term
   if (!isOverruled || s.holes.length > 0 || s.installing !== undefined) return true

@@ -95,8 +95,9 @@ export const appendAndUse = (s: State, configuration: Configuration): number => 
 }
 
 /**
- * Handles the commit of the configuration in force. Any leader leaves a joint configuration at once, even if another
- * leader began the change. Removed peers are informed. A leader that is no longer a voter transfers leadership (4.2.2).
+ * Handles the commit of the configuration in force. Any leader leaves a joint configuration immediately, even if
+ * another leader began the change. Removed peers are informed. A leader that is no longer a voter transfers leadership
+ * (4.2.2).
  */
 const handleCommittedConfiguration = (s: State): void => {
   const { configuration, index } = s.configurations.inForce

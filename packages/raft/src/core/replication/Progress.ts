@@ -42,11 +42,11 @@ export class Progress {
   next: Index
   /** A probe is in flight. The next one is sent after the response to a heartbeat. */
   isProbing = false
-  /** Leader's clock when it last heard from the peer. A new peer has one election timeout to answer. */
+  /** Leader's clock when it last heard from the peer. A new peer has one election timeout to respond. */
   heardAt: number
-  /** Leader's clock when it sent the latest message that this peer has answered. */
+  /** Leader's clock when it sent the latest message that this peer has acknowledged. */
   ackedSentAt = -Infinity
-  /** Highest read round answered. */
+  /** Highest read round acknowledged. */
   round = 0
   /** Highest code version that the peer can apply; -1: not known yet. */
   supports = -1
@@ -135,7 +135,7 @@ export class Progress {
   /**
    * Called when the peer reports that it has lost entries after `match`, which it had acknowledged. It has got them
    * back up to `filled`, but only in memory. The leader continues after `filled`, or after the end of its own log if
-   * that is shorter. `late` says that the report answers a message that was sent before the current probe.
+   * that is shorter. `late` says that the report responds to a message that was sent before the current probe.
    */
   handleLoss(match: Index, filled: Index, lastIndex: Index, late: boolean): void {
     this.match = Math.min(this.match, match)

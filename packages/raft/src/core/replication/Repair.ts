@@ -215,7 +215,7 @@ export const requestMissingEntries = (s: State): void => {
   const hole = s.holes[0]
   if (hole === undefined || s.leader !== undefined || hasRecentLeader(s) || s.now < s.repairAskAt) return
   s.repairAskAt = s.now + s.limits.electionTicks
-  // Also ask for the entry before the hole and the one after it, to check that the response fits this log.
+  // Also ask for the entry before the hole and the one after it, to check that the response matches this log.
   const bottom = Math.max(hole.firstMissing - 1, s.log.compactedTo + 1)
   const top = Math.min(hole.lastMissing + 1, s.log.lastIndex)
   const part = Math.min(top, bottom + s.limits.maxAppendEntries - 1)
@@ -233,8 +233,8 @@ export const requestMissingEntries = (s: State): void => {
 }
 
 /**
- * Answers `EntriesWanted` with a contiguous run of entries. If this node has holes itself, the run never crosses the
- * end of one, because the entries on its two sides may still belong to different logs.
+ * Responds to `EntriesWanted` with a contiguous run of entries. If this node has holes itself, the run never crosses
+ * the end of one, because the entries on its two sides may still belong to different logs.
  */
 export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => {
   const { limits, log } = s
@@ -256,7 +256,7 @@ export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => 
   s.messages.push({ _tag: "EntriesFound", from: s.id, to: message.from, term: s.term, entries, commit: s.commit })
 }
 
-/** Handles the response to `requestMissingEntries`. Fills the first hole if the entries fit this log. */
+/** Handles the response to `requestMissingEntries`. Fills the first hole if the entries match this log. */
 export const receiveEntriesFound = (s: State, message: EntriesFound): void => {
   const hole = s.holes[0]
   const first = message.entries[0]

@@ -1,7 +1,7 @@
 /**
  * Sends the leader's log entries to the other nodes, and handles their responses (Raft paper, 5.3; thesis, 10.2). The
  * leader first processes everything that has arrived, then builds the appends for all of it. It sends them without
- * waiting for earlier answers, within a limit of messages and bytes per peer.
+ * waiting for earlier responses, within a limit of messages and bytes per peer.
  *
  * A *peer* is another member, with what the leader knows of it (`Progress.ts`). A *probe* is a single append that finds
  * out up to where the two logs agree.
@@ -164,8 +164,8 @@ export const receiveHeartbeatReply = (s: State, message: HeartbeatReply): void =
       s.isReplicationDue = true
     }
   } else if (peer.state === "replicate" && peer.match < peer.next - 1 && message.sentAt > peer.appendedAt) {
-    // The peer has answered a heartbeat that was sent after the last appends, but not these appends. They may be lost.
-    // An empty append finds that out, and costs little if they are only slow.
+    // The peer has acknowledged a heartbeat that was sent after the last appends, but not these appends. They may be
+    // lost. An empty append finds that out, and costs little if they are only slow.
     if (peer.next - 1 >= s.log.compactedTo) sendAppend(s, peer, peer.next - 1, [])
   } else if (peer.state === "snapshot") requestChunks(s, peer)
   if (message.round > peer.round) {

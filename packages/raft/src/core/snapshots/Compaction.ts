@@ -52,7 +52,7 @@ const bytesBetween = (s: State, from: Index, to: Index): number => {
   return bytes
 }
 
-/** The requested snapshot failed or is no newer than the current one. Retry, but not at once. */
+/** The requested snapshot failed or is no newer than the current one. Retry, but not immediately. */
 export const snapshotFailed = (s: State): void => {
   s.requestedSnapshot = 0
   s.snapshotNotBefore = s.now + s.limits.electionTicks

@@ -123,7 +123,7 @@ export const resendDropped = (s: State, message: SnapshotChunk): void => {
   resendFrom(s, transfer, message.offset)
 }
 
-/** Sends chunks again that were not answered in time. */
+/** Sends chunks again that were not acknowledged in time. */
 export const resendLateChunks = (s: State): void => {
   for (const peer of s.peers) {
     const { transfer } = peer

@@ -6,7 +6,7 @@
  * The facts are mostly a `Track`: what the reports of all processes say about the calls with that name. A *fault* is a
  * call that has failed.
  *
- * The same rules must fit what runs each millisecond and what runs once a day. So a subject counts as failing until
+ * The same rules must suit what runs each millisecond and what runs once a day. So a subject counts as failing until
  * later calls have worked, however long that takes. And it is overdue only by comparison with its own usual times.
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
@@ -19,8 +19,8 @@ export type Subject = Pick<Problem, "collection" | "name" | "subject">
 export type Finding = Omit<Problem, keyof Subject>
 
 /**
- * Turns the answers about one subject into problems. Of several answers of one kind ("failing", "overdue" or "paused"),
- * only the first counts, so that one trouble gives one line.
+ * Turns the findings about one subject into problems. Of several findings of one kind ("failing", "overdue" or
+ * "paused"), only the first counts, so that one trouble gives one line.
  */
 export const about = (
   subject: Subject,

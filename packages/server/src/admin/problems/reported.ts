@@ -14,7 +14,7 @@ import type { Look } from "./Look.ts"
 import { dayMillis, recentMillis, type Track } from "./Past.ts"
 import { about, fails, hangs, isSilent, isSlow, lastFault, lasts, overdue, recurs, tolerances } from "./questions.ts"
 
-/** How many lost conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
+/** How many conflicts on a key, or how many refused calls, make a problem. Fewer may be chance. */
 const least = { conflicts: 50, refusals: 10 }
 
 /** The most problems that are listed for each combination of subject, kind and level. */

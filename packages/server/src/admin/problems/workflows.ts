@@ -17,7 +17,7 @@ const lateAttempt = 9
 /** Nothing retries an execution that has ended. So this many defects in a row are an error, as for a transaction. */
 const manyDefects = tolerances.transaction.faults
 
-/** People answer signals, at very different speeds. Until so many waits have ended, one may take a long weekend. */
+/** People respond to signals, at very different speeds. Until so many waits have ended, one may take a long weekend. */
 const signals = { least: 5, firstMillis: 3 * dayMillis }
 
 /** An execution that waits without a time limit, and for far longer than others did. */

@@ -24,7 +24,7 @@ type Letters = Pick<Work, "handle" | "toJson">
 /** Selects items or tuples by the JSON that the command line prints for them. */
 export type Filter = (json: unknown) => boolean
 
-/** How many items or tuples a search reads at once, after its first page. */
+/** How many items or tuples a search reads in one page, after its first page. */
 const pageSize = 256
 
 /** Reads pages until it has `limit` that are wanted, or has seen all. The first page checks the limit. */

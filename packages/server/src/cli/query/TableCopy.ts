@@ -29,7 +29,7 @@ const isNested = (type: SqlType): boolean => "of" in type || "fields" in type
 const ownOf = ({ kinds }: Field, value: Plain): Plain =>
   kinds === undefined || value === hidden || kinds.includes(kindOf(value)) ? value : null
 
-/** DuckDB works on this many rows at once. */
+/** DuckDB works on this many rows at a time. */
 const rowsInVector = 2048
 
 const maxUnflushedBytes = 4_000_000

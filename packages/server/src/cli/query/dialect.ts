@@ -1,5 +1,5 @@
 /**
- * Makes DuckDB answer as PostgreSQL does, and refuses what both accept with different meanings. Pure.
+ * Makes DuckDB give PostgreSQL's results, and refuses what both accept with different meanings. Pure.
  * `docs/operations/query.md` lists the differences that remain.
  */
 import { folded } from "./names.ts"

@@ -15,7 +15,7 @@ import {
 import { isAskedFor, isExact, isRounding, scaleOf, typeOf } from "./rounding.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
-/** The place of an expression in its plan. */
+/** The position of an expression in its plan. */
 export interface Scope {
   readonly syntax: ReadonlyArray<Node>
   readonly column: (reference: Node) => Accuracy

@@ -67,7 +67,10 @@ const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> =
   return [...here, ...named].filter((node) => node["class"] === "CAST")
 }
 
-/** Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must fit, too. */
+/**
+ * Whether the query asks for a cast. A cast that DuckDB adds has the location of its operand, so the type must match,
+ * too.
+ */
 export const isAskedFor = (cast: Node, to: Node, syntax: ReadonlyArray<Node>): boolean => {
   // SUMMARIZE rounds its own figures, with casts that have no location.
   if (!Number.isSafeInteger(cast["query_location"])) return syntax.some((node) => node["show_type"] === "SUMMARY")

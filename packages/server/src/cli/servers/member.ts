@@ -68,7 +68,7 @@ const add = Command.make(
     const { members, name: cluster } = yield* onMembers(options, ({ list }) => list)
     const names = members.map((member) => member.id)
     if (names.includes(id)) return yield* refuse(`${id} is already a member.`)
-    // Otherwise the new member would take nobody's place, and the lost one would still count for each majority.
+    // Otherwise the new member would replace nobody, and the lost one would still count for each majority.
     if (Option.isSome(replaces) && !names.includes(replaces.value))
       return yield* refuse(
         `${replaces.value} is not a member, so it can't be replaced. The members are ${names.join(", ")}.`

@@ -1,4 +1,4 @@
-/** The command `weft move`. It moves a store to another place while its processes run. */
+/** The command `weft move`. It moves a store to another location while its processes run. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -40,7 +40,7 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
 })
 
 /**
- * Returns the Layer of one place. Other users can see the arguments of a command, so an address without credentials
+ * Returns the Layer of one location. Other users can see the arguments of a command, so an address without credentials
  * gets them from the configuration.
  */
 const open = Effect.fnUntraced(function* (target: Target) {

@@ -4,7 +4,7 @@ import type { CallId } from "../../protocol/calls/callId.ts"
 
 /**
  * 96 random bits in 16 characters of base64url. Up to 32 characters, an id is decoded several times as fast. Effect's
- * encoder would add half a kilobyte to a page.
+ * encoder would add half a kilobyte to a browser bundle.
  */
 export const randomName = (): string =>
   btoa(String.fromCharCode(...globalThis.crypto.getRandomValues(new Uint8Array(12))))
@@ -18,7 +18,7 @@ export const RandomNames = Context.Reference<() => string>("@weft/server/RandomN
 
 /**
  * Numbers the calls of one client. A new call continues the series of a call that has ended, or else begins a new one.
- * So there are as many series as calls were ever in flight at once.
+ * So there are as many series as calls were ever in flight concurrently.
  */
 export class CallIds {
   private readonly ended: Array<CallId> = []

@@ -1,6 +1,6 @@
 /**
- * Keeps a write that takes several calls, such as `removeRange`, in its place in its client's order. Otherwise a later
- * write would get between two of its *steps*, and the next step could undo it.
+ * Keeps a write that takes several calls, such as `removeRange`, at its position in its client's order. Otherwise a
+ * later write would get between two of its *steps*, and the next step could undo it.
  *
  * So from its first step to its end, the later writes of its pipeline wait here, in the order in which they began. They
  * reach the send queue only afterwards, so a long removal does not use up their `timeout`.

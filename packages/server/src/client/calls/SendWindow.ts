@@ -3,8 +3,8 @@
  * was sent before it. On a slow link, a burst of calls would cost the client its session.
  *
  * A response shows that its call has arrived. But calls may wait on the server. So when half of the window is in use, the
- * client sends a probe, which the server answers at once. The window grows while probes return in time. The smallest
- * window is probed only when it is full, because most clients never need more.
+ * client sends a probe, to which the server responds immediately. The window grows while probes return in time. The
+ * smallest window is probed only when it is full, because most clients never need more.
  */
 
 /** The window of a new or quiet connection, in bytes. A link of 256 kbit/s carries it in 2 seconds. */
@@ -40,7 +40,7 @@ export class SendWindow {
     return (this.sent += bytes)
   }
 
-  /** Called when a call is answered: all bytes up to its position have arrived. */
+  /** Called when a call gets its response: all bytes up to its position have arrived. */
   arrived(position: number): void {
     this.arrivedPosition = Math.max(this.arrivedPosition, position)
   }

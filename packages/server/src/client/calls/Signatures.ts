@@ -1,9 +1,9 @@
 /**
- * Finds out whether this client and its server fit together, as they may not during a deploy.
+ * Finds out whether this client and its server are compatible, as they may not be during a deploy.
  *
  * A *member* is one of the things that the server offers, such as a function or a query. Its *signature* describes the
  * Schemas with which the client has declared it (`protocol/calls/signatures.ts`). On each new connection, the client
- * asks the server to compare these with its own. No call waits for that answer. Until it has come, each call carries
+ * asks the server to compare these with its own. No call waits for that response. Until it has come, each call carries
  * its signature, and the server checks it as part of the call.
  */
 import * as Effect from "effect/Effect"
@@ -18,13 +18,16 @@ interface Client {
   readonly fork: (effect: Effect.Effect<void>) => Fiber.Fiber<unknown, unknown>
 }
 
-/** The most comparisons that one client has in flight. It is low, because after a deploy all pages ask at once. */
+/**
+ * The most comparisons that one client has in flight. It is low, because after a deploy all browser clients ask
+ * together.
+ */
 const concurrency = 4
 
 export class Signatures {
   /**
-   * Whether the client has found that it does not fit its server. After a reconnect this keeps its value until the new
-   * server has answered, so that a page's warning does not flicker.
+   * Whether the client has found that it is incompatible with its server. After a reconnect this keeps its value until
+   * the new server has responded, so that a warning in the UI does not flicker.
    */
   isOutdated = false
   onChange = (): void => {}
@@ -32,7 +35,7 @@ export class Signatures {
   private readonly own = new Map<string, Signature>()
   /** The members whose signature the present server need not see again. */
   private readonly accepted = new Set<string>()
-  /** Whether a signature or a call has turned out not to fit the server of the present connection. */
+  /** Whether a signature or a call has turned out to be incompatible with the server of the present connection. */
   private hasMismatch = false
 
   constructor(members: Iterable<{ readonly tag: string; readonly signature: (() => Signature) | undefined }>) {

@@ -3,7 +3,7 @@
  * forgets old outcomes. It needs this time to refuse a late copy of a call, which it would otherwise run a second time.
  *
  * The client uses its own clock at first. If that clock is too far off, a server refuses the call and tells its own
- * time. The client remembers the difference, and retries the call like any other, so the call keeps its place in its
+ * time. The client remembers the difference, and retries the call like any other, so the call keeps its position in its
  * pipeline.
  *
  * The time of a call is *frozen* once a copy may have taken effect. A mutation may wait for days before it is sent, so
@@ -39,7 +39,7 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
       headers: () => {
         if (!isFrozen && isMutation) sinceMillis = clock.currentTimeMillisUnsafe()
         if (!isFrozen) atMillis = Math.round(sinceMillis + offsetMillis)
-        // The page has given up on an expired mutation, and no longer shows it. If the page's clock is ahead, the
+        // The client has given up on an expired mutation, and no longer shows it. If the client's clock is ahead, the
         // server would still accept the mutation. So this copy gets a time that every server finds too old.
         else if (isMutation && isExpired()) atMillis = longAgoMillis
         return toHeaders({ series, sequence, atMillis })

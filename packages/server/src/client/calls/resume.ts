@@ -8,7 +8,7 @@ import { hasCode } from "@weft/domain/internal/errors"
 import { steadyMillis } from "../callTimeouts.ts"
 import { denialOf, hasLostStore, isResponse, refusalForNow, wasNotSent, whyNoResponse } from "./retry.ts"
 
-/** Returns the payload by which a stream goes on after its element `last`. */
+/** Returns the payload by which a stream continues after its element `last`. */
 export type Resume<P, A> = (payload: P, last: A) => P
 
 export interface Resumption<P, A> {
@@ -53,8 +53,8 @@ export const resuming = <P, A, E>(
     )
     const goesOn = ({ input: cause }: { readonly input: Cause.Cause<E> }) => {
       const now = steadyMillis(clock)
-      // Usually an element ends an outage. But a stream that is not patient may have no element for hours. So for such
-      // a stream, each broken connection begins a new outage.
+      // Usually an element ends an outage. But a stream without `keepsTrying` may have no element for hours. So for
+      // such a stream, each broken connection begins a new outage.
       if (outageMillis === undefined || !(keepsTrying || isResponse(cause) || wasNotSent(cause))) outageMillis = now
       if (!(keepsTrying && hasBegun) && now - outageMillis > timeoutMillis()) return false
       if (!isResponse(cause)) return denialOf(cause) === undefined

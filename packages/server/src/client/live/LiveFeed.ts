@@ -7,7 +7,7 @@
  *
  * While the client can't tell which of its mutations a frame includes (`SentMutations.ts`), it *holds back* that frame,
  * and the snapshot keeps the earlier results. If the reason is that their partition is down, the queries of other
- * partitions go on, because they include no mutation.
+ * partitions continue, because they include no mutation.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -34,8 +34,8 @@ import type { FedQuery, Shown } from "./LiveTypes.ts"
 import { type SentMutation, SentMutations } from "./SentMutations.ts"
 
 /**
- * Returns what a query shows after a new result. After a deploy, the query may no longer fit the server, and fail with
- * `Outdated`. That must not blank the page, so the query keeps its last result, marked as not current.
+ * Returns what a query shows after a new result. After a deploy, the query may no longer match the server, and fail
+ * with `Outdated`. That must not blank the page, so the query keeps its last result, marked as not current.
  */
 const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valuePrefix): Shown => {
   if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
@@ -61,14 +61,14 @@ export interface Entry {
   shown: Shown | undefined
   /** See `storeIsSilent`. */
   isSilent?: boolean | undefined
-  /** Its result in the last frame that the page has held back. */
+  /** Its result in the last frame that the client has held back. */
   heldExit?: Shown["exit"] | undefined
 }
 
 /**
  * Returns what a query shows once frames are no longer held back. Its result from a held-back frame may lack mutations
  * that have ended since, and showing it would undo them on the page. So if that result is marked as not current, the
- * page keeps the one `before`, on top of which it still shows the optimistic updates of these mutations.
+ * client keeps the one `before`, on top of which it still shows the optimistic updates of these mutations.
  */
 const withoutHeld = ({ heldExit, shown }: Entry, before: Shown | undefined): Shown | undefined =>
   shown?.isCurrent === false && shown.exit === heldExit && Exit.isSuccess(heldExit) && before?.exit._tag === "Success"
@@ -153,7 +153,7 @@ export class LiveFeed {
 
   /**
    * Adds this feed's results to `results`, for the next snapshot. `earlier` are the results of the last snapshot, which
-   * stay while a frame is held back. A result is marked as not current unless the page knows which mutations it
+   * stay while a frame is held back. A result is marked as not current unless the client knows which mutations it
    * includes.
    */
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
@@ -174,8 +174,8 @@ export class LiveFeed {
   subscribe(query: FedQuery): () => void {
     const known = this.entries.get(query.key)
     const entry = known ?? { id: this.nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
-    // The server does not run a query again once it has refused it, but the user may have the right by now. So a new
-    // subscriber of a failed query asks for it anew, under a new id.
+    // The server does not run a query again once it has refused it, but the user may have the permission by now. So a
+    // new subscriber of a failed query asks for it anew, under a new id.
     if (entry.shown !== undefined && Exit.isFailure(entry.shown.exit)) {
       this.drop(entry)
       entry.id = this.nextId++
@@ -259,7 +259,8 @@ export class LiveFeed {
   }
 
   /**
-   * Schedules `flush` in a microtask, so that all subscriptions and answers until then go to the server in one call.
+   * Schedules `flush` in a microtask, so that all subscriptions and completed calls until then go to the server in one
+   * call.
    */
   private schedule(): void {
     if (this.isScheduled) return
@@ -298,7 +299,7 @@ export class LiveFeed {
   }
 
   /**
-   * Returns the queries and the answered calls that the server does not know for the present stream, and marks them as
+   * Returns the queries and the completed calls that the server does not know for the present stream, and marks them as
    * told.
    */
   private news(): Omit<Change, "removed"> {

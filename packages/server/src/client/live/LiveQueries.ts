@@ -2,8 +2,8 @@
  * Keeps the snapshot of a client's live queries, and lets each write wait until the snapshot has its change.
  *
  * A `LiveFeed` for each store receives the results from the server. This class joins them into the one `Snapshot` that
- * a page reads, with the state of the connection. `Remote.ts` sends each write through `write`, so a caller that has
- * awaited its write finds the change in the snapshot. docs/internals/LIVE.md has the design.
+ * a browser client reads, with the state of the connection. `Remote.ts` sends each write through `write`, so a caller
+ * that has awaited its write finds the change in the snapshot. docs/internals/LIVE.md has the design.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -137,9 +137,9 @@ export class LiveQueries implements LiveClient {
         this.pendingMutations--
         return void (hasEnded || this.publish([], end))
       })
-      // The mutation runs in a fiber of its own, and goes on if its caller is interrupted. Otherwise the interruption
-      // would wait for the outcome, which can take days while a page is offline. And later mutations may rely on this
-      // one.
+      // The mutation runs in a fiber of its own, and continues if its caller is interrupted. Otherwise the interruption
+      // would wait for the outcome, which can take days while a browser client is offline. And later mutations may rely
+      // on this one.
       return Effect.flatMap(Effect.forkDetach(ended, { startImmediately: true }), (fiber) => restore(Fiber.join(fiber)))
     })
 
@@ -151,8 +151,9 @@ export class LiveQueries implements LiveClient {
     const changed = Latch.makeUnsafe()
     let last: unknown
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
-      // A query that no longer fits the server (`misfit`) keeps its old result in the snapshot, marked as not current.
-      // A stream has no such flag, so it fails instead. The cast is safe, because this query has decoded the failure.
+      // A query that no longer matches the server (`mismatch`) keeps its old result in the snapshot, marked as not
+      // current. A stream has no such flag, so it fails instead. The cast is safe, because this query has decoded the
+      // failure.
       const mismatch = this.feedOf(store).entries.get(query.key)?.shown?.mismatch as Exit.Exit<A, E> | undefined
       const exit = mismatch ?? this.latestSnapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
@@ -199,9 +200,9 @@ export class LiveQueries implements LiveClient {
       const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
-    // A write may be refused because another user was faster. If the caller heard of that at once, the page would show
-    // the old state until that user's change arrives. So the failure waits for the snapshot, too. The same holds for a
-    // mutation that has failed, and may have taken effect.
+    // A write may be refused because another user was faster. If the caller heard of that immediately, the UI would
+    // show the old state until that user's change arrives. So the failure waits for the snapshot, too. The same holds
+    // for a mutation that has failed, and may have taken effect.
     const onFailure = (error: E) => {
       const mayShow = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
       if (!isRefusal(error) && !mayShow) return Effect.fail(error)

@@ -1,6 +1,6 @@
 /**
- * The types by which a page uses live queries: a query with its payload, the snapshot with all results, and the client
- * that keeps them. `LiveQueries.ts` implements them, and `Live.ts` exports the public ones.
+ * The types by which a browser client uses live queries: a query with its payload, the snapshot with all results, and
+ * the client that keeps them. `LiveQueries.ts` implements them, and `Live.ts` exports the public ones.
  */
 import type * as Effect from "effect/Effect"
 import type * as Context from "effect/Context"
@@ -39,7 +39,7 @@ export interface FedQuery {
 export interface Shown {
   readonly exit: Exit.Exit<unknown, unknown>
   readonly isCurrent: boolean
-  /** The failure of a query that the server declares differently. `exit` is then the last result that did fit, if any. */
+  /** The failure of a query that the server declares differently. `exit` is then the last compatible result, if any. */
   readonly mismatch?: Exit.Exit<unknown, unknown> | undefined
 }
 

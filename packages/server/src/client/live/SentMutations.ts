@@ -1,10 +1,10 @@
 /**
- * Tells which of a page's mutations the results of its live queries include.
+ * Tells which of a browser client's mutations the results of its live queries include.
  *
- * A page shows an optimistic update for each mutation until the results have the real change. If it dropped the update
- * too early, the edit would flicker. If it dropped it too late, it would show the change twice. The store records how
- * far the page's mutations have come (`Progress`). So while mutations are in flight, the page follows that progress as
- * one more live query, which has the same version as all other results.
+ * A browser client shows an optimistic update for each mutation until the results have the real change. If it dropped
+ * the update too early, the edit would flicker. If it dropped it too late, it would show the change twice. The store
+ * records how far the client's mutations have come (`Progress`). So while mutations are in flight, the client follows
+ * that progress as one more live query, which has the same version as all other results.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -15,7 +15,7 @@ import type { Fork } from "../background.ts"
 import type { FedQuery, Shown } from "./LiveTypes.ts"
 
 /**
- * The page keeps following the `Progress` for so many milliseconds after a mutation. The next mutation often comes
+ * The client keeps following the `Progress` for so many milliseconds after a mutation. The next mutation often comes
  * soon, and then needs no new subscription.
  */
 const lingerMillis = 10_000
@@ -38,7 +38,7 @@ export class SentMutations<Call> {
   private readonly feed: Feed
   private readonly fork: Fork
   private readonly sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
-  /** The mutations for which the page can't tell whether the last frame includes their changes. */
+  /** The mutations for which the client can't tell whether the last frame includes their changes. */
   private readonly uncertain = new Set<Call>()
   private isRefused = false
 
@@ -49,7 +49,7 @@ export class SentMutations<Call> {
   }
 
   /**
-   * Whether the page knows which mutations the last frame includes. If not, it could show a change twice.
+   * Whether the client knows which mutations the last frame includes. If not, it could show a change twice.
    * `soon`: the query is loading or late. `no`: the server has refused the query, for example by a limit.
    */
   get isKnown(): "yes" | "soon" | "no" {

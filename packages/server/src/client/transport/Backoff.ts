@@ -1,8 +1,8 @@
 /**
  * Decides how long a client waits before its next attempt to connect.
  *
- * The first attempt comes at once, and the backoff then doubles up to the usual limit. An idle web page, or a client
- * whose login has ended, waits longer than that. `hurry` ends this extra wait, for example when a call needs the
+ * The first attempt comes immediately, and the backoff then doubles up to the usual limit. An idle browser client, or a
+ * client whose login has ended, waits longer than that. `hurry` ends this extra wait, for example when a call needs the
  * connection.
  */
 import * as Effect from "effect/Effect"
@@ -12,12 +12,16 @@ import type * as Scope from "effect/Scope"
 
 const firstMillis = 20
 
-/** The longest backoff after a refused login, in milliseconds. A page whose login has ended may stay open for days. */
+/**
+ * The longest backoff after a refused login, in milliseconds. A browser client whose login has ended may stay open for
+ * days.
+ */
 const maxLoginMillis = 30_000
 
 /**
- * Thousands of idle pages must not each ask twice a second, nor all return at once to a server that has just started. So
- * a page waits for this share of the outage so far, up to `maxPageMillis`. A short outage then ends as soon as for others.
+ * Thousands of idle browser clients must not each ask twice a second, nor all return together to a server that has just
+ * started. So a browser client waits for this share of the outage so far, up to `maxPageMillis`. A short outage then
+ * ends as soon as for others.
  */
 const shareOfOutage = 1 / 4
 const maxPageMillis = 10_000

@@ -1,4 +1,4 @@
-/** Opens a connection to the first of several servers that answers and reaches its store. */
+/** Opens a connection to the first of several servers that responds and reaches its store. */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
@@ -31,13 +31,15 @@ export interface Link {
 
 /** How a client reaches its servers: by TCP or by WebSockets. */
 export interface Transport<L extends Link> {
-  /** The window, if the client is a web page. Pages are many, so they back off further in a long outage (`Backoff.ts`). */
+  /**
+   * The window, if this is a browser client. These are many, so they back off further in a long outage (`Backoff.ts`).
+   */
   readonly page?: Partial<EventTarget> | undefined
   /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
   readonly prepare?: Effect.Effect<void, Error> | undefined
   /**
-   * Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. Runs `heard` when the
-   * link is open, and after each line of the server.
+   * Opens a link, and does the handshake. Adds the link to `opened` immediately, for the caller to close. Runs `heard`
+   * when the link is open, and after each line of the server.
    */
   readonly connect: (server: Server, opened: Set<L>, heard: Effect.Effect<void>) => Effect.Effect<Connection<L>, Error>
   /** Returns a socket that runs `open` each time it is opened. */
@@ -109,8 +111,8 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
  * Tries the servers in order. It starts on the next one after `checkMillis` at the latest, so a silent server delays
  * the others only that long.
  *
- * A server says in the handshake if its store is *late*, that is, slow to answer it. Such a server is chosen only if no
- * other one is better, once all have answered or after `settleMillis`. Fails if all have failed. The caller must close
+ * A server says in the handshake if its store is *late*, that is, slow to respond. Such a server is chosen only if no
+ * other one is better, once all have responded or after `settleMillis`. Fails if all have failed. The caller must close
  * the connection.
  */
 export const dial = <L extends Link>(
@@ -135,8 +137,8 @@ export const dial = <L extends Link>(
       else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
     }
     // A handshake may hang on a dead connection. A client with several servers then tries the next one, so only a
-    // client with one address opens a second connection. Pages never do, because they are many, and would double the
-    // logins of a busy server.
+    // client with one address opens a second connection. Browser clients never do, because they are many, and would
+    // double the logins of a busy server.
     const triesTwice = servers.length === 1 && page === undefined
     const keepTrying = (server: Server, hasResponded: Latch.Latch) =>
       attempt(server, (heard) => transport.connect(server, sockets, heard), timeouts, triesTwice).pipe(

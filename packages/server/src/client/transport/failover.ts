@@ -2,7 +2,7 @@
  * Keeps a client connected to one of several servers. If the connection breaks, the client goes to the next server.
  *
  * A silent server may only be busy. So the client keeps its connection until it has a better one, and stays if the server
- * answers before that.
+ * responds before that.
  *
  * The client checks its connection at a fixed interval (`checkMillis`). A check is *silent* if no byte has arrived
  * since the last one, and the client then sends a ping. After `checksPerSilence` silent checks in a row, it looks for a
@@ -48,14 +48,14 @@ const protocolOptions = {
 const factorWhenAlone = 2
 
 /**
- * The same factor for a web page with one address. It is higher, because there are many pages, and their links are
- * slow.
+ * The same factor for a browser client with one address. It is higher, because there are many of them, and their links
+ * are slow.
  */
 const factorOfPage = 5
 
 /**
- * An idle page with one address skips its pings for so many checks, which is 10 seconds by default. With a ping after
- * each silent check, 1,000 idle pages kept their server busy for 30 ms of each second.
+ * An idle browser client with one address skips its pings for so many checks, which is 10 seconds by default. With a
+ * ping after each silent check, 1,000 idle clients kept their server busy for 30 ms of each second.
  */
 const idleChecksOfPage = 8
 
@@ -182,8 +182,8 @@ class Failover<L extends Link> {
     // With one address, the checks are further apart. That factor shrinks if the lease is shorter than the default,
     // because the client must then notice a dead connection sooner.
     const factor = Math.max(1, (slowdown * leaseMillis) / timeoutsOf().leaseMillis)
-    // On a slow link, the answer to a ping could take several checks. A page would take that for silence, reconnect and
-    // log in again. So its checks are at least half a round trip apart.
+    // On a slow link, the response to a ping could take several checks. A browser client would take that for silence,
+    // reconnect and log in again. So its checks are at least half a round trip apart.
     const minCheckMillis = this.#transport.page === undefined ? 0 : roundTripMillis / 2
     const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
@@ -191,7 +191,7 @@ class Failover<L extends Link> {
     let heardChecks = 0
     let [received, sent] = [socket.bytesRead, socket.bytesWritten]
     const maxIdleChecks = this.#transport.page !== undefined && this.#servers.length === 1 ? idleChecksOfPage : 0
-    // How many more checks an idle page skips before it pings.
+    // How many more checks an idle browser client skips before it pings.
     let idleChecks = maxIdleChecks
     // Progress is measured in bytes, not messages, because a long message may take minutes. Bytes that have arrived but
     // are not read yet count too: that delay is the client's, not the server's.
@@ -216,7 +216,7 @@ class Failover<L extends Link> {
       const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
       if (found._tag === "None") return
-      // Stay with the present connection if the new one is no better, or if the old server has answered meanwhile.
+      // Stay with the present connection if the new one is no better, or if the old server has responded meanwhile.
       if (found.value.isLate === true || (wasSilent && !isSilent())) {
         found.value.socket.destroy()
         // The only server is slow, and a new connection after each check would slow it further.
@@ -224,7 +224,7 @@ class Failover<L extends Link> {
         return
       }
       // `#departures` is meant to count servers that may be blocked. If the old connection had worked, and the same
-      // address answers a new one, only the connection was lost. That must not make the client tolerate longer
+      // address responds on a new one, only the connection was lost. That must not make the client tolerate longer
       // silences, which could cost it its locks.
       const mayBeBlocked = found.value.server !== server || heardChecks === 0
       if (wasSilent && mayBeBlocked) this.#departures++
@@ -271,7 +271,7 @@ export const connectToAny = Effect.fnUntraced(function* <L extends Link>(
   return { socket: yield* transport.socketOf(opened, () => failover.current?.socket), failover }
 })
 
-/** The protocol of a client that goes on at the next server if its own fails. */
+/** The protocol of a client that continues at the next server if its own fails. */
 export const layerProtocol = <L extends Link>(
   servers: ReadonlyArray<Server>,
   transport: Transport<L>,

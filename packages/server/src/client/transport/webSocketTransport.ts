@@ -28,7 +28,7 @@ export interface AnyWebSocket {
   addEventListener(type: "close" | "error" | "message" | "open", listener: (event: any) => void): void
 }
 
-/** Opens the WebSockets of a page. A simulation replaces it. */
+/** Opens the WebSockets of a browser client. A simulation replaces it. */
 export const OpenWebSocket = Context.Reference<(url: string) => AnyWebSocket>("@weft/server/OpenWebSocket", {
   defaultValue: () => (url) => new WebSocket(url)
 })
@@ -86,8 +86,8 @@ export class WebSocketLink implements Link {
   }
 
   /**
-   * Ends the link at once, without waiting for the `close` event. A browser sends that only when the server has
-   * answered.
+   * Ends the link immediately, without waiting for the `close` event. A browser sends that only when the server has
+   * responded.
    */
   destroy(error = new Error("the client closed the connection")): void {
     this.#error ??= error

@@ -2,7 +2,7 @@
  * Implements `cancelAll`, `removeAll` and `retryAll` of a remote job queue: the server's RPC and the client's methods.
  *
  * The client asks for one step after the other. So no call lasts long, the permission is checked for each step, and
- * another server can go on after a lost connection.
+ * another server can continue after a lost connection.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

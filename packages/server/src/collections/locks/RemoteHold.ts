@@ -44,7 +44,8 @@ import { closedError } from "@weft/domain/internal/errors"
 export type Failure = Lock.LockError | StoreError
 
 /**
- * Something in a store at which requests wait in line: a lock tree, a lock with modes, or a barrier. It is no `DQueue`.
+ * Something in a store that has a wait queue of requests: a lock tree, a lock with modes, or a barrier. It is no
+ * `DQueue`.
  */
 export interface Queue {
   readonly connection: OwnConnection
@@ -103,8 +104,8 @@ export const release = (queue: Queue, requester: Requester): Effect.Effect<void>
   })
 
 /**
- * Waits until all earlier releases of this connection are answered, and then makes the call. The call does not depend
- * on the caller's locks.
+ * Waits until all earlier releases of this connection have a response, and then makes the call. The call does not
+ * depend on the caller's locks.
  */
 export const afterReleases = <A, E>(
   connection: OwnConnection,

@@ -38,8 +38,8 @@ interface Calls extends Pick<Stub<CoordinationTable>, "connection" | "send"> {
 
 /**
  * Makes a lock with modes. Only the client has the functions that say which modes are compatible. So the server may
- * answer a request with a question: may this mode be granted beside these holders? The client then sends the request
- * again, with the answer added (`modeAnswers.ts`).
+ * respond to a request with a question: may this mode be granted beside these holders? The client then sends the
+ * request again, with the answer added (`modeAnswers.ts`).
  */
 const modeLock = <M extends string>(
   { connection, queue, send }: Calls,

@@ -14,7 +14,7 @@ export const requestFields = {
   /** What the caller holds of the same tree or lock. */
   holding: Schema.Array(RequestStamp),
   owner: Schema.String.check(Schema.isMaxLength(maxOwnerLength)),
-  /** Whether to answer `None` at once if the lock is not free. */
+  /** Whether to return `None` immediately if the lock is not free. */
   ifFree: Schema.Boolean
 }
 

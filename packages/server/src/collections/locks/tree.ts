@@ -89,7 +89,7 @@ class Changes {
   private readonly mutex = Semaphore.makeUnsafe(1)
   /** The paths that the lock covers, as far as its holder knows. A failed upgrade reduces the lock to these again. */
   private claims: WirePaths
-  /** The last downgrade. It goes on if its caller is interrupted. */
+  /** The last downgrade. It continues if its caller is interrupted. */
   private last: Effect.Effect<unknown> = Effect.void
 
   constructor(held: RemoteHold, claims: WirePaths, send: Stub<TreeTable>["send"]) {

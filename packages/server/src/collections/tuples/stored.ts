@@ -107,7 +107,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
 
 /**
  * The operations that are streams: `read`, which waits for a tuple, and `notify`. Their first element has only the
- * position in the store's changes. From there they go on after a lost connection.
+ * position in the store's changes. From there they continue after a lost connection.
  */
 const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const payload = { ...templateField, ...positionField }
@@ -203,7 +203,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
 type StoredTuplesTable<T extends Tuple> = ReturnType<typeof storedTuplesTable<T>>
 
 /**
- * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple at once. `process` and
+ * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple immediately. `process` and
  * `takeLeased` hold it while it is handled.
  */
 const waitingTakes = (

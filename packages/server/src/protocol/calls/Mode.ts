@@ -4,7 +4,7 @@
  * - `read`: may be retried.
  * - `write`: must take effect once.
  * - `take`: like `write`, and what it took is requeued if its caller was interrupted.
- * - `wait`: may be retried, and answers when there is a result. It runs in a transaction that changes nothing.
+ * - `wait`: may be retried, and responds when there is a result. It runs in a transaction that changes nothing.
  * - `feed`: a stream.
  */
 export type Mode = "read" | "write" | "take" | "wait" | "feed"

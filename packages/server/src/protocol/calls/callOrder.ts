@@ -15,7 +15,7 @@ export interface Order {
   readonly previous: number
   /** Whether an earlier call has ended without an outcome. A copy of it may still be on its way. */
   readonly followsUnknown: boolean
-  /** Whether the pipeline is the queue of a page (`mutations.ts`). */
+  /** Whether the pipeline is the queue of a browser client (`mutations.ts`). */
   readonly isMutation?: boolean | undefined
 }
 

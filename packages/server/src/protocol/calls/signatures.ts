@@ -50,14 +50,14 @@ export const signatureOf = (kind: Shapes["kind"], { error = Schema.Never, payloa
   }
 }
 
-/** How many of a client's calls can work. With `some`, a payload, a result or an error may not fit the other side. */
+/** How many of a client's calls can work. With `some`, a payload, a result or an error may not match the other side. */
 export const Compatibility = Schema.Literals(["all", "some", "none"])
 export type Compatibility = typeof Compatibility.Type
 
 /** The reason may quote a whole payload, and the server stores the error. */
 const maxReasonLength = 500
 
-/** The error of a call that does not fit the other side's declaration. */
+/** The error of a call that does not match the other side's declaration. */
 export const outdated = (name: string, why: string): StoreError =>
   schemaMismatch(
     `The client and the server declare ${JSON.stringify(name)} differently: ${why.slice(0, maxReasonLength)}. ` +

@@ -1,6 +1,6 @@
 /**
  * Makes a socket faster: all messages of one iteration of the event loop are sent together. While the two sides exchange single
- * messages, there is nothing to wait for, so each is sent at once.
+ * messages, there is nothing to wait for, so each is sent immediately.
  */
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"

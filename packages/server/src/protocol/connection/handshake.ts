@@ -36,8 +36,8 @@ export type { ServerState } from "./introduction.ts"
 const maxLineBytes = 2048
 
 /**
- * Every line of the handshake begins with this byte. So a peer that speaks something else, such as TLS, is noticed at
- * once.
+ * Every line of the handshake begins with this byte. So a peer that speaks something else, such as TLS, is noticed
+ * immediately.
  */
 const brace = "{".charCodeAt(0)
 

@@ -26,9 +26,9 @@ export const Proof = Schema.fromJsonString(
 export const isFinalRefusal = Schema.is(Schema.Union([StoreError.Denied, StoreError.Unauthenticated]))
 
 const ServerState = Schema.Struct({
-  /** The store of the server does not answer at the moment. The client should prefer another server. */
+  /** The store of the server does not respond at the moment. The client should prefer another server. */
   isLate: Schema.optional(Schema.Boolean),
-  /** The store has not answered for so long that the server refuses calls. */
+  /** The store has not responded for so long that the server refuses calls. */
   hasLostStore: Schema.optional(Schema.Boolean),
   /** Present only if the option was set for the server or its store. */
   failoverMillis: Schema.optional(Schema.Finite),
@@ -97,7 +97,7 @@ export const introduceOver = (
   })
 
 /**
- * The error for a plain server of `effect/rpc`, which takes the first line for an unknown call and answers with a
+ * The error for a plain server of `effect/rpc`, which takes the first line for an unknown call and responds with a
  * defect. No retry would change that, so this is a final refusal.
  */
 const plainRpc = (): StoreError.Reason =>

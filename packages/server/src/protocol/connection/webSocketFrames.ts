@@ -1,7 +1,7 @@
 /**
  * Cuts the traffic of a WebSocket into messages, and parses it again, for clients and servers. A WebSocket carries a
  * stream of bytes, as TCP does: first the handshake, then the messages of `effect/rpc`. These are lines of JSON,
- * because the binary format would add 22 kB to a page.
+ * because the binary format would add 22 kB to a browser bundle.
  */
 import * as Layer from "effect/Layer"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"

@@ -69,7 +69,7 @@ export type Patch = ReadonlyArray<number | string>
  */
 export type Update = ReadonlyArray<number | string>
 
-/** The store of the query does not answer, so the frame has no new result of any query there. */
+/** The store of the query does not respond, so the frame has no new result of any query there. */
 export const storeIsSilent = -1
 
 export const valuePrefix = "v"

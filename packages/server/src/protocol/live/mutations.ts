@@ -1,12 +1,14 @@
 /**
- * What a page and a server say about mutations. A page's mutations in one store form one pipeline (`callOrder.ts`), the
- * page's queue. docs/internals/LIVE.md has the design.
+ * What a browser client and a server say about mutations. The client's mutations in one store form one pipeline
+ * (`callOrder.ts`), the client's queue. docs/internals/LIVE.md has the design.
  */
 
 /** A mutation that was sent longer ago than this never runs, because the store may have forgotten it. In milliseconds. */
 export const mutationExpiryMillis = 86_400_000
 
-/** Mutations of one queue that are sent and not answered. After an overload, the page sends at most so many again. */
+/**
+ * Mutations of one queue that are sent and have no response. After an overload, the client sends at most so many again.
+ */
 export const maxSentMutations = 100
 
 /** Mutations of one queue that may wait by `Tx.retry`. They count as sent, so they must leave room for others. */

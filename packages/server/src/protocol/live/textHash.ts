@@ -1,6 +1,6 @@
 /**
- * Returns the length of a text and a hash of 64 bits. When a page opens a stream of live queries again, it names the
- * results that it has by this, so that the server need not resend them. Web Crypto won't do, because it is
+ * Returns the length of a text and a hash of 64 bits. When a browser client opens a stream of live queries again, it
+ * names the results that it has by this, so that the server need not resend them. Web Crypto won't do, because it is
  * asynchronous, and missing without HTTPS. This hash is not cryptographic. So `salt` must be random, and unknown to the
  * writers of the text.
  */

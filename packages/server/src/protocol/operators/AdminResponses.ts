@@ -1,6 +1,6 @@
 /**
  * The Schemas of what `AdminRpcs` and the command line tell about the contents of a store: problems, jobs, workflows,
- * data and processes. `admin/` computes these answers. A time is in milliseconds since 1970, by the store's clock.
+ * data and processes. `admin/` computes these responses. A time is in milliseconds since 1970, by the store's clock.
  */
 import * as Schema from "effect/Schema"
 
@@ -115,7 +115,7 @@ export const Status = Struct({
   /** Whether the caller may change anything that it sees. */
   mayWrite: Flag,
   store: Text,
-  /** Whether the page asks for a token. */
+  /** Whether the dashboard asks for a token. */
   hasLogin: optional(Flag),
   /** Errors first. */
   problems: List(Problem),
@@ -125,7 +125,7 @@ export const Status = Struct({
   /** All but job queues and tuple spaces. */
   collections: List(Collection),
   hasSpaces: Flag,
-  /** The store's time, to which all other times of the page refer. */
+  /** The store's time, to which all other times of the dashboard refer. */
   nowMillis: Num
 })
 export type Status = typeof Status.Type
@@ -295,7 +295,7 @@ export const ExecutionDetail = Struct({
   owed: Schema.Array(Schema.String),
   worker: optional(Text),
   parents: List(ExecutionRef),
-  /** In the order of time. The page gets the last `maxRows` of `eventCount`. */
+  /** In the order of time. The dashboard gets the last `maxRows` of `eventCount`. */
   timeline: List(ExecutionEvent),
   eventCount: Num,
   /** The runs that have failed since it last suspended, the latest first. */
@@ -303,7 +303,7 @@ export const ExecutionDetail = Struct({
 })
 export type ExecutionDetail = typeof ExecutionDetail.Type
 
-/** `abort` ends an execution at once, without its compensations. `remove` deletes one that has ended. */
+/** `abort` ends an execution immediately, without its compensations. `remove` deletes one that has ended. */
 export const ExecutionAction = Literals(["resume", "interrupt", "abort", "remove"])
 export type ExecutionAction = typeof ExecutionAction.Type
 

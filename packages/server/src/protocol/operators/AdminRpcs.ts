@@ -1,6 +1,6 @@
 /**
- * RPCs for people who look after a store: what is wrong, its jobs and its data, who holds locks, and its load. The web
- * page uses them. `AdminResponses.ts` has the responses about the contents of a store.
+ * RPCs for people who look after a store: what is wrong, its jobs and its data, who holds locks, and its load. The
+ * dashboard uses them. `AdminResponses.ts` has the responses about the contents of a store.
  *
  * Values are shown as JSON. The store has a description of their Schemas, so the server can decode them without the
  * code of the applications that wrote them. A call that the caller's permissions don't allow fails with `Denied`.
@@ -110,7 +110,7 @@ export class AdminRpcs extends RpcGroup.make(
     },
     Reports.Stats
   ),
-  /** For administrators: the keys on which most attempts of all processes have lost. */
+  /** For administrators: the keys on which most attempts of all processes have conflicted. */
   call("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),
 
   call("Admin.jobs", { queue, ...someJobs, cursor }, Responses.Jobs),
@@ -174,7 +174,7 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.change", { collection, section: Schema.String, id, action: Responses.RowAction }, Schema.Boolean),
   call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
-   * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not fit its Schema, if it has a
+   * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a
    * mask in place of a secret, or if `version` is outdated.
    */
   call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),

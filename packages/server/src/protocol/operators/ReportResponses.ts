@@ -1,6 +1,6 @@
 /**
  * The Schemas of what `AdminRpcs` tell about the work that all processes have reported. `admin/reports.ts` computes
- * these answers. Each covers a *span* of time, in *steps* of equal length. An attempt has *lost* if it ended in a
+ * these responses. Each covers a *span* of time, in *steps* of equal length. `lost` counts the attempts that had a
  * conflict. Times are in milliseconds.
  */
 import * as Schema from "effect/Schema"
@@ -16,7 +16,7 @@ export type Span = typeof Span.Type
 
 /**
  * What was counted. `transaction` has the named transactions, which include the functions and queries of a server. The
- * calls of a `queue` are the runs of its handlers. A `snapshot` counts only if it was long or lost.
+ * calls of a `queue` are the runs of its handlers. A `snapshot` counts only if it was long or had a conflict.
  */
 export const WorkKind = Literals(["transaction", "queue", "snapshot", "turn"])
 export type WorkKind = typeof WorkKind.Type
@@ -34,7 +34,7 @@ export const NameStats = Struct({
   error: optional(Text),
   /** The step since which each step with calls had errors, up to the last one that had any. */
   errorsSinceMillis: optional(Num),
-  /** The calls, and the attempts that have lost a conflict. */
+  /** The calls, and the attempts that have had a conflict. */
   attempts: Num,
   p50: optional(Num),
   p99: optional(Num),
@@ -59,7 +59,7 @@ export const Stats = Struct({
 })
 export type Stats = typeof Stats.Type
 
-/** A key on which attempts have lost. */
+/** A key on which attempts have conflicted. */
 export const HotKey = Struct({
   /** In the user's words, such as `stock: apples`. */
   key: Text,
@@ -68,7 +68,10 @@ export const HotKey = Struct({
   cures: List(Text),
   lost: Num,
   lostByStep: List(Num),
-  /** The transactions, most lost first. `share` is the part of their attempts that has lost here, from 0 to 1. */
+  /**
+   * The transactions, most conflicts first. `share` is the part of their attempts that has conflicted here, from 0 to
+   * 1.
+   */
   losers: List(Struct({ name: Text, lost: Num, share: Num }))
 })
 export type HotKey = typeof HotKey.Type

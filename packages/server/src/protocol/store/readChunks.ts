@@ -9,7 +9,10 @@ import { sizeOf } from "../messageSize.ts"
 /** The size of a chunk on a fast link, in bytes. A chunk ends after the cell that fills it. */
 export const chunkBytes = 4 * 1024 * 1024
 
-/** Reads that a client has in flight at once. With several, a read need not wait for the round trip of the one before it. */
+/**
+ * Reads that a client has in flight concurrently. With several, a read need not wait for the round trip of the one
+ * before it.
+ */
 export const maxReadCalls = 4
 
 /** The name of the stream that sends the list of a collection's operation in chunks. No index can have it. */

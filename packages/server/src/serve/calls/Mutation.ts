@@ -1,11 +1,12 @@
 /**
- * Runs the mutations of a page in the order of their pipeline (`protocol/live/mutations.ts`), each one once. When its
- * turn comes, a mutation is *tried*: it succeeds, fails or begins to wait for data. In all three cases, its number is
- * committed to the store.
+ * Runs the mutations of a browser client in the order of their pipeline (`protocol/live/mutations.ts`), each one once.
+ * When its turn comes, a mutation is *tried*: it succeeds, fails or begins to wait for data. In all three cases, its
+ * number is committed to the store.
  *
- * A page retries a mutation after each temporary refusal, on any server. So no server knows whether an earlier mutation
- * will come again, and only the store can decide which one is next. The store has an *entry* for each pipeline, with
- * the number of the last mutation that was tried, and the numbers of those that wait (`pipelineEntries.ts`).
+ * A browser client retries a mutation after each temporary refusal, on any server. So no server knows whether an
+ * earlier mutation will come again, and only the store can decide which one is next. The store has an *entry* for each
+ * pipeline, with the number of the last mutation that was tried, and the numbers of those that wait
+ * (`pipelineEntries.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -88,7 +89,7 @@ export class Mutation {
   }
 
   /**
-   * Returns the numbers of the other mutations that wait. If this one names no `previous`, the page has given up all
+   * Returns the numbers of the other mutations that wait. If this one names no `previous`, the client has given up all
    * earlier ones, so these are left out.
    */
   private others({ waiting }: Progress): ReadonlyArray<number> {
@@ -117,7 +118,7 @@ const progressSchemas = {
   success: Schema.Struct({ last: Schema.Int, waiting: Schema.Array(Schema.Int) })
 }
 
-/** The live query by which a page learns which of its mutations a snapshot includes. */
+/** The live query by which a browser client learns which of its mutations a snapshot includes. */
 export const progressQuery = (
   store: StoreKey<any>,
   placeOf: QueryBody<unknown, never, never>["placeOf"]

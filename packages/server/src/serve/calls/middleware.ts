@@ -54,8 +54,8 @@ interface GuardedTarget extends Target {
 /**
  * Wraps the handler of an operation. `target` is `undefined` if its calls need no permission.
  *
- * The guard does not check the right by itself. The handler must wrap its work in `permit`, which does. So a retried
- * call can get its stored result without the permission.
+ * The guard does not check the permission by itself. The handler must wrap its work in `permit`, which does. So a
+ * retried call can get its stored result without the permission.
  */
 type Guard<S> = (
   name: string,
@@ -116,7 +116,7 @@ const streamPermitOf =
   (caller: Caller, target: GuardedTarget | undefined) => (run: Stream.Stream<any, StoreError, any>) => {
     if (target === undefined) return run
     const checked = permittedStream(caller, target, run)
-    // A stream reads a stored right for each chunk anyway, but nothing in it would notice that a login has ended.
+    // A stream reads a stored permission for each chunk anyway, but nothing in it would notice that a login has ended.
     if (target.isApart !== true || caller._tag !== "EndUser") return checked
     const known = requireKnownPermissions(needsOf(target))
     return Stream.mapArrayEffect(checked, (elements) => Effect.as(known, elements))
@@ -186,7 +186,7 @@ export const guards = (limits: WorkLimits): Guards => {
               call.pipelined.whileHeldUp = (wait) => own.whileHeldUp(permit, fiber, wait)
               call.pipelined.onEarly = () => own.restartTime(permit)
             }
-            // The server can't know beforehand whether a function waits for data. If it does, it frees its place in the
+            // The server can't know beforehand whether a function waits for data. If it does, it frees its slot in the
             // lane and in its pipeline, because a call behind it may bring that data.
             return Effect.provideService(handled, OnWait, () => {
               own.leave(permit, fiber)

@@ -1,9 +1,9 @@
 /**
  * The entries in which a store keeps how far each pipeline has come. All functions join a transaction.
  *
- * An entry has the number of the last call that has committed in order, and for a page the numbers of the mutations
- * that wait. A call reads and writes the entry in its own transaction (`PipelinedCall.ts`, `Mutation.ts`). So the order
- * holds across connections and servers. `partitions/copy/outcomes.ts` of `@weft/domain` relies on the format.
+ * An entry has the number of the last call that has committed in order, and for a browser client the numbers of the
+ * mutations that wait. A call reads and writes the entry in its own transaction (`PipelinedCall.ts`, `Mutation.ts`). So
+ * the order holds across connections and servers. `partitions/copy/outcomes.ts` of `@weft/domain` relies on the format.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"

@@ -141,7 +141,7 @@ const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): Any
 
 /**
  * Runs writes concurrently and discards them, so that they fetch together. Then runs one after the other. This is for
- * jobs, which are ordered by a time that they draw. A branch that runs again after a conflict would lose its place.
+ * jobs, which are ordered by a time that they draw. A branch that runs again after a conflict would lose its position.
  */
 const afterDryRun: typeof inBranches = (store, writes) => {
   const dryRun = (write: AnyEffect) =>

@@ -5,7 +5,9 @@
  */
 import type * as Crypto from "node:crypto"
 
-/** Pages import the main entry of this package, and their bundlers would refuse an import of `node:crypto`. */
+/**
+ * Browser clients import the main entry of this package, and their bundlers would refuse an import of `node:crypto`.
+ */
 const crypto = (): typeof Crypto => process.getBuiltinModule("node:crypto")
 
 /** Returns 132 bits of the SHA-256 of a secret, as a name that does not give the secret away. */

@@ -1,9 +1,9 @@
 /**
  * The entries in which a store keeps the outcomes of calls: one for each series, and one for each idempotency key.
  *
- * `idempotency.ts` writes an entry in the transaction of its call, and reads it to answer a later copy. The entries are
- * strings in a reserved map, and expire when no copy can come any more. `partitions/copy/outcomes.ts` of `@weft/domain`
- * relies on their format.
+ * `idempotency.ts` writes an entry in the transaction of its call, and reads it to respond to a later copy. The entries
+ * are strings in a reserved map, and expire when no copy can come any more. `partitions/copy/outcomes.ts` of
+ * `@weft/domain` relies on their format.
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"

@@ -1,4 +1,4 @@
-/** What a refusal advises in a function or a query. Neither has a place before, after or around its transaction. */
+/** The advice that errors give in a function or a query, neither of which can run code outside its transaction. */
 import * as Effect from "effect/Effect"
 import { attemptOf, OwnAdvice } from "@weft/domain/internal"
 

@@ -58,7 +58,10 @@ const failedAsDefect = (name: string, died: Cause.Die): Effect.Effect<never, Ser
 export const closedAsUnavailable = <E>(error: E): E | StoreError =>
   StoreError.is(error) && error.reason._tag === "Closed" ? unavailable(`On the server: ${error.reason.message}`) : error
 
-/** For the calls of a store and for upkeep, whose callers are parts of Weft, and can wait for a server that works. */
+/**
+ * For the calls of a store and for keep-alive calls, whose callers are parts of Weft, and can wait for a server that
+ * works.
+ */
 export const withoutDefects = <A, R>(
   name: string,
   call: Effect.Effect<A, StoreError, R>,
@@ -77,8 +80,8 @@ export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E
   })
 
 /**
- * A function may interrupt itself, for example by joining an interrupted fiber. A page would take that for a shutdown, and
- * retry the mutation for ever. If the server interrupts the call, its fiber skips this handler.
+ * A function may interrupt itself, for example by joining an interrupted fiber. A browser client would take that for a
+ * shutdown, and retry the mutation for ever. If the server interrupts the call, its fiber skips this handler.
  */
 export const ownInterruptionAsDefect = <A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.catchCauseIf(call, Cause.hasInterruptsOnly, () => Effect.die(new Error("it interrupted itself")))

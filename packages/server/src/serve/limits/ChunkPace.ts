@@ -1,6 +1,6 @@
 /**
- * Fits the chunks of a large read to the speed of its client's link. The response to a heartbeat waits behind all that the
- * server has sent before it. On a slow link, one response of a megabyte would cost the client its session.
+ * Adapts the chunks of a large read to the speed of its client's link. The response to a heartbeat waits behind all
+ * that the server has sent before it. On a slow link, one response of a megabyte would cost the client its session.
  *
  * A server sends the next chunk when the client has acknowledged the last one, so it can measure how long that took. On a
  * fast link, this costs one large read two or three more round trips every 10 seconds.

@@ -1,12 +1,12 @@
 /**
- * Runs one kind of calls of one user, as many at once as the store can do in time. The others wait, and their connections
- * are served round-robin. A call that has waited too long is refused before it has done anything.
+ * Runs one kind of calls of one user, as many concurrently as the store can do in time. The others wait, and their
+ * connections are served round-robin. A call that has waited too long is refused before it has done anything.
  *
- * The number of calls that may run at once adapts by itself. `Backlog` counts the calls that have ended within the last
- * `targetMillis`, the time that a call should take at most. If exactly that many run at once, each takes about
- * `targetMillis` (Little's law). The lane allows `spareCalls` more. So while the store is faster than the target, the
- * limit rises, and it stops rising when calls take about that long. Every lane has the same `spareCalls`, so users who
- * compete for a store end up with equal shares of it. FAST TCP shares a link in the same way.
+ * The number of calls that may run concurrently adapts by itself. `Backlog` counts the calls that have ended within the
+ * last `targetMillis`, the time that a call should take at most. If exactly that many run concurrently, each takes
+ * about `targetMillis` (Little's law). The lane allows `spareCalls` more. So while the store is faster than the target,
+ * the limit rises, and it stops rising when calls take about that long. Every lane has the same `spareCalls`, so users
+ * who compete for a store end up with equal shares of it. FAST TCP shares a link in the same way.
  *
  * Calls that a slow function holds up (`calls/PipelinedCall.ts`) don't load the store. So they count only against the
  * limit of their own pipeline. Its later calls get a queue of their own, which the other calls of the connection pass.
@@ -23,7 +23,7 @@ const spareCalls = 8
 
 /**
  * For how many milliseconds the calls of a lane may block the event loop. The lane then pauses for one iteration of the
- * loop, in which the server answers pings and other users.
+ * loop, in which the server responds to pings and other users.
  */
 const sliceMillis = 10
 
@@ -51,8 +51,8 @@ export interface Permit {
 
 export interface Policy {
   /**
-   * Whether the lane limits how many calls run at once. `false` for calls that may take any time, because a few of them
-   * would keep all others waiting.
+   * Whether the lane limits how many calls run concurrently. `false` for calls that may take any time, because a few of
+   * them would keep all others waiting.
    */
   readonly limitsRunning: boolean
   /**
@@ -96,7 +96,9 @@ export class Lane {
     this.clock = clock
   }
 
-  /** Returns whether the call may run at once. If not, call `wait`. In both cases, call `leave` when it has ended. */
+  /**
+   * Returns whether the call may run immediately. If not, call `wait`. In both cases, call `leave` when it has ended.
+   */
   enter(permit: Permit): boolean {
     this.backlog.arrive(permit.weight)
     const isBehind =

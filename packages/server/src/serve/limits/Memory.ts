@@ -1,6 +1,6 @@
 /**
- * Bounds the memory that all pages of a server take together. Each connection has an *account* for all that it causes:
- * its calls, its messages in both directions, and the results of its live queries.
+ * Bounds the memory that all browser clients of a server take together. Each connection has an *account* for all that
+ * it causes: its calls, its messages in both directions, and the results of its live queries.
  *
  * Refusing the next call, as `Workload` does, would not be enough. The size of a result is known only after the call,
  * and the next caller is rarely the greedy one. So the server closes connections instead.
@@ -89,7 +89,7 @@ class Share {
 }
 
 /**
- * The limit of the heap. This avoids an `import` of `node:v8`, because the code of a page may import this file, and its
+ * The limit of the heap. This avoids an `import` of `node:v8`, because a browser bundle may import this file, and its
  * bundler would refuse that.
  */
 const heapBytes = (): number => process.getBuiltinModule("node:v8").getHeapStatistics().heap_size_limit

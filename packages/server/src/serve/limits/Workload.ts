@@ -1,6 +1,6 @@
 /**
  * Bounds the calls that a server has accepted and not ended: in number, in bytes and in time, for each connection and each
- * user. Each user has lanes of its own (`Lane.ts`), so the calls of one never wait in line behind those of another.
+ * user. Each user has lanes of its own (`Lane.ts`), so the calls of one never queue behind those of another.
  *
  * A server may have several stores, such as partitions, and the calls for one that hangs must not use up what the others
  * need. So each store has its own lanes. A limit of calls or bytes applies to the mean of what this store has in flight and
@@ -35,7 +35,7 @@ export interface WorkLimits {
   readonly maxQueueTime?: Duration.Input | undefined
   /**
    * Bytes of the calls that each connection may have in flight. The next one fails with `Overloaded`. Reads, writes, waits
-   * and upkeep count separately. Default 64 MiB.
+   * and keep-alive calls count separately. Default 64 MiB.
    */
   readonly maxQueueBytes?: number | undefined
   /** The same for all connections of a user together. Default 256 MiB. */
@@ -43,8 +43,8 @@ export interface WorkLimits {
 }
 
 /**
- * Reads and writes have separate lanes, because fast reads say nothing about how many writes a store can do. Upkeep keeps a
- * session alive, or releases what it holds.
+ * Reads and writes have separate lanes, because fast reads say nothing about how many writes a store can do. A
+ * keep-alive call keeps a session alive, or releases what it holds.
  */
 export type LaneName = "read" | "write" | "wait" | "upkeep"
 
@@ -268,8 +268,8 @@ export class Workload {
 const shareOf = (ofStore: number, ofAll: number): number => (ofStore + ofAll) / 2
 
 /**
- * The number of calls that count towards `maxCalls` for this one. Upkeep is counted separately, so that other calls
- * can't crowd it out.
+ * The number of calls that count towards `maxCalls` for this one. Keep-alive calls are counted separately, so that
+ * other calls can't crowd them out.
  */
 const callsBeside = ({ lane }: Work, { calls }: Usage): number =>
   lane === "upkeep" ? calls.upkeep : calls.read + calls.write + calls.wait

@@ -1,6 +1,6 @@
 /**
- * Limits the body of a server function that has no `timeout`. A page's mutations run in order and have no time limit, so a
- * body that hangs would block all later ones.
+ * Limits the body of a server function that has no `timeout`. A browser client's mutations run in order and have no
+ * time limit, so a body that hangs would block all later ones.
  *
  * Each run of the body has the whole time. `Tx.retry` ends a run, so a wait for data does not count.
  */
@@ -16,7 +16,7 @@ const maxBodyMillis = 20_000
 const stepMillis = 2_000
 
 /**
- * Fails after `maxBodyMillis` in which the store has answered. The body may only be waiting for its store, and a
+ * Fails after `maxBodyMillis` in which the store has responded. The body may only be waiting for its store, and a
  * mutation must outlive an outage. So the time passes in steps, and each step also waits for a response of the store.
  */
 const expiry = Effect.fnUntraced(function* <Id>(name: string, store: StoreKey<Id>) {

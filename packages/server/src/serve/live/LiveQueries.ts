@@ -99,8 +99,8 @@ export class LiveQueries {
   private readonly context: Context.Context<never>
   private readonly served = new Map<string, Served>()
   /**
-   * The built-in queries by which a page follows its mutations (`progressQuery`). They need no permission, because each
-   * user reads only its own entries.
+   * The built-in queries by which a browser client follows its mutations (`progressQuery`). They need no permission,
+   * because each user reads only its own entries.
    */
   private readonly ofProgress = new Set<ServedQuery>()
   private readonly subscribers = new Map<string, Subscriber>()
@@ -227,7 +227,7 @@ export class LiveQueries {
       watch,
       runJointly: (queries) => this.jointRuns.run(queries, withPermit("live queries", queries[0]!.setting)),
       checkOf: (served) => this.checkOf(served, own, this.isApart(store.key), watch),
-      // Only the answer for a user needs the store with the permissions.
+      // Only the result for a user needs the store with the permissions.
       maySee: ({ maySee }, error) => (caller._tag === "User" && watch ? watch.read(maySee(error)) : maySee(error)),
       admit: (wanted, admission) => {
         const served = this.served.get(wanted.tag)
@@ -269,7 +269,7 @@ export class LiveQueries {
     }
   }
 
-  /** Whether the queries of a store's stream may go on while the server has lost its own store. */
+  /** Whether the queries of a store's stream may continue while the server has lost its own store. */
   private isApart(store: string): boolean {
     return this.watches !== undefined || store !== Store.key
   }
@@ -313,7 +313,7 @@ export class LiveQueries {
         follow(served, body, authorize)
       )
     )
-    // The errors of the right's check must be redacted by `failForCaller`. The errors of `followed`, such as a wrong
+    // The errors of the permission check must be redacted by `failForCaller`. The errors of `followed`, such as a wrong
     // payload, are only about the caller, and must not be. So `flip` carries them past `failForCaller` as a success,
     // and the last step makes them a failure again.
     const guarded = this.guard.call(label, this.ofProgress.has(served) ? undefined : target, (_, __, permit) =>

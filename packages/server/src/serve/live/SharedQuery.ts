@@ -133,7 +133,9 @@ export class SharedQuery {
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
   private inTime: Latch.Latch | undefined
-  /** Makes the present run late after `maxHoldMillis`, and later restarts it. A run that ends at once needs none. */
+  /**
+   * Makes the present run late after `maxHoldMillis`, and later restarts it. A run that ends immediately needs none.
+   */
   private timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
   private endedMillis = 0
@@ -154,7 +156,7 @@ export class SharedQuery {
     this.body = Effect.provideContext(body, this.identity)
   }
 
-  /** Whether a run has taken too long. Subscribers go on without it, and are woken when it ends. */
+  /** Whether a run has taken too long. Subscribers continue without it, and are woken when it ends. */
   get isLate(): boolean {
     return this.inTime?.isOpen() === true
   }
@@ -190,7 +192,7 @@ export class SharedQuery {
   /**
    * Finds out whether a result of this query still holds at a later version and time, and updates the result. If this
    * process can tell, it returns `undefined`. Otherwise it asks the store, once for all subscribers, and returns the
-   * wait for the response. The store answers only for its present version, so `result.from` may then rise beyond
+   * wait for the response. The store responds only for its present version, so `result.from` may then rise beyond
    * `version`.
    */
   extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {

@@ -58,7 +58,7 @@ export class Subscription implements Follower {
   private state: number | undefined
   /** The client must not get a result that is older. */
   minVersion: number | undefined
-  /** Whether this is the built-in query by which a page follows its mutations (`progressQuery`). */
+  /** Whether this is the built-in query by which a browser client follows its mutations (`progressQuery`). */
   isProgress = false
   /** Tells whether the client has a text from an earlier stream. */
   isKnown: ((text: ResultText) => boolean) | undefined
@@ -142,7 +142,7 @@ export class Subscription implements Follower {
     return this.isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
   }
 
-  /** Returns the version of an agreement in the store of this query, unless that store has not answered. */
+  /** Returns the version of an agreement in the store of this query, unless that store has not responded. */
   versionIn({ partitions, version }: Agreement): number | undefined {
     return partitions === undefined ? version : partitions.get(this.watch!)
   }

@@ -19,7 +19,7 @@ import { Result, type SharedQuery } from "./SharedQuery.ts"
 
 export interface Agreement {
   readonly version: number
-  /** On a server with partitions, the version of each store that has answered (`PartitionVersions.ts`). */
+  /** On a server with partitions, the version of each store that has responded (`PartitionVersions.ts`). */
   readonly partitions?: ReadonlyMap<PartitionWatch, number> | undefined
   /** A *late* query, whose run takes too long, has no result, or one that does not hold at `version`. */
   readonly results: ReadonlyMap<SharedQuery, Result>

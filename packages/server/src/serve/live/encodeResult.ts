@@ -10,7 +10,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import { wire } from "../../protocol/Wire.ts"
 import { ResultText } from "./ResultText.ts"
 
-/** `earlier`: a text that the same function has returned. Dies if the value does not fit the Schema. */
+/** `earlier`: a text that the same function has returned. Dies if the value does not match the Schema. */
 export type Encoder = (value: unknown, earlier?: ResultText) => Effect.Effect<ResultText>
 
 /**

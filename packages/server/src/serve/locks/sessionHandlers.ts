@@ -30,7 +30,7 @@ import { StoreCheck } from "../store/StoreCheck.ts"
 /** The stores that a server's members are in, by the keys of their services. */
 export type Stores = ReadonlyMap<string, StoreKey<any>>
 
-/** Cleanup actions to read at once. */
+/** Cleanup actions to read in one batch. */
 const actionsPerRead = 1024
 
 /**

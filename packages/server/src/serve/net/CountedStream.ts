@@ -1,6 +1,6 @@
 /**
  * The stream of a WebSocket on a server. It counts the memory of the messages that wait in it, in both directions, in
- * the account of its connection. By these accounts, `limits/Memory.ts` bounds the memory of all pages.
+ * the account of its connection. By these accounts, `limits/Memory.ts` bounds the memory of all browser clients.
  */
 import { Duplex, type DuplexOptions } from "node:stream"
 import type { Account } from "../limits/Memory.ts"
@@ -65,7 +65,10 @@ export class CountedStream extends Duplex {
     this.#account.add(growth)
   }
 
-  /** One commit may send a large frame to each of thousands of pages. Only what the network does not take at once counts. */
+  /**
+   * One commit may send a large frame to each of thousands of browser clients. Only what the network does not take
+   * immediately counts.
+   */
   #countUnsentSoon(): void {
     if (this.#isScheduled || Math.abs(this.#unsent - this.#stuck) < stepBytes) return
     this.#isScheduled = true

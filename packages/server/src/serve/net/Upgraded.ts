@@ -1,6 +1,6 @@
 /**
  * The service by which handlers reach the WebSocket of their connection: an HTTP request that was *upgraded*. It is
- * `undefined` on other connections. Bundles for pages contain handlers, so this file loads nothing of Node.
+ * `undefined` on other connections. Browser bundles contain handlers, so this file loads nothing of Node.
  */
 import type * as http from "node:http"
 import * as Context from "effect/Context"

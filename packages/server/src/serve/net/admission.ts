@@ -33,7 +33,7 @@ import { WebSocketStream } from "./webSockets.ts"
 type Identified = Effect.Effect<Caller, StoreError.Reason>
 
 export interface Options {
-  /** Clients that may be connected at once. */
+  /** Clients that may be connected at the same time. */
   readonly maxConnections: number
   /** Time that a client has to say who it is, in milliseconds. */
   readonly handshakeMillis: number

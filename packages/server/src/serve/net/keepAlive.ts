@@ -2,9 +2,9 @@
  * Sends each client the signs of life by which it decides whether to stay (`client/transport/failover.ts`). A client
  * looks for another server if its own is silent.
  *
- * A healthy server must not seem silent only because it is receiving a long message, so it answers all bytes that
+ * A healthy server must not seem silent only because it is receiving a long message, so it responds to all bytes that
  * arrive. A server whose store is *late*, that is slow to respond (`store/storeWatch.ts`), should lose its clients to a
- * better one. So it stops answering pings.
+ * better one. So it stops responding to pings.
  */
 import type * as net from "node:net"
 import type { Duplex } from "node:stream"
@@ -29,7 +29,7 @@ interface Counted {
 
 /**
  * Returns a function that tells each WebSocket when the server has lost its store, and when the store is back.
- * Otherwise an idle page would go on showing its results as current.
+ * Otherwise an idle browser client would continue showing its results as current.
  */
 const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
   const lost = yield* frameOf({ ...constPing, hasLostStore: true }, layerJsonLines)
@@ -55,8 +55,8 @@ const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
  * Normally, the check sends a pong on each connection that has received bytes and sent none. It does not wait for a
  * ping, because that may be stuck behind a long message for minutes.
  *
- * While the store is late, a connection answers no pings. If it still sends other things, such as results from memory,
- * the server adds a ping of its own. That tells the client not to take these for signs of life.
+ * While the store is late, a connection responds to no pings. If it still sends other things, such as results from
+ * memory, the server adds a ping of its own. That tells the client not to take these for signs of life.
  *
  * `stream` is the `socket` itself for TCP, or else the WebSocket on top of it.
  */
@@ -70,7 +70,7 @@ export const keepAlive = Effect.fnUntraced(function* (
   const all = new Set<Counted>()
   /**
    * The connections that the next check looks at: all but the WebSockets on which nothing has arrived. Checking 1,000
-   * idle pages would take 10 ms of each second.
+   * idle browser clients would take 10 ms of each second.
    */
   const watched = new Set<Counted>()
   const needsCheck = Latch.makeUnsafe()
@@ -97,8 +97,8 @@ export const keepAlive = Effect.fnUntraced(function* (
   const isWithheld = (chunk: unknown) =>
     (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
     state().isLate === true
-  // Answers the pings of pages directly. Each idle page pings, and with many pages, passing these through `effect/rpc`
-  // would be most of the server's work.
+  // Responds to the pings of browser clients directly. Each idle one pings, and with many of them, passing these
+  // through `effect/rpc` would be most of the server's work.
   const [jsonPing, response] = [Buffer.from(pings[1]), String(jsonPong)]
   const respondImmediately = (message: Buffer) =>
     jsonPing.equals(message) && state().isLate !== true ? response : undefined

@@ -59,9 +59,9 @@ const closeInTime = (calls: Scope.Closeable, exit: Exit.Exit<unknown, unknown>) 
   )
 
 /**
- * Turns a message that can't be parsed into one with an unknown tag. `effect/rpc` answers both with a defect, but it
- * logs an error only for the first, so any visitor could fill the log. A message that is too long still throws, which
- * closes its connection.
+ * Turns a message that can't be parsed into one with an unknown tag. `effect/rpc` responds to both with a defect, but
+ * it logs an error only for the first, so any visitor could fill the log. A message that is too long still throws,
+ * which closes its connection.
  */
 const withoutParseErrors = (serialization: RpcSerialization["Service"]): RpcSerialization["Service"] => ({
   ...serialization,

@@ -106,8 +106,8 @@ export interface MessageStream extends Duplex {
 const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
   const stream: MessageStream = new CountedStream(account, {
     allowHalfOpen: false,
-    // The limit is high, so that responses are written here at once. A call that waited for room would keep both its
-    // result and its JSON in the heap, in addition to these bytes.
+    // The limit is high, so that responses are written here immediately. A call that waited for room would keep both
+    // its result and its JSON in the heap, in addition to these bytes.
     writableHighWaterMark: maxUnreadBytes,
     read: () => webSocket.resume(),
     writev: (writes, done) => {
@@ -124,8 +124,8 @@ const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
       done(error)
     }
   })
-  // `respondAtOnce` must not swallow a message in the middle of a line. `limitLines` would see its newline and start
-  // counting anew, while for the parser the line would go on without a limit.
+  // `respondImmediately` must not swallow a message in the middle of a line. `limitLines` would see its newline and
+  // start counting anew, while for the parser the line would grow without a limit.
   let isWithinLine = false
   webSocket.on("message", (bytes: Buffer) => {
     if (stream.destroyed) return
@@ -135,8 +135,8 @@ const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
     if (response !== undefined && sendNow(webSocket, response)) return
     if (!stream.push(bytes)) webSocket.pause()
   })
-  // Answer a WebSocket ping only if nothing is waiting to be sent. Pongs bypass the stream and its account, so a client
-  // that does not read could pile up any number of them.
+  // Respond to a WebSocket ping only if nothing is waiting to be sent. Pongs bypass the stream and its account, so a
+  // client that does not read could pile up any number of them.
   webSocket.on("ping", (bytes) => void (webSocket.bufferedAmount === 0 && webSocket.pong(bytes)))
   webSocket.on("error", (error) => stream.destroy(error)).on("close", () => stream.destroy())
   // An error that nobody listens to ends the process.

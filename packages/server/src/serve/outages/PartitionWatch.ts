@@ -1,10 +1,10 @@
 /**
- * Notices that a partition is down, so that its calls are refused at once, and frames go without it. Otherwise these
- * calls would fill the limits of their clients, and each frame would wait for it anew.
+ * Notices that a partition is down, so that its calls are refused immediately, and frames go without it. Otherwise
+ * these calls would fill the limits of their clients, and each frame would wait for it anew.
  *
  * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this watch has no timer at rest. It probes only
  * when a call or a frame is slow or has failed, and now and then while live queries follow it. A partition is *down* from
- * when that probe has failed, or has had no answer for `silenceMillis`, until one is answered.
+ * when that probe has failed, or has had no response for `silenceMillis`, until one gets a response.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -20,11 +20,11 @@ import type { PartitionRef } from "../../collections/Kind.ts"
 import { servicesOf } from "../partitions/partitionOf.ts"
 import { presentOf } from "./presentOf.ts"
 
-/** Whether an error may mean that a store is gone. `Overloaded` is an answer. */
+/** Whether an error may mean that a store is gone. `Overloaded` is a response. */
 const isSuspect = (error: unknown): error is StoreError =>
   StoreError.is(error) && isStoreFailure(error) && error.reason._tag !== "Overloaded"
 
-/** The caller's right may not be checked yet, so this names neither the partition nor the cause. */
+/** The caller's permission may not be checked yet, so this names neither the partition nor the cause. */
 const refusal = unavailable(
   "The partition of this call is not responding. Nothing was changed. Try again later, and check that its store is running and reachable from the server",
   { code: "PartitionDown" }
@@ -98,8 +98,8 @@ export class PartitionWatch {
   }
 
   /**
-   * A partition may answer probes and still fail calls, as when it is full or comes and goes. After a plain `Unavailable`,
-   * a client would leave its server, and hold back its later calls of that function in all partitions.
+   * A partition may respond to probes and still fail calls, as when it is full or comes and goes. After a plain
+   * `Unavailable`, a client would leave its server, and hold back its later calls of that function in all partitions.
    */
   private shownFor(error: StoreError): StoreError {
     const { reason } = error
@@ -117,7 +117,7 @@ export class PartitionWatch {
     return Effect.suspend(() => (this.isDown ? Effect.fail(refusal) : Effect.raceFirst(checked, ended)))
   }
 
-  /** Begins to probe until the partition answers, unless that is going on already. */
+  /** Begins to probe until the partition responds, unless it is probing already. */
   private readonly check: Effect.Effect<void> = Effect.sync(() => {
     if (this.isDown || !this.decided.closeUnsafe()) return
     const { backoffMillis, checkMillis, connectMillis } = this.owner.timeouts
@@ -160,7 +160,9 @@ export class PartitionWatches {
     this.timeouts = timeouts
   }
 
-  /** Returns the watch of a partition, or without a `place` that of the server's `own` store, which may be the same. */
+  /**
+   * Returns the watch of a partition, or without a `partition` that of the server's `own` store, which may be the same.
+   */
   of(partition: PartitionRef | undefined, own: StoreShape): PartitionWatch {
     if (partition === undefined || partition.partitions.stores.indexOf(own) === partition.index) {
       if (!this.ofStores.has(own)) this.ofStores.set(own, new PartitionWatch(Store.key, Effect.succeed(own), this))

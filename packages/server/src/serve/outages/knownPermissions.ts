@@ -1,6 +1,6 @@
 /**
- * The permissions and the log of disconnects are in the server's own store. This decides who may go on without that
- * store.
+ * Decides whose calls may run while the server has lost its own store, which has the permissions and the log of
+ * disconnects.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

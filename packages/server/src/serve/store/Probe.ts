@@ -1,9 +1,9 @@
 /**
- * Repeats one kind of probe of a store while its server has clients, and counts for how long the answer is missing.
+ * Repeats one kind of probe of a store while its server has clients, and counts for how long the response is missing.
  *
  * The stores of a process that share their connections take turns, so together they probe as often as one store does.
- * The others wait without a timer. If the answer is late, the cause may be the connection or that one store. So each
- * of the others then probes its own store, and is late until that has answered.
+ * The others wait without a timer. If the response is late, the cause may be the connection or that one store. So each
+ * of the others then probes its own store, and is late until that has responded.
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -36,9 +36,9 @@ class Rota {
 const rotas = new WeakMap<object, Map<string, Rota>>()
 
 export class Probe {
-  /** For how many intervals of `checkMillis` the present probe has been without an answer. */
+  /** For how many intervals of `checkMillis` the present probe has been without a response. */
   missedChecks = 0
-  /** Closed while the probe rests, and after that until it has an answer or has missed a check. */
+  /** Closed while the probe rests, and after that until it has a response or has missed a check. */
   readonly isCurrent = Latch.makeUnsafe()
   private readonly options: Options
 

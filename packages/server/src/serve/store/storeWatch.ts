@@ -23,9 +23,9 @@ import { Probe } from "./Probe.ts"
 export interface StoreWatch {
   /** Whether the store is late with a response. Clients should prefer another server then. */
   readonly isLate: () => boolean
-  /** Returns the error for new calls if the store has not answered for `silenceMillis`, and otherwise `undefined`. */
+  /** Returns the error for new calls if the store has not responded for `silenceMillis`, and otherwise `undefined`. */
   readonly lost: () => StoreError | undefined
-  /** Wraps a store so that its calls fail at once while `lost` returns an error. */
+  /** Wraps a store so that its calls fail immediately while `lost` returns an error. */
   readonly refusing: (backend: Backend["Service"]) => Backend["Service"]
   /** Counts a client. Returns the function to call when it has left. */
   readonly addClient: () => () => void
@@ -42,13 +42,13 @@ export interface StoreWatch {
 
 /**
  * Watches the store of the context until the scope ends. Twice in each `silenceMillis`, it probes the store with a read
- * and with an empty commit. After the last client has left, it goes on only until the store has answered.
+ * and with an empty commit. After the last client has left, it continues only until the store has responded.
  */
 export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)
   const read = Effect.suspend(() => backend.read({ keys: [], ranges: [] }))
-  // A Raft node may answer reads from its own memory. `node.read()` also makes it ask the majority.
+  // A Raft node may serve reads from its own memory. `node.read()` also makes it ask the majority.
   const probe = Option.isSome(replica) ? Effect.andThen(Effect.ignore(replica.value.node.read()), read) : read
   const hasLeader = () => Option.isNone(replica) || replica.value.node.driver.raft.leader !== undefined
   const refusal = lostStore(Option.isSome(replica), timeouts.silenceMillis)
@@ -71,7 +71,7 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
       }
     })
   })
-  // A store may still answer reads, from a cache or a replica, while its commits hang. This one writes nothing.
+  // A store may still serve reads, from a cache or a replica, while its commits hang. This one writes nothing.
   const emptyCommit = Effect.flatMap(read, ({ version }) =>
     backend.commit([{ id: undefined, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }])
   )

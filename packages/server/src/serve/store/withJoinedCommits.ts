@@ -45,8 +45,8 @@ interface WaitingBatch {
 }
 
 /**
- * Returns the store with joined commits, or as it is if that would not help. A store in memory answers at once, and one
- * with a writer lease joins the batches that wait for that lease.
+ * Returns the store with joined commits, or as it is if that would not help. A store in memory returns immediately, and
+ * one with a writer lease joins the batches that wait for that lease.
  */
 export const withJoinedCommits = (store: Store): Effect.Effect<Store, never, Scope.Scope> =>
   store.sync !== undefined || store.hasWriterLease !== undefined

@@ -121,7 +121,7 @@ export const copyFiles = (from: string, to: string): void => {
 }
 
 /**
- * The endings of the files that belong to a database. They must be removed with it, because SQLite would apply a
+ * The suffixes of the files that belong to a database. They must be removed with it, because SQLite would apply a
  * leftover journal to the next database of that name.
  */
 const sideFiles = ["-journal", "-wal", "-shm"]

@@ -1,10 +1,10 @@
 /**
  * Lets the calls of a quiet process run one at a time, so that its pool (`Server.ts`) needs few connections. Two calls
- * *meet* if one begins while the other runs. A heartbeat that happens to meet a poll would otherwise open a second one,
- * and a server admits only about a hundred.
+ * *meet* if one begins while the other runs. A heartbeat that happens to meet a poll would otherwise open a second
+ * connection, and a server admits only about a hundred.
  *
- * Two calls run at once only while calls often meet another one, and three while they often meet two. A process whose calls
- * often meet three is under load, and only its pool limits them.
+ * Two calls run concurrently only while calls often meet another one, and three while they often meet two. A process
+ * whose calls often meet three is under load, and only its pool limits them.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -14,7 +14,7 @@ import * as Latch from "effect/Latch"
 /** A call holds up later ones for at most so long, in milliseconds. It may wait for a lock, or be lost. */
 const maxWaitMillis = 250
 
-/** A leaky bucket that tells whether something happens more than ten times a second, or twenty times at once. */
+/** A leaky bucket that tells whether something happens more than ten times a second, or twenty times in a burst. */
 class Frequency {
   private static readonly eventMillis = 100
   private static readonly oftenMillis = 2000
@@ -44,7 +44,7 @@ export class QuietCalls {
 
   /**
    * Returns a call that first waits for an earlier one, unless calls meet often. The call counts from now on, so the
-   * caller must run the result at once.
+   * caller must run the result immediately.
    */
   afterOthers<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {
     const now = performance.now()

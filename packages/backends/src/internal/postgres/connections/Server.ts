@@ -1,6 +1,6 @@
 /**
  * A small pool of connections to one database, which all its stores share. A call is one statement in a transaction of its
- * own, so it works through a pooler. It is sent again until the server answers, which the ids of commits make safe.
+ * own, so it works through a pooler. It is sent again until the server responds, which the ids of commits make safe.
  *
  * The store never uses the pool of the user's own SQL client. The user's transactions could hold all connections of
  * that pool while they wait for a read of the store, which would then never get one.
@@ -53,8 +53,8 @@ export interface Server {
   /**
    * Runs a statement, and retries it for `outageTimeout`. Nothing checks that its rows have the type `Row`.
    *
-   * With `isOpening`, the caller has had no response from this server yet. The call then fails at once during a restore
-   * or a failover, instead of waiting for its end. `behind` is ignored if the connection goes through a pooler.
+   * With `isOpening`, the caller has had no response from this server yet. The call then fails immediately during a
+   * restore or a failover, instead of waiting for its end. `behind` is ignored if the connection goes through a pooler.
    */
   readonly query: <Row>(
     sql: string,
@@ -76,7 +76,7 @@ export interface Server {
   readonly reconnect: () => void
 }
 
-/** How many calls of `wait` can run at once. */
+/** How many calls of `wait` can run concurrently. */
 export const maxWaitsOf = (options: { readonly maxConnections: number }): number =>
   Math.floor(options.maxConnections / 2)
 
@@ -106,7 +106,7 @@ const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction
   pg_is_in_recovery() as is_standby, current_setting('fsync') as fsync, ${serverNameSql} as server`
 
 /**
- * Asks a new connection about its server. Fails on a standby, which may lack commits, and so must not even answer
+ * Asks a new connection about its server. Fails on a standby, which may lack commits, and so must not even serve
  * reads. A primary that is set to read-only has all commits, and passes.
  */
 const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
@@ -189,7 +189,7 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
       duration: drainMillis,
       orElse: () => Pool.invalidate(pool, connection)
     }).pipe(withRealClock)
-  // When one connection is silent, all are retired. A NAT or a failover silences all of them at once, and a call would
+  // When one connection is silent, all are retired. A NAT or a failover silences all of them together, and a call would
   // otherwise time out on one after the other.
   endpoint.onSilence.add(retireAll)
   yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))

@@ -31,7 +31,7 @@ where usename = session_user and query ^@ any ($1::text[]) and wait_event_type =
   and (xact_start is not null or pg_backend_pid()::text = $2)`
 
 /**
- * Whether the server works on a call with this tag. A server that tracks no statements can't tell. The answer is then
+ * Whether the server works on a call with this tag. A server that tracks no statements can't tell. The result is then
  * yes, so the connection stays until `responseTimeout`.
  */
 const isWorkingSql = `select not current_setting('track_activities')::bool or exists (
@@ -53,7 +53,7 @@ export const openProbe = (
   return {
     isWorkingFor: async (tag) => {
       const { processId } = await connected
-      // The user may lack the right to end sessions.
+      // The user may lack permission to end sessions.
       if (abandoned.length > 0) await ask(endAbandonedSql, [abandoned, String(processId)]).catch(() => {})
       const [row] = await ask(isWorkingSql, [tag])
       return row!["is_working"] === true

@@ -78,7 +78,7 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
   if (parameters.get("sslaccept") === "accept_invalid_certs")
     return named === "require" ? "no-verify" : (named ?? "prefer")
   // Channel binding protects against a server that only poses as the named one. The driver does not have it, so a full
-  // check of the certificate takes its place.
+  // check of the certificate replaces it.
   const asksForCheck =
     parameters.get("channel_binding") === "require" ||
     parameters.get("sslaccept") === "strict" ||

@@ -2,7 +2,7 @@
  * Lists the changes of a simple batch, as the arguments of the procedure `commit_changes`. That procedure is the *fast
  * path* of a commit, which `PostgresStore.ts` tries before the general `commit_batch`. Pure.
  *
- * In a simple batch, no request depends on another, so the server can check and store all of them at once.
+ * In a simple batch, no request depends on another, so the server can check and store all of them together.
  * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
  */
 import type { ReadCache } from "@weft/domain/unstable"
@@ -80,8 +80,8 @@ export const changesOf = (
 }
 
 /**
- * Whether the requests have consecutive ids of one client. Also false if the store may forget one of their outcomes at
- * once.
+ * Whether the requests have consecutive ids of one client. Also false if the store may forget one of their outcomes
+ * immediately.
  */
 const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): boolean => {
   const first = batch[0]?.id

@@ -2,8 +2,9 @@
  * Decides when `PostgresStore.ts` tries the *fast path*: a cheaper procedure for commits, which gives up at any
  * conflict (`Changes.ts`). The batch must then be sent again.
  *
- * A failed try costs a round trip, and a successful one saves only a part of one. So each failure closes the path for
- * twice as many batches, and each success takes one batch off that. The path stays open while under 5 % of the tries fail.
+ * A failed try costs a round trip, and a successful one saves only a part of one. So each failure disables the path for
+ * twice as many batches, and each success takes one batch off that. The path stays enabled while under 5 % of the tries
+ * fail.
  */
 import * as Context from "effect/Context"
 
@@ -32,7 +33,10 @@ export class CircuitBreaker {
   }
 }
 
-/** Makes the `CircuitBreaker` of a store that is opened. Tests replace it, to count the tries and to keep the path open. */
+/**
+ * Makes the `CircuitBreaker` of a store that is opened. Tests replace it, to count the tries and to keep the path
+ * enabled.
+ */
 export const MakeCircuitBreaker = Context.Reference<() => CircuitBreaker>(
   "@weft/backends/postgres/MakeCircuitBreaker",
   {

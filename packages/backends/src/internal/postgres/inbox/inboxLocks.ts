@@ -1,7 +1,7 @@
 /**
  * Lets the SQL function `add_job` notify a relay only while that sleeps, because PostgreSQL syncs the commits of
  * notifying transactions one by one. A *relay* moves the jobs of an inbox to their queue. It *sleeps* while it waits
- * for a notification instead of polling. A *caller* is a transaction that calls `add_job`, and a *listener* is the
+ * for a notification instead of polling. A caller is a transaction that calls `add_job`, and a listener is the
  * connection on which a process listens (`Notifier.ts`).
  *
  * | advisory lock | is held | by |
@@ -15,7 +15,7 @@
  * caller has ended. Nobody waits for a lock, and the locks of a dead process end with its session.
  *
  * A notification slows a caller down only if others notify at the same time. A caller notices that when it can't get
- * `notifying`, and then says in its payload that callers *contend*. The listener then releases `sleepers`, so that the
+ * `notifying`, and then says in its payload that callers contend. The listener then releases `sleepers`, so that the
  * callers stop notifying, and its relay polls for as long as it finds rows.
  */
 import * as Effect from "effect/Effect"

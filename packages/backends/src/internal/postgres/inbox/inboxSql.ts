@@ -20,7 +20,7 @@ import { lockKeySql, wakeRelaySql } from "./inboxLocks.ts"
 /** The SQLSTATE of a call whose namespace has no store. */
 const noSuchStore = "WF020"
 
-/** The SQLSTATE of a call whose store is being restored, moves to another place, or has moved. */
+/** The SQLSTATE of a call whose store is being restored, moves to another location, or has moved. */
 const storeHasMoved = "WF021"
 
 /** The name of a queue is a part of each key. */

@@ -111,7 +111,7 @@ const saveClient = (schema: string): string => `
         end if;
       end if;`
 
-/** Rules 2 and 3: answers a request whose id is known, or may have been forgotten. */
+/** Rules 2 and 3: replies to a request whose id is known, or may have been forgotten. */
 const checkId = (schema: string): string => `
     if request_client > 0 then
       if request_client <> client_blob then
@@ -208,7 +208,7 @@ const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blo
 
 /**
  * Sets `outside_count` to the number of the batch's first changes that are outside the range. Many requests may check
- * the same range, so it goes on counting from where it stopped for the last of them.
+ * the same range, so it continues counting from where it stopped for the last of them.
  */
 const countChangesOutside = `
           outside_count := case when range_ends[${range.start}] = ${range.end} then changes_outside[${range.start}] else 0 end;

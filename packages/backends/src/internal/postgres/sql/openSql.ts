@@ -105,8 +105,8 @@ const startEpoch = (schema: string): string => `if head.has_log then
 const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
 
 /**
- * Whether opening has nothing to change: the store is whole and in a late enough epoch. A store in another place than
- * the caller expects is left alone, too.
+ * Whether opening has nothing to change: the store is whole and in a late enough epoch. A store in another location
+ * than the caller expects is left alone, too.
  */
 const needsNoEpoch = `(seen_place not in ('', head.place) or (${isWhole} and ${isAbove})) is true`
 

@@ -38,7 +38,8 @@ const insertReceipt = (schema: string, version: string): string =>
 
 /**
  * Writes the receipt for `current_version`. A batch that has changed only its client's row must wait for a sync, too, and
- * PostgreSQL syncs only for a transaction that writes. No trim may ever follow that receipt, so it is deleted at once.
+ * PostgreSQL syncs only for a transaction that writes. No trim may ever follow that receipt, so it is deleted
+ * immediately.
  */
 export const writeReceipt = (schema: string): string => `
       if current_version > head.durable then

@@ -38,7 +38,7 @@ export class Savepoints {
       const savepoint: Savepoint = { name: `weft_${++this.count}`, branch, ended: Latch.makeUnsafe(), state: "open" }
       branch.onEnd = (isMerged) => {
         savepoint.state = isMerged ? "merged" : "discarded"
-        // Its waiters go on in a later iteration of the event loop, when the engine has finished with the branch.
+        // Its waiters continue in a later iteration of the event loop, when the engine has finished with the branch.
         queueMicrotask(() => savepoint.ended.openUnsafe())
       }
       this.stack.push(savepoint)

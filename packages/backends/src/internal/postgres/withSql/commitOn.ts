@@ -55,9 +55,9 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     // another server, the same id would mean another transaction.
     if (database !== databaseIds.get(server) && database !== (yield* askDatabaseId(options)))
       return yield* otherDatabase(options.label)
-    // `minEpoch` tells which place to ask for the outcome after a move. It is the epoch of this place, and not that of
-    // the engine. A commit with only SQL succeeds even if the store has moved away, so the engine may already be in the
-    // epoch of the new place.
+    // `minEpoch` tells which location to ask for the outcome after a move. It is the epoch of this location, and not
+    // that of the engine. A commit with only SQL succeeds even if the store has moved away, so the engine may already
+    // be in the epoch of the new location.
     const minEpoch = epochOf(store.cache.version())
     return sequence === null ? undefined : { client, sequence: Number(sequence), minEpoch }
   })

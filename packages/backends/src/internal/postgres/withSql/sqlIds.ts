@@ -45,7 +45,7 @@ with written as (update ${schema}.stores set log_start = log_start where name = 
 select ${runSql} = $1 as is_same_run,
   case when $2::text::xid8 >= pg_current_xact_id() then 'aborted' else pg_xact_status($2::text::xid8) end as status`
 
-/** Only a role with the rights of the session sees its state. */
+/** Only a role with the permissions of the session sees its state. */
 const endSessionSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
 where backend_xid = xid($2::text::xid8) and state = 'idle in transaction' and ${runSql} = $1`
 

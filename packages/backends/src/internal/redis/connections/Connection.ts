@@ -167,7 +167,7 @@ export class Connection {
     return found
   }
 
-  /** Called with the `master_replid` of a server that has answered, unless the last response had the same. */
+  /** Called with the `master_replid` of a server that has responded, unless the last response had the same. */
   notice(serverId: string): void {
     this.options.route.primary().notice(serverId)
   }

@@ -1,6 +1,6 @@
 /**
  * Opens connections to one Redis server or Sentinel, for `Link.ts`. A `Watchdog` watches each, and closes one that has
- * gone silent. It first tests over a second connection, the *probe*, whether the server answers at all.
+ * gone silent. It first tests over a second connection, the *probe*, whether the server responds at all.
  */
 import type { Probe } from "../../shared/Prober.ts"
 import { type Options, type Watch, Watchdog } from "../../shared/Watchdog.ts"
@@ -69,8 +69,8 @@ const connect = (client: NodeClient): { readonly ready: Promise<unknown>; readon
 }
 
 /**
- * Opens a probe. Redis runs one command at a time. So if it answers the probe, even with an error, it is not working on
- * the call of another connection.
+ * Opens a probe. Redis runs one command at a time. So if it responds to the probe, even with an error, it is not
+ * working on the call of another connection.
  */
 const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
   onSuspect?.()
@@ -89,8 +89,8 @@ const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
 }
 
 /**
- * While fewer calls than this are in flight, a call is written to the socket at once. With more, the server has enough
- * work. Further calls then wait for the end of this iteration of the event loop, and share one system call.
+ * While fewer calls than this are in flight, a call is written to the socket immediately. With more, the server has
+ * enough work. Further calls then wait for the end of this iteration of the event loop, and share one system call.
  */
 const maxImmediateCalls = 2
 

@@ -65,15 +65,15 @@ export class Link implements Client {
   reconnect(): void {
     const { current } = this
     if (current?.client.isReady !== true) return
-    // A connection with subscriptions ends at once. Pushes arrive in order only within one connection, so a reader of
-    // changes that had channels on both the old and the new connection could skip commits.
+    // A connection with subscriptions ends immediately. Pushes arrive in order only within one connection, so a reader
+    // of changes that had channels on both the old and the new connection could skip commits.
     if (this.subscriptions.has(current)) return this.drop()
-    // Responses come in order, so all earlier calls are answered when this ping is.
+    // Responses come in order, so all earlier calls have their responses when this ping has.
     this.ask(["PING"]).then(current.close, current.close)
     this.current = undefined
   }
 
-  /** Ends the connection at once. Calls that were sent on it fail. */
+  /** Ends the connection immediately. Calls that were sent on it fail. */
   drop(): void {
     const { current } = this
     // Clear `current` before closing it. A stream that loses its subscription opens the next connection during `close`,

@@ -49,9 +49,9 @@ export class Primary {
   readonly subscribe: Subscribe = (...given) => this.subscriber.subscribe(...given)
 
   /**
-   * Called with the server that has answered a store. After a failover, subscriptions may have stayed with the former
-   * primary. As a replica it passes on what is published, but the new primary publishes only on channels of which it has
-   * subscribers itself. Streams would miss commits without a sign, so the subscriptions begin anew.
+   * Called with the server that has responded to a store. After a failover, subscriptions may have stayed with the
+   * former primary. As a replica it passes on what is published, but the new primary publishes only on channels of
+   * which it has subscribers itself. Streams would miss commits without a sign, so the subscriptions begin anew.
    */
   notice(serverId: string): void {
     if (serverId !== (this.serverId ?? serverId)) this.reconnect()

@@ -51,7 +51,7 @@ export class Subscriptions {
       this.channels.delete(name)
       const { client } = this
       if (!client.isReady) return
-      // If unsubscribing fails, for example because the user lacks that right, the connection is closed instead. The
+      // If unsubscribing fails, for example because the user lacks permission, the connection is closed instead. The
       // other stores then subscribe again on a new one.
       client[this.isSharded ? "sUnsubscribe" : "unsubscribe"](name, channel.deliver, true).catch(() => {
         if (client.isOpen) client.destroy()

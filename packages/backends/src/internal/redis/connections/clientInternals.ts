@@ -17,7 +17,7 @@ export type Args = ReadonlyArray<string | Buffer>
 
 /**
  * The arguments with which many commands begin, such as `EVALSHA`, the hash and the keys. `bytes` is their encoding, up
- * to the place where the length of one last argument follows.
+ * to the position where the length of one last argument follows.
  */
 export interface Head {
   readonly args: Args
@@ -94,13 +94,13 @@ const encode = (head: Uint8Array, last: Buffer): Buffer => {
   return bytes
 }
 
-/** Like `sendCommand` of a client that is ready, but writes at once. Returns `undefined` if it has sent nothing. */
+/** Like `sendCommand` of a client that is ready, but writes immediately. Returns `undefined` if it has sent nothing. */
 export type SendImmediately = (command: Prepared, options?: object) => Promise<unknown> | undefined
 
 export const sendingImmediately = (client: object & Internals, socket: Socket | undefined): SendImmediately => {
   const queue = client._getQueue?.()
   const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
-  // `sendAtOnce` writes first, and queues afterwards. A queue with a limit could refuse a command that was already
+  // `sendImmediately` writes first, and queues afterwards. A queue with a limit could refuse a command that was already
   // sent, so such a client is not used this way.
   if (!isKnown || socket?.write === undefined || client.options?.commandsQueueMaxLength) return () => undefined
   return ({ head, last }, options) => {

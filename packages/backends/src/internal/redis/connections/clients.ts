@@ -24,7 +24,7 @@ const settingsOf = (socket: object | undefined) => ({
   commandOptions: { timeout: 0 },
   pingInterval: undefined,
   clientSideCache: undefined,
-  // A call fails at once while there is no connection. In the client's queue it would wait, and count as sent.
+  // A call fails immediately while there is no connection. In the client's queue it would wait, and count as sent.
   disableOfflineQueue: true,
   maintNotifications: "disabled" as const,
   // `connectTimeout` is needed, because nothing else can end an attempt to connect while TCP is at it.

@@ -1,6 +1,6 @@
 /**
  * Lists the commands that the Redis user of a store must be allowed to run, and checks the user's ACL for them when a
- * store opens. So one error names all missing rights. docs/internals/REDIS.md lists them, too.
+ * store opens. So one error names all missing permissions. docs/operations/redis.md lists them, too.
  */
 import { Refusal } from "../redisError.ts"
 import type { Client } from "./Link.ts"
@@ -42,7 +42,7 @@ export const aclName = (call: string): string =>
 /**
  * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make.
  * Each command is tested on the first key. The other keys are tested only with HGET and HSET. That is enough, because
- * an ACL gives the right to read or to write a key, whatever the command.
+ * an ACL gives permission to read or to write a key, whatever the command.
  */
 const checkScript = `
 local denied, keys = {}, cjson.decode(ARGV[2])

@@ -11,7 +11,7 @@
  * name of the command that publishes.
  *
  * A message has two parts. The first is { history, unpublished, version, expiring, later }:
- * - `unpublished`: the last version that could not be published, because its writer lacked the right
+ * - `unpublished`: the last version that could not be published, because its writer lacked the permission
  * - `version`: that of the last commit of the batch
  * - `expiring`: the version up to which the log will soon forget its commits
  * - `later`: the ends of the names of the channels on which this batch is published next. So a subscriber of several
@@ -48,7 +48,7 @@ const maxListedChannels = 16
 /** A page of the log ends with the batch that reaches one of these limits. Unread replies count against the server's memory. */
 const maxPage = { scannedCommits: 4096, commits: 1024, bytes: 1024 * 1024 }
 
-/** Entries of the stream `touched` that the script loads at once. */
+/** Entries of the stream `touched` that the script loads at a time. */
 const entriesPerCall = 64
 
 /** Sets `channelsOf` and `addChange`, which both the commit script and the script for the log need. */

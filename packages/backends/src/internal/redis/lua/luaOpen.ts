@@ -1,6 +1,6 @@
 /**
  * The first part of all Lua scripts of a store in Redis. It decides whether this server may
- * answer, and loads the state of the store.
+ * respond, and loads the state of the store.
  *
  * Arguments:
  * - KEYS: those of `keys.ts`. All of them exist from the first commit on and are never deleted, because Redis refuses a

@@ -8,7 +8,7 @@
  * two versions between which the client's read cache has missed commits, and the values that it wants. The keys of these
  * commits follow.
  *
- * The log has the commits after the version `kept`. `luaTurns.ts` uses `readLua`, too, to answer a read that has waited
+ * The log has the commits after the version `kept`. `luaTurns.ts` uses `readLua`, too, to serve a read that has waited
  * for a turn.
  */
 import { fetchLua, missedLua, openLua } from "./luaOpen.ts"

@@ -8,7 +8,7 @@
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { changeElements, maxUnpacked, refusals, replyKinds, versionBytes } from "./scriptLayout.ts"
 
-/** Most cells that a take loads at once. It is small, because a few large cells may already reach `maxTakenBytes`. */
+/** Most cells that a take loads at a time. It is small, because a few large cells may already reach `maxTakenBytes`. */
 const cellsPerLoad = 16
 
 /** Sets `take`. */

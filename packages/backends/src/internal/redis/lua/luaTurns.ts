@@ -105,8 +105,8 @@ end
 /**
  * The script that joins the queue, or looks at a ticket.
  *
- * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one goes
- * on with the command that publishes, the client's channel, the turn number, and a list of keys.
+ * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one
+ * continues with the command that publishes, the client's channel, the turn number, and a list of keys.
  *
  * Response: status, time, server, history, version, kept, and the state of the ticket: "waits", "holds" or "gone".
  */

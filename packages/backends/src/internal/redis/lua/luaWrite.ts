@@ -105,8 +105,8 @@ end
  * The store keeps the commits after the version `kept`.
  *
  * `bytes` is the size of the newest segment. The field `segmentsField` has the versions at which the other segments
- * end, the newest first. A large batch fills several segments at once. Even so, only commits that were already expiring
- * before that batch are forgotten.
+ * end, the newest first. A large batch fills several segments together. Even so, only commits that were already
+ * expiring before that batch are forgotten.
  */
 const logLua = String.raw`
 ${meta.bytes} = ${meta.bytes} + #entry

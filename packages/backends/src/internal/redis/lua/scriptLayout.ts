@@ -56,8 +56,9 @@ export const client = fieldsOf(
 )
 
 /**
- * A client's place in the queue for turns, in the local `t`. `argument` is that of its call, or `false` once it has the turn.
- * `endMillis` is the end of its wait or its turn. `publish` is the command that sends its response to its `channel`.
+ * A client's ticket in the turn queue, in the local `t`. `argument` is that of its call, or `false` once it has the
+ * turn. `endMillis` is the end of its wait or its turn. `publish` is the command that sends its response to its
+ * `channel`.
  */
 export const ticket = fieldsOf(
   (i) => `t[${i + 1}]`,
@@ -120,7 +121,7 @@ export const changeElements = 3
 export const maxUnpacked = 4000
 
 /**
- * The most elements of a list that are sent inline (see `beginList`). Lua can unpack fewer than 8,000 values at once,
+ * The most elements of a list that are sent inline (see `beginList`). Lua can unpack fewer than 8,000 values at a time,
  * and a call has up to three long lists.
  */
 export const maxInlineElements = 2000

@@ -4,9 +4,9 @@
  * A replaced primary takes writes until a Sentinel reaches it, and then loses them. It cannot tell. So a store uses a
  * primary only while it has recent evidence that nobody has replaced it:
  *
- * - At least half of the Sentinels in the address have answered, and none of them names a later primary or is choosing
- *   one. A failover needs a majority of the Sentinels, so one of those that answered would know of it.
- * - Or, if too few answer, all replicas are still connected to the primary. Then none was promoted.
+ * - At least half of the Sentinels in the address have responded, and none of them names a later primary or is choosing
+ *   one. A failover needs a majority of the Sentinels, so one of those that responded would know of it.
+ * - Or, if too few respond, all replicas are still connected to the primary. Then none was promoted.
  *
  * The `createSentinel` of the package `redis` does not do that: it stays with a primary until it hears of another.
  *
@@ -27,7 +27,7 @@ export interface Options extends Watchdog.Options {
   readonly primaryClient: (address: string) => NodeClient
 }
 
-/** Events after which a Sentinel is asked at once. */
+/** Events after which a Sentinel is asked immediately. */
 const channels = ["+try-failover", "+promoted-slave", "+switch-master"]
 
 /**
@@ -108,12 +108,12 @@ export class Sentinels {
     return Math.min(this.failoverMillis, maxTrustMillis)
   }
 
-  /** How many Sentinels must have answered recently. */
+  /** How many Sentinels must have responded recently. */
   private get needed(): number {
     return Math.ceil(this.sentinels.length / 2)
   }
 
-  /** Resolves when the primary may be used, or when all Sentinels have answered or failed. Goes on until `close`. */
+  /** Resolves when the primary may be used, or when all Sentinels have responded or failed. Continues until `close`. */
   start(): Promise<void> {
     this.askRegularly()
     return new Promise((resolve) => {

@@ -31,11 +31,13 @@ interface Node {
   readonly close: () => void
 }
 
-/** Returns `host:port`. If a node is announced without a host, it has the host of `namedBy`, the node that answered. */
+/**
+ * Returns `host:port`. If a node is announced without a host, it has the host of `namedBy`, the node that responded.
+ */
 const addressOf = ([host, port]: Announced, namedBy: string): string =>
   `${host || namedBy.slice(0, namedBy.lastIndexOf(":"))}:${port}`
 
-/** Rejects if no node answers. */
+/** Rejects if no node responds. */
 export const ofCluster = async (clients: ClusterClients, options: Options): Promise<Topology> => {
   const cluster = new Cluster(clients, options)
   await cluster.readSlots()
@@ -131,7 +133,7 @@ class Cluster implements Topology {
   }
 
   /**
-   * Finds out which node has each slot. Asks one node after the other until one answers, and asks `suspect`, a node
+   * Finds out which node has each slot. Asks one node after the other until one responds, and asks `suspect`, a node
    * that has just failed, last. It waits only `checkMillis` before it also asks the next node, so a silent node causes
    * only that much delay.
    */

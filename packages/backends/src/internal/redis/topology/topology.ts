@@ -29,7 +29,7 @@ export interface Options extends Clients.Options, Watchdog.Options {
 
 const sentinelPort = "26379"
 
-/** Rejects if no server answers, or if its user lacks a command that a cluster needs. */
+/** Rejects if no server responds, or if its user lacks a command that a cluster needs. */
 export const discover = async (options: Options): Promise<Topology> => {
   if (options.client !== undefined) return ofOwnClient(options.client, options)
   const redis = await loadDriver()

@@ -1,6 +1,6 @@
 /**
  * Models the copy of a map or set that the consumer of `follow` keeps. `follow.ts` passes each stored row and change
- * through it, and gets the elements to emit, so that each element fits that copy. Pure.
+ * through it, and gets the elements to emit, so that each element is consistent with that copy. Pure.
  *
  * The copy differs from the store in two ways. It lacks the entries that this process can't read. And it loses an entry
  * at its expiry time, by this process's clock, although no process may have removed the entry yet. So the follower

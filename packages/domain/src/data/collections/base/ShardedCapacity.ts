@@ -107,8 +107,9 @@ export class ShardedCapacity {
   /** Records that `count` items were removed, which frees their capacity. Reads nothing. */
   release(tx: TxView, count = 1): void {
     if (count <= 0) return
-    // Others may use this capacity at once. If a requeue took it from its shard again, that shard could be negative, and
-    // the others would admit offers to a full queue. So a requeue adds to the total, as `reserveBeyondLimit` does.
+    // Others may use this capacity immediately. If a requeue took it from its shard again, that shard could be
+    // negative, and the others would admit offers to a full queue. So a requeue adds to the total, as
+    // `reserveBeyondLimit` does.
     if (this.isBounded) tx.add(this.keys[this.releaseShard(tx)]!, count, this.total)
     else tx.add(this.total, -count)
   }

@@ -7,7 +7,7 @@
  *    key.
  * 2. When the changes have reached the version of the last page, these cells replace those of the pages. The result is
  *    the content at that version. So the snapshot needs no more memory than the range, however much others write.
- * 3. Later changes wait in a queue while the consumer handles the snapshot. The queue has as many places as the
+ * 3. Later changes wait in a queue while the consumer handles the snapshot. The queue holds as many changes as the
  *    snapshot has entries. If the consumer is further behind, a new snapshot is cheaper.
  */
 import * as Arr from "effect/Array"
@@ -42,7 +42,7 @@ import { FollowedCopy, type Row, type RowChange } from "./FollowedCopy.ts"
 /** The most entries or changes that one operation decodes. Between two such operations, new changes can arrive. */
 const decodeBatchSize = 1024
 
-/** The queue of changes has at least so many places. */
+/** The minimum capacity of the queue of changes. */
 const minQueuedChanges = 64
 
 type StoredChange = Omit<RowChange<never, never>, "before" | "after"> & {

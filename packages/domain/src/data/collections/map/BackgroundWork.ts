@@ -18,7 +18,7 @@ import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import { retryingInOutages } from "../../../stm/context/retryingInOutages.ts"
 import type { Work } from "./indexPass.ts"
 
-/** A chore begins after this time, so that the request which has caused it comes first. */
+/** A cleanup task begins after this time, so that the request which has caused it comes first. */
 const cleanupDelayMillis = 100
 
 export class BackgroundWork {
@@ -26,7 +26,7 @@ export class BackgroundWork {
   private readonly store: StoreKey<any>
   /** The result of each work that `join` has started and that still runs, by its name. */
   private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
-  /** The chores that run. A chore is `true` if it must run once more. */
+  /** The cleanup tasks that run. A task is `true` if it must run once more. */
   private readonly cleanupTasks = new Map<string, boolean>()
   /** The callers that wait in `join`. One work may wait for another, so each inherits the priority of all callers. */
   private readonly callers = new Set<{ readonly awaitedBy: AwaitedBy }>()
@@ -72,7 +72,9 @@ export class BackgroundWork {
     return result
   }
 
-  /** Starts a *chore*: work for which no caller waits, and which outlives outages. If it is running, it runs again afterwards. */
+  /**
+   * Starts a cleanup task. No caller waits for it, and it outlives outages. If it is running, it runs again afterwards.
+   */
   schedule(name: string, work: Work<unknown>): void {
     const cleanupTasks = this.cleanupTasks
     const isRunning = cleanupTasks.has(name)

@@ -5,11 +5,11 @@
  * There are two forms of index cell:
  * - Usually the cell's key is the index key, followed by the key of the entry. So the cells are in the order of the
  *   index keys.
- * - In a unique index, the cell's key is only the index key, and its value names the entry, the *owner*. So checking a
- *   unique key reads one cell. A write that gives an entry a unique key *claims* that key.
+ * - In a unique index, the cell's key is only the index key, and its value names the entry that owns it. So checking a
+ *   unique key reads one cell. A write that gives an entry a unique key claims that key.
  *
- * Stored entries may still share a unique key, as after an import. Each but the owner is a *duplicate*. It gets a cell
- * of the usual form, and another cell that records this *flaw*. An index key with a null field need not be unique, so
+ * Stored entries may still share a unique key, as after an import. Each but the owner is a duplicate. It gets a cell of
+ * the usual form, and a `flaw` cell that records the violation. An index key with a null field need not be unique, so
  * it always has the usual form.
  *
  * The invariants: each entry has all its index cells, or is *pending*: a `todo` cell says that it has changed. A writer
@@ -70,7 +70,7 @@ const maxSkewMillis = 1_000
 
 const noCells: EntryCells = new Set()
 
-/** An index cell that fits its entry. `item` is the entry. */
+/** An index cell that matches its entry. `item` is the entry. */
 export interface Match {
   readonly key: Key
   readonly item: Item
@@ -89,7 +89,7 @@ export interface Row {
 }
 
 /**
- * How an index cell fits its entry:
+ * How an index cell relates to its entry:
  * - `current`: the entry has this index key.
  * - `trusted`: this process can't compute the entry's keys, so it trusts the process that wrote the cell.
  * - `expired`: the entry has expired. Reads skip the cell, but must not remove it.
@@ -139,7 +139,7 @@ export class IndexCells<K, V> {
    */
   mismatch: StoreError | undefined = undefined
   /**
-   * How many entries are known to fit this process's code (`indexVerification.ts`). With `none`, this process neither
+   * How many entries are known to match this process's code (`indexVerification.ts`). With `none`, this process neither
    * reads nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
@@ -267,7 +267,7 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Like `cellsOf`, but computes the cells only once per attempt. It is for a caller that goes on to read these cells.
+   * Like `cellsOf`, but computes the cells only once per attempt. It is for a caller that then reads these cells.
    * The engine then fetches them, and runs the operation again. If `of` gave other keys each time, for example because
    * it reads a clock, the operation would fetch for ever.
    */
@@ -654,9 +654,9 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns the index cells of a range that fit their entries, with these entries, up to the range's limit. Leaves out
-   * the entries whose keys are in `skipped`. Throws `StoreError` (`SchemaMismatch`) if cells only look stale because
-   * `of` has changed.
+   * Returns the index cells of a range that match their entries, with these entries, up to the range's limit. Leaves
+   * out the entries whose keys are in `skipped`. Throws `StoreError` (`SchemaMismatch`) if cells only look stale
+   * because `of` has changed.
    */
   matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
     const statusOf = (row: Row) => (skipped?.has(row.cellKey) === true ? "hidden" : this.statusOf(tx, row))

@@ -41,7 +41,7 @@ const maxDrainPasses = 4
 const maxReplacements = 2
 
 /**
- * The upkeep of one map's indexes. Its effects run in transactions of their own, even if the caller is in a
+ * The maintenance of one map's indexes. Its effects run in transactions of their own, even if the caller is in a
  * transaction.
  */
 export class IndexMaintenance {
@@ -268,7 +268,7 @@ export class IndexMaintenance {
     }).pipe(outsideTransactions)
   }
 
-  /** Records that an index fits this code, and removes what it no longer needs. */
+  /** Records that an index matches this code, and removes what it no longer needs. */
   private tidy(
     index: IndexCells<any, any>,
     declared: Declared<any, any>,

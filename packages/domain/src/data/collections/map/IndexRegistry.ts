@@ -1,7 +1,7 @@
 /**
  * Records how the indexes of a map were built, and decides whether a process can use one of them.
  *
- * A *generation* is the cells of an index for one definition. Processes with different definitions use different
+ * An index has one generation of cells for each definition. Processes with different definitions use different
  * generations, side by side. No process changes the index cells of a generation that it does not use.
  *
  * The store can't record code, such as `of`, the function that gives an entry's index keys. It records only a
@@ -9,8 +9,8 @@
  * It may then use the generation, and is *on trial* until it was compared with all entries. If one of these differs,
  * the code is *refuted*.
  *
- * A *flaw* is a stored entry that violates the index, such as a duplicate of a unique key. An entry's *suffix* is its
- * key without the prefix of the map.
+ * Flaws are stored entries that violate the index, such as duplicates of a unique key. Entries are named by their
+ * suffix, the key without the map's prefix.
  */
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
 import {
@@ -194,8 +194,8 @@ export class IndexRegistry {
   readonly listKey: Key
   private readonly base: Collection<any>
   /**
-   * The answers of `isBeforeMigration`, which `migrate` asks for each entry. An id is the hash of a definition, so an
-   * answer holds in every store.
+   * The results of `isBeforeMigration`, which `migrate` asks for each entry. An id is the hash of a definition, so a
+   * result holds in every store.
    */
   private readonly isBefore = new Map<number, boolean>()
   private cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
@@ -353,7 +353,7 @@ export class IndexRegistry {
     this.amend(tx, id, { defaults: { ...this.definitionOf(tx, id)?.defaults, ...declared.fingerprintIn(tx).defaults } })
   }
 
-  /** Records that a generation fits this code. */
+  /** Records that a generation matches this code. */
   setVerified(tx: TxView, id: number, codes: ReadonlyArray<number>): void {
     const verifiedCode = [...new Set([...(this.definitionOf(tx, id)?.verifiedCode ?? []), ...codes])]
     this.amend(tx, id, { verifiedCode: verifiedCode.slice(-maxVerifiedCode), isOnTrial: undefined })
@@ -361,8 +361,8 @@ export class IndexRegistry {
 
   /**
    * Records that code has failed its trial. That code has already written to the generation, so the cells may no longer
-   * fit any other code either. All fingerprints therefore lose their verification. Running processes read only the list,
-   * so that counts the refutations.
+   * match any other code either. All fingerprints therefore lose their verification. Running processes read only the
+   * list, so that counts the refutations.
    */
   setRefuted(tx: TxView, id: number, code: number, entrySuffix: Key): void {
     const refutedCode = [...(this.definitionOf(tx, id)?.refutedCode ?? []), [code, entrySuffix] as const]
@@ -397,8 +397,8 @@ export class IndexRegistry {
 
   /**
    * Gives up all generations, for an import that empties the map in several transactions. Between two of these, the
-   * index cells and counters don't fit the entries, and a reader could not tell. So each step marks the generations as
-   * `dropping`, and the last step, with `isMapEmpty`, removes them from the list. Readers then build them anew.
+   * index cells and counters don't match the entries, and a reader could not tell. So each step marks the generations
+   * as `dropping`, and the last step, with `isMapEmpty`, removes them from the list. Readers then build them anew.
    */
   abandon(tx: TxView, isMapEmpty: boolean): void {
     for (const generation of this.list(tx)) {

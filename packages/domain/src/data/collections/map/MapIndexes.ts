@@ -243,7 +243,7 @@ export class MapIndexes<K, V> {
    *   which an update would refuse.
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
    *   are. It also leaves the indexes of the previous release alone, because it drops these at its end
-   *   (`IndexUpkeep.prepare`). In all other generations, the entry becomes pending.
+   *   (`IndexMaintenance.prepare`). In all other generations, the entry becomes pending.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     if (this.declared.length === 0 && this.listToWrite(tx).length === 0) return
@@ -418,7 +418,8 @@ export class MapIndexes<K, V> {
 
   /**
    * Records a change for a generation that this process can't update: a `todo` cell for a new value, and a stale flag
-   * for an old one. In a total, a removed entry loses its share at once. In an index, the cleanup removes its cells.
+   * for an old one. In a total, a removed entry loses its share immediately. In an index, the cleanup removes its
+   * cells.
    */
   private setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
@@ -459,8 +460,9 @@ export class MapIndexes<K, V> {
   // Builds -----------------------------------------------------------------------------------------------------------
 
   /**
-   * Returns the stored generation that fits a declared index, if there is one. Compares a sample of its cells with this
-   * process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, a total's notes start the cleanup.
+   * Returns the stored generation that matches a declared index, if there is one. Compares a sample of its cells with
+   * this process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, a total's notes start the
+   * cleanup.
    */
   find(declared: Declared<K, V>, sweeps = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const { definition, options } = declared
@@ -551,7 +553,7 @@ export class MapIndexes<K, V> {
 
   /**
    * Verifies the indexes for which the store does not know the fingerprint of this process's code. Compares a sample of
-   * the entries at once, and all others in the background.
+   * the entries immediately, and all others in the background.
    */
   private verifyNewCode(inStore: InStore<K, V>): Work<void> {
     const { background, indexes } = inStore

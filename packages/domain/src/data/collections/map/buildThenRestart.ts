@@ -21,8 +21,8 @@ export const buildThenRestart = ({ root, transaction }: Attempt, build: Build, r
   const { lastAbortReason } = transaction
   if (lastAbortReason?._tag !== "Restart" || lastAbortReason.reason !== reason)
     contenderIn(transaction)?.pausePriority()
-  // If another fiber aborts the attempt, the end of the body interrupts the wait for the build. So `first` goes on
-  // waiting before the next attempt. If the build fails, that attempt runs into the error itself.
+  // If another fiber aborts the attempt, the end of the body interrupts the wait for the build. So `first` continues to
+  // wait before the next attempt. If the build fails, that attempt runs into the error itself.
   const restart: Restart = { _tag: "Restart", reason, first: Effect.ignore(build) }
   let hasFailed = false
   transaction.join({ onConflict: () => (transaction.attempt === root && !hasFailed ? restart : undefined) })

@@ -3,7 +3,7 @@
  * some entries, writes their cells in sorted order (`indexPass.ts`), and records the progress.
  *
  * A cell of each generation has that progress, and the lease of the process that builds. The other processes wait, and
- * go on from there if that lease ends.
+ * continue from there if that lease ends.
  *
  * The lease only saves work. All steps are idempotent, so a wrong clock or a paused builder does no harm.
  */
@@ -65,10 +65,10 @@ const unfinished = (tx: TxView, { registry }: Indexes, indexes: ReadonlyArray<In
   return building.map((index) => ({ index, stored: registry.progressOf(tx, index) }))
 }
 
-/** Begins the build of an index, or goes on with it. */
+/** Begins the build of an index, or continues it. */
 const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
   // Unless the fingerprint of this process's code is recorded, other code has begun this build. The generation then
-  // gets cells from both, and may fit neither. So no fingerprint counts as verified any more.
+  // gets cells from both, and may match neither. So no fingerprint counts as verified any more.
   if (index.verified !== "all") registry.amend(tx, index.id, { verifiedCode: [] })
   const stored = registry.progressOf(tx, index)
   const progress = stored ?? { id: crypto.randomUUID(), after: "", count: 0 }

@@ -4,8 +4,8 @@
  * key. Indexing the pending entries is called a *catch-up*. It runs before each read of the index, before each check of
  * a unique key, and in the background.
  *
- * An entry's *suffix* is its key without the prefix of the map. `of` is the function of the index that gives an entry's
- * index keys.
+ * Entries are named by their suffix, the key without the map's prefix. `of` is the function of the index that gives an
+ * entry's index keys.
  *
  * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
  * *flaw*:
@@ -233,7 +233,7 @@ const suffixesIn = (
   )
 
 /**
- * Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more.
+ * Indexes up to `limit` changed entries after a suffix. Returns where to continue, if there may be more.
  *
  * A writer without the index keeps adding `todo` cells. If their range were in the read set, this step would conflict
  * again and again until it got priority, and would then block that writer. So it only peeks at these cells. It
@@ -281,7 +281,7 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
 
 /**
  * Checks up to `limit` entries with a flaw cell again, beginning after the suffix `after`. Returns the flaws that still
- * exist, and where to go on if there may be more. With `prune`, an entry that is no duplicate any more becomes the
+ * exist, and where to continue if there may be more. With `prune`, an entry that is no duplicate any more becomes the
  * owner of its unique keys, and its flaw cell is deleted.
  */
 export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number, prune: boolean) => {

@@ -134,8 +134,8 @@ export const read = <K, V, P extends Plan, A>(
       const result = run({ tx, index, plan, unreadable })
       const hasUndone = writes !== "keep" && tx.undoWrites()
       if (hasUndone && writes === "defer") {
-        // `scheduleEviction` runs any chore in the background, not only evictions. If this one fails or leaves some
-        // work, a later read schedules it again.
+        // `scheduleEviction` runs any cleanup task in the background, not only evictions. If this one fails or leaves
+        // some work, a later read schedules it again.
         const step = Effect.as(Effect.ignore(operation(maxIndexWrites, "keep")), undefined)
         scheduleEviction(tx, { key: index.changedEntries, store: indexes.base.store, step }, Infinity, "foreignWrite")
       }
@@ -288,7 +288,7 @@ export const indexHandle = <K, V>(
         tryRead(() => base.values.decode(tx, item.value, item.key))
       )
     )
-    // The entries without a place in the index come at the end of the last page.
+    // The entries without a position in the index come at the end of the last page.
     if (plan.page.lastKey !== undefined) return placed
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }

@@ -46,7 +46,7 @@ export interface IndexProgress {
   readonly compared: number
   /** Entries of the map, at the last step. */
   readonly size: number
-  /** Pass it in `resumeAt` to go on from here. */
+  /** Pass it in `resumeAt` to continue from here. */
   readonly cursor: string
 }
 
@@ -98,7 +98,7 @@ const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
 
 /**
  * Returns for each index the suffixes of some entries that lack cells, or have too many. The list is empty if the index
- * fits. An index has no list if it is not `ready`, or if the comparison has stopped at `maxEntries`.
+ * matches. An index has no list if it is not `ready`, or if the comparison has stopped at `maxEntries`.
  */
 export const findDifferences = Effect.fnUntraced(function* <E, R>(
   map: Indexes,
@@ -209,7 +209,7 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
   for (const index of indexes) {
     const missing = found.get(index)
     if (missing === undefined) {
-      // The sample fits, but the map has more entries. This process now begins to write to the index. Its code may
+      // The sample matches, but the map has more entries. This process now begins to write to the index. Its code may
       // still turn out to differ, and the process may end before it finds out. So put the index on trial, which makes
       // the next process verify it.
       yield* tryToRecord(map, (tx) => {
@@ -262,7 +262,7 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
 
 /**
  * Stops using an index that differs from this process's code. This process has already written to it, so the store is
- * told that the index may not fit any other code either.
+ * told that the index may not match any other code either.
  */
 const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: Declared<any, any>, entrySuffix: Key) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))

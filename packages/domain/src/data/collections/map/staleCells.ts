@@ -1,5 +1,5 @@
 /**
- * Searches an index for cells that don't fit their entries. It reads all cells of the index, but only few entries.
+ * Searches an index for cells that don't match their entries. It reads all cells of the index, but only few entries.
  *
  * - `removeStaleCells` removes the cells that stale flags announce. It runs in the background, and in `migrate`.
  * - `surplusPages` finds cells without such a flag, for `indexVerification.ts`. These show that other code than this

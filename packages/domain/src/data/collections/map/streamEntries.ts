@@ -100,7 +100,7 @@ const isOutage = (error: StoreError, held: HeldVersion): boolean =>
 
 /**
  * For a stream outside a transaction. Each page is a transaction of its own, at the version of the first page. So the
- * stream can wait for the end of an outage, and go on where it was.
+ * stream can wait for the end of an outage, and continue where it was.
  */
 const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined) => {
   const { name, store } = source.base

@@ -114,8 +114,8 @@ export class GroupTake<A> {
       this.isTaking = isFirst = true
       return this.takeForAll(source)
     })
-    // The handler is installed before this fiber can become the first. However the fiber ends, the next fiber then gets
-    // its place.
+    // The handler is installed before this fiber can become the first. However the fiber ends, the next fiber then
+    // takes over.
     const ended = Effect.onExitPrimitive(taking, (exit) => {
       spanEnd?.openUnsafe()
       if (isFirst) this.handleExit(exit, source)
@@ -217,8 +217,8 @@ export class GroupTake<A> {
     const first = this.waiting.shift()
     this.isTaking = first !== undefined
     first?.("first")
-    // An interrupted fiber's caller may take again at once. It is notified last, so that it queues behind the new first
-    // fiber.
+    // An interrupted fiber's caller may take again immediately. It is notified last, so that it queues behind the new
+    // first fiber.
     this.notifyInterrupted()
   }
 

@@ -232,7 +232,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /**
-   * Takes up to `max` items, by an allotment if other processes compete. `min` is 0 or 1. With 1, waits for the first
+   * Takes up to `max` items, in two phases if other processes compete. `min` is 0 or 1. With 1, waits for the first
    * item.
    */
   #takeSome(label: string, min: number, max: number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
@@ -244,7 +244,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return {
       label,
       byRead: (tx, max) => this.#takeItems(tx, min, max, isShared),
-      // If an allotted item is unreadable, take nothing, so that all items go back to the queue. The take then falls
+      // If a reserved item is unreadable, take nothing, so that all items go back to the queue. The take then falls
       // back to a normal read, which reports the error.
       collect: (tx, reserved) =>
         Result.getOrElse(

@@ -2,8 +2,8 @@
  * Lets consumers in several processes take from one queue without conflicts.
  *
  * A take normally reads the first items and deletes them, in one commit. Consumers in several processes would all read
- * the same items, and all but one would conflict. So after a take has lost to another process, it asks for an
- * *allotment* instead, in two commits:
+ * the same items, and all but one would conflict. So after a conflict with another process, a take switches to two
+ * phases, with one commit each:
  * 1. The store moves the first items, whichever they are by then, to a prefix that only this take uses. That needs no
  *    read, so it can't conflict.
  * 2. The take reads the items under its prefix, and removes them.
@@ -11,11 +11,11 @@
  * Between the two commits the items are still in the store, and the session has a cleanup action that moves them back.
  * So a lost reply or a dead process loses no item.
  *
- * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with allotments, and
- * 882 ms without.
+ * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with two-phase takes,
+ * and 882 ms without.
  *
  * A new item wakes a taker in every process that waits. All of them would try to commit, and only one can win. So a
- * process that has lost such a race *stands back* at its next wake-ups: it waits until the usual winner has had time to
+ * process that has lost such a race backs off at its next wake-ups: it waits until the usual winner has had time to
  * take the item, and only then looks. Offers thus needn't choose which process to wake, and if the winner has died, the
  * item waits only for that short time.
  */
@@ -39,12 +39,12 @@ import { shapeOf } from "./GroupTake.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
 /**
- * After a conflict, this many takes ask for allotments. Then a take tries the normal way again, which needs only one
+ * After a conflict, this many takes use two phases. Then a take tries the normal way again, which needs only one
  * commit, to find out whether the other consumers are still there.
  */
 const twoPhaseTakesPerConflict = 64
 
-/** Longest time that a woken take stands back, in milliseconds. */
+/** Longest time that a woken take backs off, in milliseconds. */
 const maxStandBackMillis = 50
 
 type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
@@ -55,14 +55,14 @@ export interface TakeRequest<R> {
   /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
   readonly wanted: (tx?: TxView) => number
   /**
-   * Called with the number of items that the commit in flight takes. For an allotment, it is called twice: before with
-   * the most that it may take, and afterwards with the real number.
+   * Called with the number of items that the commit in flight takes. For a two-phase take, it is called twice: before
+   * with the most that it may take, and afterwards with the real number.
    */
   readonly found?: (count: number) => void
-  /** Takes without an allotment: reads up to `max` items and removes them. It may wait for items. */
+  /** Takes in one commit: reads up to `max` items and removes them. It may wait for items. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<R>
   /**
-   * Takes the items of an allotment, by removing their cells. Items whose cells it leaves alone go back to the queue.
+   * Takes the reserved items, by removing their cells. Items whose cells it leaves alone go back to the queue.
    */
   readonly collect: (tx: TxView, reserved: ReadonlyArray<Item>) => ReadonlyArray<R>
   /**
@@ -77,11 +77,10 @@ export interface TakeRequest<R> {
 export class QueueTwoPhaseTakes {
   private readonly base: Collection<any>
   private readonly cells: QueueCells
-  /** For each engine, how many more takes ask for an allotment before a take reads again. */
+  /** For each engine, how many more takes use two phases before a take reads again. */
   private readonly twoPhaseTakesLeft = new WeakMap<Engine, number>()
   /**
-   * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes stand
-   * back.
+   * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes back off.
    */
   private readonly standBackMillis = new WeakMap<Engine, number>()
 
@@ -91,14 +90,14 @@ export class QueueTwoPhaseTakes {
   }
 
   /**
-   * Takes items. On a store across a network, it asks for an allotment if another process has recently won a conflict.
+   * Takes items. On a store across a network, it uses two phases after a recent conflict with another process.
    * Inside a transaction or under a lock, it always reads.
    */
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.base)?.engine
-      // Allotments pay only across a network. Processes that share a file write one at a time and rarely conflict, and
-      // the second commit would cost a second sync.
+      // Two-phase takes pay only across a network. Processes that share a file write one at a time and rarely conflict,
+      // and the second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
       return this.usesTwoPhases(engine) ? this.inTwoPhases(engine, request) : this.byRead(engine, request, true)
@@ -118,17 +117,17 @@ export class QueueTwoPhaseTakes {
         wokenMillis = tx.nowMillis()
       } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
         // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
-        // than this attempt took. From now on, woken takes stand back for twice that time.
+        // than this attempt took. From now on, woken takes back off for twice that time.
         this.standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
-      // The codec may have begun to wait since this take did. An allotment would then only return its items.
+      // The codec may have begun to wait since this take did. A two-phase take would then only return its items.
       if (this.base.hasCodecWaited || this.base.waitsForCodec) return takeByRead(tx, request, max)
-      // Other takes of this process may have begun to ask for allotments meanwhile. A read would lose to each of these
-      // allotments, so this take asks for one, too. That applies only to a take of one item. Takes of several items go
-      // on reading, because many of their allotments would find the queue empty.
+      // Other takes of this process may have begun to use two phases meanwhile. A read would conflict with each of
+      // them, so this take uses two phases, too. That applies only to a take of one item. Takes of several items
+      // continue to read, because many of their reservations would find the queue empty.
       if (mayReserve && max === 1 && this.usesTwoPhases(engine)) return "allotment"
-      // After a conflict with another process, switch to allotments only if the queue has all `max` items. A take that
+      // After a conflict with another process, switch to two phases only if the queue has all `max` items. A take that
       // finds fewer has read to the end of the queue, so its conflict may have been with an offer, not with another
       // consumer.
       const isContended =
@@ -160,7 +159,7 @@ export class QueueTwoPhaseTakes {
         this.standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed
+      // The reservation got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed
       // items that are due, wait for a codec, and report an item that this process can't decode.
       this.twoPhaseTakesLeft.set(engine, 0)
       return this.byRead(engine, request, false)
@@ -168,8 +167,8 @@ export class QueueTwoPhaseTakes {
   }
 
   /**
-   * Runs an allotment in a fiber of the engine. An interruption between its two commits would leave the items under the
-   * allotment's prefix until the session ends. So the allotment always runs to its end. If the caller was interrupted
+   * Runs a two-phase take in a fiber of the engine. An interruption between its two commits would leave the items under
+   * the reservation's prefix until the session ends. So the take always runs to its end. If the caller was interrupted
    * meanwhile, the items are then requeued.
    */
   private reserveInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
@@ -180,7 +179,7 @@ export class QueueTwoPhaseTakes {
         const twoPhaseTake = Effect.onExit(this.reserveAndCollect(request, max), (exit) =>
           Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(engine.closedError()) : exit)
         )
-        // The cast is right: the caller's context has the store and all else that the allotment needs.
+        // The cast is right: the caller's context has the store and all else that the take needs.
         engine.fork(Effect.provideContext(Effect.ignore(twoPhaseTake), context) as Effect.Effect<void>, true)
         return Deferred.await(ended)
       })

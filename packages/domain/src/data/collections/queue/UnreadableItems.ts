@@ -4,7 +4,7 @@
  *
  * Requeuing such an item with a delay would not leave it to the others, because this process could take it again each
  * time. So the item moves to the delayed list as an item that is due already. Every take reads the due items first, so
- * a process that can decode the item takes it at once. This process remembers up to which key it can decode no due
+ * a process that can decode the item takes it immediately. This process remembers up to which key it can decode no due
  * item, and begins its next read there. A server does the same for each reader among its clients (`leases/readers.ts`).
  */
 import * as Result from "effect/Result"

@@ -51,7 +51,7 @@ const restartMillisOf = ({ passed, passedExpiryMillis, startedMillis }: Sweep): 
   Math.max(passedExpiryMillis, startedMillis + passed * restartMillisPerMessage)
 
 export class Retention {
-  /** Removes some expired messages. Returns when to go on, in milliseconds since 1970. */
+  /** Removes some expired messages. Returns when to continue, in milliseconds since 1970. */
   readonly evict: Effect.Effect<number | undefined, StoreError, any>
   private readonly base: Collection<any>
   /** `(name, null, "expired")`: the cursor of the last message that was removed from the front. */
@@ -91,7 +91,7 @@ export class Retention {
     return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.base.timeToLiveMillis
   }
 
-  /** Removes expired messages from the front. Returns when to go on. */
+  /** Removes expired messages from the front. Returns when to continue. */
   evictFront(tx: TxView, limit: number): number {
     return this.trimFront(tx, limit).nextMillis
   }

@@ -103,8 +103,8 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
  * queue, as that of a semaphore is, because a mode may depend on another holder. Take the rule "pupils may enter while
  * a teacher is here": the pupils must keep their grant after the teacher has left.
  *
- * The granting commit also grants the next requests that fit. Each waiter watches the request before it, and the first
- * waiter watches the holders. So a release wakes at most two waiters.
+ * The granting commit also grants the next compatible requests. Each waiter watches the request before it, and the
+ * first waiter watches the holders. So a release wakes at most two waiters.
  */
 export class HeldCustomMode<Id> extends HeldModeRequest<Id> {
   private readonly grantsFollowers: boolean

@@ -196,7 +196,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { client, engine, nonce, session } = requester
     const held = { label: queue.label, store, engine, session, stamp, owner, queue, nonce }
     // A grant may also grant the requests behind it, for which it calls their compatibility functions. A server does
-    // not have the functions of a client, only that client's answers for its own request. These must not decide for
+    // not have the functions of a client, only that client's results for its own request. These must not decide for
     // other requests, so a client's grant grants no others.
     if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
     const onLook = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))

@@ -141,7 +141,7 @@ const append = (
 
 /**
  * Queues a request for a semaphore. `isEmpty` says that the caller has found or assumed an empty queue, which the
- * commit checks. The request is then granted at once. Returns `undefined` if the session has ended.
+ * commit checks. The request is then granted immediately. Returns `undefined` if the session has ended.
  */
 export const requestPermits = (
   tx: TxView,
@@ -202,7 +202,7 @@ export const requestIfFree = (
 }
 
 /**
- * Grants a request with a custom mode if it is next. With `withFollowers`, also grants the next requests that fit. If
+ * Grants a request with a custom mode if it is next. With `withFollowers`, also grants the next compatible requests. If
  * it does not grant the request, it returns:
  * - `{ behind }`: the request with this key is before it, and still waits. The caller watches that request, so only the
  *   first waiter reads the holders.
@@ -242,8 +242,9 @@ const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: 
 const versionOfAttempt = oncePerAttempt((tx) => tx.version)
 
 /**
- * Grants the waiting requests behind the last holder, as far as they fit. Otherwise each would need a commit of its
- * own, one after the other. The lock would then admit one request in five round trips, however many are compatible.
+ * Grants the waiting requests behind the last holder, as far as they are compatible. Otherwise each would need a commit
+ * of its own, one after the other. The lock would then admit one request in five round trips, however many are
+ * compatible.
  *
  * A read to the end of the queue would conflict with each new request. So the read stops before the requests that were
  * queued after this attempt began.

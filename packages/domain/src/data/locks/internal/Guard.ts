@@ -33,7 +33,7 @@ export abstract class Guard<R> {
   /** Releases the lock. Never fails. */
   abstract get release(): Effect.Effect<void, never, R>
 
-  /** Releases the lock at the end of `run`. A subclass may return before the store has answered. */
+  /** Releases the lock at the end of `run`. A subclass may return before the store has responded. */
   protected get releaseAfterWork(): Effect.Effect<void, never, R> {
     return this.release
   }
@@ -67,7 +67,7 @@ export abstract class Guard<R> {
     for (const onLost of this.lostListeners ?? []) onLost()
   }
 
-  /** Calls `onLost` when the lock is lost, or at once if it already is. The returned function unsubscribes. */
+  /** Calls `onLost` when the lock is lost, or immediately if it already is. The returned function unsubscribes. */
   private whenLost(onLost: () => void): () => void {
     if (this.isGone) onLost()
     const listeners = (this.lostListeners ??= new Set())

@@ -151,7 +151,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
   }
 
   /**
-   * Releases the lock. Never fails: if the store doesn't answer, the release is retried in the background until the
+   * Releases the lock. Never fails: if the store doesn't respond, the release is retried in the background until the
    * session ends. A lock that a server has taken for a client stays until the client releases it.
    */
   get release(): Effect.Effect<void, never, Id> {

@@ -35,7 +35,7 @@ export class RequestDeadline {
 
   /**
    * Fails `calls` with `LockTimeout` after the deadline plus a grace period (`commitGracePeriod`), in which the store
-   * may still answer. Without that period, a timeout shorter than a round trip would fail even for a free lock.
+   * may still respond. Without that period, a timeout shorter than a round trip would fail even for a free lock.
    */
   limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {
     const over = Effect.andThen(this.passed, grace.waitUnlessDown(Effect.never))

@@ -1,6 +1,6 @@
 /**
  * Lets a request sleep, without reading the store, while an earlier request of its own process shows that it must wait.
- * Tickets, their order and each grant stay in the store. So a request that wakes too early just goes on waiting there.
+ * Tickets, their order and each grant stay in the store. So a request that wakes too early just keeps waiting there.
  *
  * - A semaphore grants strictly in order. Its request sleeps until an earlier one has stopped waiting. The requests
  *   after that one take all permits, and are followed by `maxReadingAhead` more. That is early enough to finish the read
@@ -62,7 +62,7 @@ export class LocalWaiter {
   private readonly lines: Lines
   private readonly queues: ReadonlyArray<Key>
   private readonly stamp: Key
-  /** The latest of the requests that it may wait for in its lines. */
+  /** The latest of the requests that it may wait for in its wait queues. */
   private watched: LocalWaiter | undefined = undefined
   private hasLeft = false
   private sleepers: Set<() => void> | undefined = undefined
@@ -97,7 +97,7 @@ export class LocalWaiter {
   private untilLeft(session: Session | undefined): Effect.Effect<void> {
     return Effect.callback((resume) => {
       if (this.hasLeft) return resume(Effect.void)
-      // A resumed request may leave at once, and resume the next. On one stack, a long line would overflow it.
+      // A resumed request may leave immediately, and resume the next. On one stack, a long queue would overflow it.
       const wake = () =>
         queueMicrotask(() => {
           stop()
@@ -117,7 +117,7 @@ export class LocalWaiter {
   leave(): void {
     if (this.hasLeft) return
     this.hasLeft = true
-    // Otherwise a line that never gets empty would keep all its past requests in memory.
+    // Otherwise a wait queue that never gets empty would keep all its past requests in memory.
     this.watched = undefined
     for (const queue of this.queues) if (--this.lines[queue]!.count === 0) delete this.lines[queue]
     this.sleepers?.forEach((wake) => wake())

@@ -102,7 +102,7 @@ export const withTimeout = <A, E, R>(
   )
 }
 
-/** Default number of requests that may wait at once. */
+/** Default number of requests that may wait concurrently. */
 export const maxWaiters = 100_000
 
 export const tooManyWaiters = (what: string, max: number): StoreError => waiterLimitError(`${max}`, what, max)

@@ -153,9 +153,9 @@ export interface Waiting {
    * What the request does in an outage of the store:
    * - `bounded`: it fails, unless it is in its queue already. This is for a caller that has set a time limit, or does
    *   not wait.
-   * - `session`: it goes on waiting, as long as its session lasts. It does not queue again in a new epoch either,
+   * - `session`: it continues to wait, as long as its session lasts. It does not queue again in a new epoch either,
    *   because it may have had its effect.
-   * - `always`: it goes on waiting. If its session ends, it queues again under a new session.
+   * - `always`: it continues to wait. If its session ends, it queues again under a new session.
    */
   readonly outagePolicy: "bounded" | "session" | "always"
   readonly deadline?: RequestDeadline | undefined
@@ -178,8 +178,8 @@ export const waitingOf = ({ deadline, ifFree, restore }: Asking): Waiting => ({
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
- * session. So does a request that loses its position to a new epoch while it waits, unless its patience is `session`.
- * Call this in an uninterruptible region.
+ * session. So does a request that loses its position to a new epoch while it waits, unless its `outagePolicy` is
+ * `session`. Call this in an uninterruptible region.
  */
 export const requestUnderSession = <A, E, Id>(
   store: StoreKey<Id>,
@@ -209,7 +209,7 @@ export const requestUnderSession = <A, E, Id>(
     // A request whose session is lost queues again under a new session. A server does not do that for a client, which
     // makes its next request itself.
     const mustQueueAgain = () => outagePolicy === "always" && client === undefined && session.isLost()
-    // Whether a failure only means that the request has lost its place in the queue, so that it should queue again.
+    // Whether a failure only means that the request has lost its position in the queue, so that it should queue again.
     // That includes a store that closes: the next request then fails with the right error. If a commit was in flight at
     // that moment, the end of its session removes it.
     const hasLostPosition = (error: E | LockError) =>

@@ -64,7 +64,7 @@ const optionOf = (ast: AST, options: Options | undefined): ((input: unknown) => 
 /** The result for an input that Effect is sure to refuse. A union then tries its next member. */
 const mismatch: unknown = {}
 
-/** Returns the output or `misfit`. If in doubt, it throws, which declines the whole value. */
+/** Returns the output or `mismatch`. If in doubt, it throws, which declines the whole value. */
 type Parser = (input: any) => unknown
 
 const lazy = (make: () => Parser): Parser => {

@@ -46,7 +46,7 @@ export type Layout =
   | "delegated"
 
 /**
- * Where a node stands, because `SchemaBinary` writes it differently in each place:
+ * Where a node stands, because `SchemaBinary` writes it differently in each position:
  * - `element`: in an array. A struct there is called a *row*.
  * - `member`: in a union. A struct there leaves out its *tags*, the literal fields that name the member.
  * - `rowField`: in a field of a row. Its strings are *shared* with the other rows: a repeated string is stored as a

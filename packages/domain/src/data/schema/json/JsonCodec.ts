@@ -2,8 +2,8 @@
  * Converts values to JSON and back without changing them. Use it wherever a value passes through JSON.
  *
  * `Schema.toCodecJson` writes bigints, bytes and dates as strings, and `undefined` as `null`. In a union, the first
- * member that fits then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that would
- * be ambiguous. There it adds a type tag that names the member: `{"$weft":"bigint","value":"7"}`.
+ * member that matches then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that
+ * would be ambiguous. There it adds a type tag that names the member: `{"$weft":"bigint","value":"7"}`.
  *
  * It does so by rewriting the Schema. Effect still validates, converts and words the errors.
  */
@@ -231,8 +231,8 @@ const maySwallow = (member: AST, later: ReadonlyArray<AST>): boolean => {
 }
 
 /**
- * Restricts a member of a union to the values that it keeps completely. A value with further fields then goes on to the
- * later members.
+ * Restricts a member of a union to the values that it keeps completely. A value with further fields then falls through
+ * to the later members.
  */
 const exactly = (ast: AST): AST => {
   const parse = Schema.decodeUnknownOption(Schema.make<Schema.Codec<unknown>>(SchemaAST.toType(ast)), {

@@ -24,8 +24,8 @@ const encoderIn = (context: SchemaContext, json: Schema.Codec<unknown, Schema.Js
 }
 
 /**
- * Returns a function that encodes a value by the first Schema that keeps all of it. A value that fits none is encoded
- * without a Schema, or else described in a string. The function throws if a Schema waits or dies.
+ * Returns a function that encodes a value by the first Schema that keeps all of it. A value that matches none is
+ * encoded without a Schema, or else described in a string. The function throws if a Schema waits or dies.
  */
 export const toJsonIn = (context: SchemaContext, ...schemas: Schemas) => {
   let encoders: ReadonlyArray<(value: unknown) => Option.Option<Schema.Json>> | undefined

@@ -1,10 +1,10 @@
 /**
- * Sends the calls of a process to the place where its store is now (docs/internals/MOVES.md). `Store.layer` wraps its
- * backend in this one, unless the store is in memory or follows moves by itself.
+ * Sends the calls of a process to the location where its store is now (docs/internals/MOVES.md). `Store.layer` wraps
+ * its backend in this one, unless the store is in memory or follows moves by itself.
  *
- * A *mover* is the program that moves the store. It announces each step in the *fence*, a cell of the old place
- * (`core/MoveCells.ts`). Two rules keep a process from using a place that the store has left, and neither costs a round
- * trip:
+ * A *mover* is the program that moves the store. It announces each step in the *fence*, a cell of the old location
+ * (`core/MoveCells.ts`). Two rules keep a process from using a location that the store has left, and neither costs a
+ * round trip:
  *
  * - Each commit checks that the fence has not changed since the process has read it.
  * - The process passes on no reply from an epoch in which it has not read the fence.
@@ -49,8 +49,8 @@ const isCommitted = ({ _tag }: Reply | Outcome): boolean => _tag === "Committed"
 const endOf = (change: Change) => (change._tag === "Gap" ? change.to : change.version)
 
 /**
- * Returns the members of a backend that differ from place to place. `capabilities` may have getters, so it is copied by
- * its property descriptors.
+ * Returns the members of a backend that differ from location to location. `capabilities` may have getters, so it is
+ * copied by its property descriptors.
  */
 const membersOf = ({ capabilities, external, hasWriterLease, inbox }: Service, movedTo?: string) => ({
   capabilities: Object.defineProperties({} as Capabilities, {
@@ -99,7 +99,7 @@ class Forwarding {
   private readonly where: Whereabouts
   /**
    * The client ids of this process's commits that a move has rejected. The commits of these clients can only be in
-   * places that this process has been to. So for them, `outcome` need not look for moves that it has missed.
+   * locations that this process has been to. So for them, `outcome` need not look for moves that it has missed.
    */
   private readonly ownClients = new Set<string>()
 
@@ -107,8 +107,8 @@ class Forwarding {
     this.first = first
     const where = (this.where = new Whereabouts(first, scope, context, () => {
       Object.assign(this.backend, membersOf(where.location.backend, where.away?.name))
-      // Engines go on reporting outages to the log of the earlier place. That log must probe the place where the store
-      // is now, because one of the two may be up while the other is down.
+      // Engines continue reporting outages to the log of the earlier location. That log must probe the location where
+      // the store is now, because one of the two may be up while the other is down.
       const log = backendLogs.get(where.location.origin?.location.backend)
       if (log !== undefined) log.probe = askForTime(this.backend)
     }))
@@ -125,7 +125,10 @@ class Forwarding {
     }
   }
 
-  /** Reads from the current place. Callers may keep the effect and run it again, so it looks up the place each time. */
+  /**
+   * Reads from the current location. Callers may keep the effect and run it again, so it looks up the location each
+   * time.
+   */
   private readonly read: Service["read"] = (request) =>
     Effect.suspend(() => {
       const { location } = this.where
@@ -172,7 +175,7 @@ class Forwarding {
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
     })
     // The wait below may fail, and an error would tell the engine that nothing was applied. So if some requests have
-    // committed, this answers at once, and the next attempts of the others wait instead.
+    // committed, this returns immediately, and the next attempts of the others wait instead.
     if (replies.some(isCommitted)) return finalReplies
     return Effect.andThen(
       where.lookUntil((found) => found === "open" && where.location.readableAt >= last.version),
@@ -181,16 +184,16 @@ class Forwarding {
   }
 
   /**
-   * Returns the outcome of a commit. Outcomes don't move with the store, and a place answers `Rejected` for an id that
-   * another place has committed. So this asks each place in which the store has been since the id was made. If this
-   * process has not been to one of them, the answer is `Forgotten`.
+   * Returns the outcome of a commit. Outcomes don't move with the store, and a location returns `Rejected` for an id
+   * that another location has committed. So this asks each location in which the store has been since the id was made.
+   * If this process has not been to one of them, the result is `Forgotten`.
    */
   private outcome(id: AskedId, location: Location): Effect.Effect<Outcome, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { minEpoch = 0 } = id
       const followed = new Set<Key>()
-      // Each place is asked only about the time since the store came there. It may be a server, which need not answer
-      // for the time before.
+      // Each location is asked only about the time since the store came there. It may be a server, which need not
+      // respond for the time before.
       const ask = (at: Location) => at.backend.outcome({ ...id, minEpoch: Math.max(minEpoch, at.firstEpoch) })
       let outcome = yield* ask(location)
       for (let at = location; at.origin && minEpoch < at.firstEpoch && !isCommitted(outcome); at = at.origin.location) {
@@ -200,7 +203,7 @@ class Forwarding {
       }
       if (isCommitted(outcome) || this.ownClients.has(id.client)) return outcome
       // The id may be that of another process, which has followed a move that this process has not noticed. Each move
-      // leaves an *arrival* cell in the store, so these tell whether a place was left out.
+      // leaves an *arrival* cell in the store, so these tell whether a location was left out.
       const { ranges } = yield* this.read({ keys: [], ranges: [arrivals] })
       if (this.where.location !== location) return yield* this.outcome(id, this.where.location)
       const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
@@ -208,7 +211,7 @@ class Forwarding {
     })
   }
 
-  /** Streams the changes of the current place. After a move, it goes on in the new place from where it was. */
+  /** Streams the changes of the current location. After a move, it continues in the new location from where it was. */
   private readonly changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
       const { location } = this.where
@@ -237,9 +240,9 @@ const readWithFence = (location: Location, request: ReadRequest) =>
   })
 
 /**
- * Returns a read cache that stands for that of the current place. It counts as empty in an epoch in which the fence was
- * not read. The cache of a file needs that check: it reads from the file, and so may reach a new epoch before any reply
- * does.
+ * Returns a read cache that stands for that of the current location. It counts as empty in an epoch in which the fence
+ * was not read. The cache of a file needs that check: it reads from the file, and so may reach a new epoch before any
+ * reply does.
  */
 const readCacheOf = (where: Whereabouts): ReadCache => {
   const cache = () => where.location.backend.readCache
@@ -268,7 +271,7 @@ export const isInMemory = ({ capabilities, sync }: Service): boolean =>
 
 /**
  * Returns a backend that follows its store when that moves. Returns `backend` itself if it follows moves already, or
- * can't move. The places that it opens later close with the scope.
+ * can't move. The locations that it opens later close with the scope.
  */
 export const forwarding = Effect.fnUntraced(function* (backend: Service) {
   if (backend.capabilities.followsMoves === true || isInMemory(backend)) return backend

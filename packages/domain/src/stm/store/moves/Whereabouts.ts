@@ -1,9 +1,10 @@
 /**
- * Finds out where a store is, and opens the place to which it moves (docs/internals/MOVES.md).
+ * Finds out where a store is, and opens the location to which it moves (docs/internals/MOVES.md).
  *
- * A *mover* is the program that copies the store to a new place, the *target*. It announces each step in the *fence*, a
- * cell of the old place (`core/MoveCells.ts`). A *look* is one read of the fence, and what the process does about it.
- * `Forwarding.ts` asks for a look only when a reply gives a reason: it is from another epoch, or the fence has changed.
+ * A *mover* is the program that copies the store to a new location, the *target*. It announces each step in the
+ * *fence*, a cell of the old location (`core/MoveCells.ts`). A *look* is one read of the fence, and what the process
+ * does about it. `Forwarding.ts` asks for a look only when a reply gives a reason: it is from another epoch, or the
+ * fence has changed.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -30,7 +31,7 @@ import { DirectWriter } from "../../../backend/DirectWriter.ts"
 import { locationOf, reportLostCommits } from "../../../backend/identity/identityCells.ts"
 import { Locations } from "./Locations.ts"
 
-/** How long a call waits for a mover, in milliseconds. A mover that is alive lets writers go on sooner than that. */
+/** How long a call waits for a mover, in milliseconds. A mover that is alive lets writers continue sooner than that. */
 const maxWaitMillis = 15_000
 
 /**
@@ -39,20 +40,20 @@ const maxWaitMillis = 15_000
 const pollMillis = 25
 const reopenMillis = 1_000
 
-/** How long a process that ends tries to withdraw its objection to a move (`answerRollCall`), in milliseconds. */
+/** How long a process that ends tries to withdraw its objection to a move (`respondToRollCall`), in milliseconds. */
 const withdrawMillis = 1_000
 
 /** One backend in which the store is or was. */
 export class Location {
   readonly backend: Backend["Service"]
   /**
-   * Set if this process has followed a move to this place: the place before, the mover, and the version at which the
-   * store arrived here.
+   * Set if this process has followed a move to this location: the location before, the mover, and the version at which
+   * the store arrived here.
    */
   readonly origin: { readonly location: Location; readonly mover: string; readonly arrivedAt: Version } | undefined
   /**
-   * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next place,
-   * so all reads in the epoch of this version are current.
+   * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next
+   * location, so all reads in the epoch of this version are current.
    */
   readableAt: Version = -1
   /** The condition that the fence has not changed since it was last seen to allow writes. */
@@ -68,7 +69,7 @@ export class Location {
 
   /**
    * Returns a loss of commits that is new since the last look: one that the backend has noticed, or a restore that has
-   * replaced the data. `filled` is the store's record of the last move or restore into this place.
+   * replaced the data. `filled` is the store's record of the last move or restore into this location.
    */
   takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
     const { loss } = locationOf(this.backend)
@@ -84,7 +85,7 @@ export class Location {
 
   /**
    * Whether a reply at `version` can be trusted: it is from the very epoch in which the store was seen to be here. An
-   * earlier epoch is not enough, because the store may have been in another place then, and have moved back since.
+   * earlier epoch is not enough, because the store may have been in another location then, and have moved back since.
    */
   isReadable(version: Version): boolean {
     return epochOf(version) === epochOf(this.readableAt)
@@ -92,8 +93,8 @@ export class Location {
 }
 
 /**
- * What a look at the fence has found. `open`: reads and writes may go on. `fenced`: only reads may. `closed`: the same,
- * and no mover will lift the fence. `moved`: the mover has not opened the next place yet.
+ * What a look at the fence has found. `open`: reads and writes may continue. `fenced`: only reads may. `closed`: the
+ * same, and no mover will lift the fence. `moved`: the mover has not opened the next location yet.
  */
 type Found = "open" | "fenced" | "closed" | "moved"
 
@@ -118,7 +119,7 @@ const moverIsGone = (): StoreError =>
 
 export const howToOpen = "To open it again, run `weft move --cancel` with only its URL, or `Move.cancel({ from })`"
 
-/** It is retryable, so that a page keeps its edits until a server of the new partitions answers. */
+/** It is retryable, so that a browser client keeps its edits until a server of the new partitions responds. */
 const isClosed = (): StoreError =>
   unavailable(
     "The store is closed for writes, because `copyFrom` is copying it into partitions, or has done so. Nothing was written. " +
@@ -155,7 +156,7 @@ export class Whereabouts {
     return Effect.gen({ self: this }, function* () {
       const clock = Context.get(this.context, Clock.Clock)
       const endMillis = monotonicMillis(clock) + maxWaitMillis
-      // The first look may have begun before the caller got its reply, so the second follows at once.
+      // The first look may have begun before the caller got its reply, so the second follows immediately.
       for (let looks = 0; looks < 2 || monotonicMillis(clock) < endMillis; looks++) {
         const exit = yield* Fiber.await(this.sharedLook(looks < 2 ? 0 : pollMillis))
         if (Exit.hasInterrupts(exit)) return yield* closedError()
@@ -193,7 +194,7 @@ export class Whereabouts {
     return "open"
   })
 
-  /** Goes to the next place, if the mover has opened it. The store may have left that one, too. */
+  /** Goes to the next location, if the mover has opened it. The store may have left that one, too. */
   private follow(fence: Cells.Fence): Effect.Effect<Found, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { arrival, backend } = yield* this.reach(fence)
@@ -248,9 +249,9 @@ export class Whereabouts {
   })
 
   /**
-   * Answers the *roll call*, by which a mover learns whether all processes can follow. This stores an *objection* to
-   * the move, and withdraws it when this process has opened the target. The objection is written before the next commit
-   * of this process. So once the mover has seen a heartbeat, it knows that the process has answered.
+   * Responds to the *roll call*, by which a mover learns whether all processes can follow. This stores an *objection*
+   * to the move, and withdraws it when this process has opened the target. The objection is written before the next
+   * commit of this process. So once the mover has seen a heartbeat, it knows that the process has responded.
    */
   private respondToRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
@@ -261,7 +262,7 @@ export class Whereabouts {
       const write = (only: Write) =>
         writer.commit({ base, reads: [{ key: Cells.fence, version: fenceVersion }], writes: [only] })
       const object = (hasFailed: boolean) => write({ _tag: "Set", key, value: jsonValue({ process, hasFailed }) })
-      // A process that may only read can't object, and must still go on.
+      // A process that may only read can't object, and must still continue.
       yield* Effect.catch(object(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
       const untilReached = Effect.gen({ self: this }, function* () {
         for (let tries = 1; this.location === location && location.check.version <= fenceVersion; tries++) {

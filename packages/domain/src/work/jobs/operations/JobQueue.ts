@@ -42,8 +42,8 @@ export interface CatchesUp {
    */
   before<A>(tx: TxView, read: () => A, subject?: Subject): A
   /**
-   * Like `before`, for a call whose result goes to the user's transaction. SQL may add rows while that transaction goes
-   * on. So the inbox is checked once more when the transaction's body has ended, and every few seconds if the
+   * Like `before`, for a call whose result goes to the user's transaction. SQL may add rows while that transaction
+   * runs. So the inbox is checked once more when the transaction's body has ended, and every few seconds if the
    * transaction waits for a change.
    */
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A

@@ -54,7 +54,7 @@ const inMillis = (period: unknown): unknown => {
   if (typeof period !== "object" || period === null) return period
   const millisOf = (date: any) => (date === undefined ? date : (epochMillisOf(date) ?? String(date)))
   const given = Object.entries(period).map(([name, date]) => [name, millisOf(date)])
-  // A date in the place of a period has no fields, and must not pass for a period without bounds.
+  // A date in place of a period has no fields, and must not pass for a period without bounds.
   return given.length === 0 ? String(period) : Object.fromEntries(given)
 }
 

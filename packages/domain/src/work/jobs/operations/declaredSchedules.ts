@@ -6,8 +6,8 @@
  * would flap. No clock can tell which set is meant either, because a rollback brings back an older one. So one cell
  * remembers the digests of the latest sets, and the rules are:
  * - A set that the cell does not know is new, and takes effect when its process starts.
- * - A process with a set that was replaced opens a *challenge*. Any process with the set in force answers it.
- * - If a challenge has had no answer for some time, the challenger's set takes effect (`keepDeclared.ts`).
+ * - A process with a set that was replaced opens a *challenge*. Any process with the set in force responds to it.
+ * - If a challenge has had no response for some time, the challenger's set takes effect (`keepDeclared.ts`).
  * - After `deployMillis` without a change or a new challenge, the deploy is over, and earlier sets count as new. For
  *   example, a release that deletes the schedule that was added last has an earlier set again. Its processes may not
  *   live long enough to win a challenge.
@@ -117,7 +117,7 @@ const storedSet = (tx: TxView, key: Key): StoredSet | undefined => {
   return cell && (jsonOf(cell) as StoredSet)
 }
 
-/** Waits while the set with this digest is in force, and has no challenge to answer. */
+/** Waits while the set with this digest is in force, and has no challenge to respond to. */
 export const untilContested = <A>(queue: JobQueue<A>, tx: TxView, set: string, digest: string): void => {
   const stored = storedSet(tx, keyOfSet(queue, set))
   if (stored?.digests.at(-1) === digest && !stored.isChallenged) throw retry
@@ -152,7 +152,7 @@ export const declareSchedules = <A>(
   const { challenges = 0, contested = now, digests = [], isChallenged = false } = stored ?? {}
   const isInForce = digests.at(-1) === digest
   // `wins` says whether this process writes its set now. At its start it does, unless its set was replaced during the
-  // current deploy. Later it does if the cell is gone, or if its challenge is overdue and still has no answer.
+  // current deploy. Later it does if the cell is gone, or if its challenge is overdue and still has no response.
   const wins =
     last === undefined
       ? isTenant || isInForce || !digests.includes(digest) || now - contested > deployMillis

@@ -3,7 +3,7 @@
  * it. While they disagree, it asks every 15 seconds whether its set is in force. One such question is a *look*.
  *
  * If another set is in force, the process opens a *challenge*, which it wins unless a process with that other set
- * answers. `declaredSchedules.ts` has the rules.
+ * responds. `declaredSchedules.ts` has the rules.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */
@@ -18,8 +18,8 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 export const lookIntervalMillis = 15_000
 
 /**
- * After so many looks, which take five minutes, a challenge without an answer succeeds. Kubernetes waits up to that long
- * before it restarts a process that keeps crashing.
+ * After so many looks, which take five minutes, a challenge without a response succeeds. Kubernetes waits up to that
+ * long before it restarts a process that keeps crashing.
  */
 export const maxUncontestedLooks = 20
 
@@ -27,7 +27,7 @@ export const maxUncontestedLooks = 20
 export const Standing = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
 export type Standing = typeof Standing.Type
 
-/** What a process says in each look after its first. `isOverdue`: its challenge has had no answer for long enough. */
+/** What a process says in each look after its first. `isOverdue`: its challenge has had no response for long enough. */
 export const Look = Schema.Struct({ ...Standing.fields, isOverdue: Schema.Boolean })
 export type Look = typeof Look.Type
 
@@ -56,7 +56,7 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
     uncontested = last.challenge !== undefined && last.challenge === before.challenge ? uncontested + 1 : 0
     if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
   })
-  // While the store is down, the other processes can't answer either. So the count begins anew. The next look is
+  // While the store is down, the other processes can't respond either. So the count begins anew. The next look is
   // the retry, and workers log the outage.
   const despiteErrors = Effect.catch(again, (error) => {
     uncontested = 0

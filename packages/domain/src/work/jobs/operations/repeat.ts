@@ -77,7 +77,7 @@ export const planSchedule = <A>(
 }
 
 /**
- * Stores a schedule, in the place of an earlier one with its id. Throws `StoreError` if an unfinished job has the id.
+ * Stores a schedule, in place of an earlier one with its id. Throws `StoreError` if an unfinished job has the id.
  */
 export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedSchedule): void => {
   const { id, next, metadata, schedule, value } = planned

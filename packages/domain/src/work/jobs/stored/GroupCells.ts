@@ -1,6 +1,6 @@
 /**
- * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run at
- * once. Each of these has a permit, and the others are in the group's *wait queue*.
+ * Maintains the cells that are derived from the jobs of a group. A group lets only a limited number of its jobs run
+ * concurrently. Each of these has a permit, and the others are in the group's *wait queue*.
  *
  * There is a cell for each permit, and there are cells that count the other jobs. `JobCells` keeps them in step with
  * the jobs, so a group without unfinished jobs has none of them. This file also has the key of each group's *gate*: the

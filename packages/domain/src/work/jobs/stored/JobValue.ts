@@ -121,7 +121,7 @@ export interface JobMetadata {
   /** How many children the job has. `parents` are the jobs that wait for this job (`flows.ts`). */
   readonly children?: number | undefined
   readonly parents?: ReadonlyArray<ParentLink> | undefined
-  /** The parents that were told how this job ended. If it is retried before they go on, they wait for it again. */
+  /** The parents that were told how this job ended. If it is retried before they continue, they wait for it again. */
   readonly told?: ReadonlyArray<ParentLink> | undefined
 }
 

@@ -83,7 +83,7 @@ const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
   return Effect.failCause(Cause.annotate(Cause.fail(error), told))
 }
 
-/** Does what a thread has asked for. Returns the JSON of the answer, if there is one. */
+/** Does what a thread has asked for. Returns the JSON of the response, if there is one. */
 const handleCall = <R>(
   call: Call,
   run: ThreadRun<R, any>,
@@ -105,7 +105,7 @@ const handleCall = <R>(
   }
 }
 
-/** Sends a job to a thread, and answers its calls until its handler has ended. */
+/** Sends a job to a thread, and handles its calls until its handler has ended. */
 const runIn = Effect.fnUntraced(function* <R>(
   thread: Thread,
   value: unknown,
@@ -197,7 +197,7 @@ export const handler = <A, B, F, C>(
       )
   })
 
-/** The two sides have the same Schemas, so JSON that does not fit is a defect. */
+/** The two sides have the same Schemas, so JSON that does not match them is a defect. */
 const decode = (codec: Json, json: unknown) => Effect.orDie(Schema.decodeEffect(codec)(json))
 
 const encode = (codec: Json, value: unknown) => Effect.orDie(Schema.encodeEffect(codec)(value))

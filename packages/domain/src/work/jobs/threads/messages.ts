@@ -27,7 +27,7 @@ export type Call =
   | { readonly _tag: "SaveCheckpoint"; readonly checkpoint: unknown }
   | { readonly _tag: "Checkpoint" | "Check" }
 
-/** How a handler has ended. `error` is there if the queue's `error` Schema fits it. */
+/** How a handler has ended. `error` is there if it matches the queue's `error` Schema. */
 export type Outcome =
   | { readonly _tag: "Succeeded"; readonly result: unknown }
   | {

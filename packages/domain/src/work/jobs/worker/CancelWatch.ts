@@ -20,12 +20,12 @@ import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 const shortRunMillis = 40
 
 /**
- * How long the watch goes on after its runs have ended, in milliseconds. More long runs may follow, and starting it
+ * How long the watch continues after its runs have ended, in milliseconds. More long runs may follow, and starting it
  * again costs round trips.
  */
 const lingerMillis = 2_000
 
-/** Backoff after the store did not answer, in milliseconds. */
+/** Backoff after the store did not respond, in milliseconds. */
 const backoffMillis = 250
 
 interface WatchedRun {

@@ -28,9 +28,9 @@
  * and the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the
  * dispatches of different workers can conflict.
  *
- * In a shift without ticks (`runWorker.ts`), jobs are few, and commits are what they cost. So a dispatch reads the waiting
- * list first, and takes only if a job waits. The first take also opens the session, and the last completion closes it.
- * An `idle` worker then waits for the waiting list itself, and joins no idle workers.
+ * In an active period without ticks (`runWorker.ts`), jobs are few, and commits are what they cost. So a dispatch reads
+ * the waiting list first, and takes only if a job waits. The first take also opens the session, and the last completion
+ * closes it. An `idle` worker then waits for the waiting list itself, and joins no idle workers.
  *
  * The least busy worker should get a new job. So a busy worker delays its take (`TakeDelay.ts`), and an `idle` worker
  * joins the idle workers again if its position among them no longer matches its jobs.
@@ -175,7 +175,10 @@ export class Dispatcher<A, B> {
   private readonly concurrency: number
   private readonly running: Running
   private readonly period: ActivePeriod
-  /** Without ticks: how many takes the shift has had, and how many of the jobs that it has seen should still wait. */
+  /**
+   * Without ticks: how many takes the active period has had, and how many of the jobs that it has seen should still
+   * wait.
+   */
   private takes = 0
   private jobsLeft = 0
   /** The fibers of the runs that are being ended in transactions of their own. */
@@ -214,7 +217,7 @@ export class Dispatcher<A, B> {
   /** The fiber that waits for a wake-up. */
   private waiter: Fiber.Fiber<unknown, unknown> | undefined
   /**
-   * Starts a fiber with the services of the worker. It is no child of a dispatch. So a handler goes on during the
+   * Starts a fiber with the services of the worker. It is no child of a dispatch. So a handler continues during the
    * grace, after the dispatches have been interrupted.
    */
   private readonly fork: Fork
@@ -279,8 +282,9 @@ export class Dispatcher<A, B> {
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, slots)
     const resumed = local?.takesStopped.isOpen() === true ? local.takesAllowed.await : undefined
     const free = resumed === undefined ? (permits?.reserve(this.notify, wanted) ?? wanted) : 0
-    // The worker was woken for a job, but lenders have taken its places back, or this process has no free permit. Another
-    // process may have capacity. So the worker goes to `busy`, because a dispatch in that state wakes another worker.
+    // The worker was woken for a job, but lenders have taken its slots back, or this process has no free permit.
+    // Another process may have capacity. So the worker goes to `busy`, because a dispatch in that state wakes another
+    // worker.
     if (free === 0 && this.state === "woken") this.state = "busy"
     const mustLeave = this.state === "busy" && this.idleKey !== undefined
     if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
@@ -312,7 +316,7 @@ export class Dispatcher<A, B> {
     return this.tracked(permits?.during(free, dispatch) ?? dispatch)
   })
 
-  /** How many handlers use a place in the worker's concurrency. */
+  /** How many handlers use a slot in the worker's concurrency. */
   private get load(): number {
     return this.running.size - this.lent.size
   }

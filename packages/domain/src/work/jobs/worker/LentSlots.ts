@@ -1,27 +1,27 @@
 /**
- * Lets a handler that only waits *lend* its place in its worker's `concurrency` to another job. A workflow does so
+ * Lets a handler that only waits *lend* its slot in its worker's `concurrency` to another job. A workflow does so
  * during a short sleep, if a suspension would cost a long replay. The job stays active meanwhile.
  *
- * Only the dispatcher gives places back, and only between two dispatches. So a lender and a job that is being taken
- * never get the same place. While both want places, they take turns, so neither starves the other.
+ * Only the dispatcher gives slots back, and only between two dispatches. So a lender and a job that is being taken
+ * never get the same slot. While both want slots, they take turns, so neither starves the other.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 
-/** Most handlers of one worker that have lent their places. Each keeps its memory, and an entry in the active list. */
+/** Most handlers of one worker that have lent their slots. Each keeps its memory, and an entry in the active list. */
 export const maxLentSlots = 1_000
 
-/** A lender that gets no place for so many milliseconds leaves, because another worker may have one. */
+/** A lender that gets no slot for so many milliseconds leaves, because another worker may have one. */
 const maxReturnMillis = 3_000
 
 /**
- * Lends the handler's place until `wait` ends, and then waits for a free one. Returns `false` as soon as the handler
- * can't stay: no place is free within `maxReturnMillis`, the worker stops or has `maxLentSlots`, or the queue is paused
- * or has a limit. The handler then has no place, and must end without further work.
+ * Lends the handler's slot until `wait` ends, and then waits for a free one. Returns `false` as soon as the handler
+ * can't stay: no slot is free within `maxReturnMillis`, the worker stops or has `maxLentSlots`, or the queue is paused
+ * or has a limit. The handler then has no slot, and must end without further work.
  *
- * A handler that would lose work by leaving passes `pinnedUntil`. It waits for a place, and for the end of a pause, until
- * that effect ends or the worker stops. Beyond `maxLentSlots`, it keeps its place.
+ * A handler that would lose work by leaving passes `pinnedUntil`. It waits for a slot, and for the end of a pause,
+ * until that effect ends or the worker stops. Beyond `maxLentSlots`, it keeps its slot.
  */
 type Lend = (wait: Effect.Effect<unknown>, pinnedUntil?: Effect.Effect<unknown>) => Effect.Effect<boolean>
 
@@ -31,7 +31,7 @@ export const LendSlot = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/Le
 
 /** What the lenders need of their worker. */
 interface Worker {
-  /** Tells the dispatcher that a place is free, or wanted. */
+  /** Tells the dispatcher that a slot is free, or wanted. */
   readonly notify: () => void
   readonly untilStopped: Effect.Effect<unknown>
   /** Waits until the queue is paused or has a limit. */
@@ -43,9 +43,9 @@ interface Worker {
 
 export class LentSlots {
   private readonly worker: Worker
-  /** A latch for each lender, which opens when it has a place again. */
+  /** A latch for each lender, which opens when it has a slot again. */
   private readonly lenders = new Set<Latch.Latch>()
-  /** The lenders that want a place, the first to ask first. */
+  /** The lenders that want a slot, the first to ask first. */
   private readonly returning = new Set<Latch.Latch>()
   private hasTurn = true
 
@@ -86,7 +86,7 @@ export class LentSlots {
     this.returning.delete(slot)
   }
 
-  /** Gives up to `free` places back, unless the dispatcher `wantsJobs` and has the turn. Returns how many are left. */
+  /** Gives up to `free` slots back, unless the dispatcher `wantsJobs` and has the turn. Returns how many are left. */
   giveBack(free: number, wantsJobs: boolean): number {
     if (free <= 0) return 0
     const slots = this.hasTurn || !wantsJobs ? [...this.returning].slice(0, free) : []

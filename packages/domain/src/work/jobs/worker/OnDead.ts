@@ -115,8 +115,9 @@ export class OnDead<A> {
   }
 
   /**
-   * Runs a step before `process` takes a job, but waits for it only for `beforeTakeMillis`. After that the step goes on
-   * in the background. Otherwise, if `onDead` hangs, a short-lived process might end without ever getting a job.
+   * Runs a step before `process` takes a job, but waits for it only for `beforeTakeMillis`. After that the step
+   * continues in the background. Otherwise, if `onDead` hangs, a short-lived process might end without ever getting a
+   * job.
    */
   get stepBeforeTake(): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {

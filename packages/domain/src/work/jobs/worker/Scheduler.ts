@@ -95,7 +95,7 @@ export class Scheduler {
     this.queue = queue
   }
 
-  /** Tells a worker of the jobs that were set aside, and that it can read. Returns whether the search must go on. */
+  /** Tells a worker of the jobs that were set aside, and that it can read. Returns whether the search must continue. */
   private findSetAside(taker: Taker, session: string): Effect.Effect<boolean, StoreError, any> {
     const { base, setAside } = this.queue
     const find = (limit: number) => base.operation("keep", (tx) => setAside.find(tx, limit, session))
@@ -224,8 +224,8 @@ export class Scheduler {
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* cleaner.removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(engine, seen, nowMillis))
       const isMore = (isScheduler && (yield* cleaner.removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
-      // Plan the next tick: at once if work is left, soon while jobs wait, and otherwise after a part of the lease. A
-      // worker that stands by also looks again at the moment when the scheduler would count as late.
+      // Plan the next tick: immediately if work is left, soon while jobs wait, and otherwise after a part of the lease.
+      // A worker that stands by also looks again at the moment when the scheduler would count as late.
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)

@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 
 /**
- * A take keeps its reserved permits for at most this long, in milliseconds. Otherwise a store that does not answer
+ * A take keeps its reserved permits for at most this long, in milliseconds. Otherwise a store that does not respond
  * would stop the workers of all other stores.
  */
 const maxReservedMillis = 250

@@ -1,7 +1,7 @@
 /**
- * Tells a tenant that closes when the rate limit of a queue lets its first waiting job start. Only a process with the
- * queue's worker knows the limit, so it stores that time for the others. The time holds until another job is first, or
- * `setLimits` is called.
+ * Records when a queue's rate limit lets its first waiting job start, so a closing tenant can set its wake-up. Only
+ * a process with the queue's worker knows the limit, so it stores that time for the others. The time holds until
+ * another job is first, or `setLimits` is called.
  */
 import type { Key } from "../../../core/keys/Key.ts"
 import { encode } from "../../../core/keys/KeyCodec.ts"

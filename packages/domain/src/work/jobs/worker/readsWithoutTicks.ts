@@ -1,11 +1,14 @@
-/** What a dispatch reads in a shift without ticks, to save commits (`Dispatcher.ts`). */
+/** What a dispatch reads in an active period without ticks, to save commits (`Dispatcher.ts`). */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import * as sessionOps from "../../../data/sessions/sessionOps.ts"
 import type * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 
-/** So many waiting jobs, or takes in one shift, are a backlog. The ticks then begin, and dispatches read nothing. */
+/**
+ * So many waiting jobs, or takes in one active period, are a backlog. The ticks then begin, and dispatches read
+ * nothing.
+ */
 export const backlogJobs = 16
 
 /** Reads that conflict with other workers only save a commit. So a dispatch gives them up after so many attempts. */
@@ -34,6 +37,6 @@ export const prefetchWithoutTicks = (
 /** Returns how many jobs wait, up to `backlogJobs`. */
 export const countWaiting = (tx: TxView, cells: JobStates, attempts: Set<object>): number => {
   const { length } = tx.peek(firstWaiting(cells))
-  // All resting workers race for a lone job. The losers conflict, instead of opening a session for nothing.
+  // All resting workers race for a lone job. All but one conflict, instead of opening a session for nothing.
   return length <= 1 && mayRiskConflict(tx, attempts) ? tx.range(firstWaiting(cells)).length : length
 }

@@ -3,9 +3,8 @@
  * race. Effect makes a `DurableDeferred` of each, so the journal names all three as signals. `WeftWorkflow.ts` calls
  * these functions.
  *
- * A *label* is the kind and the name of a journal entry. A *resume* is an operator's request to go on with a failed
- * execution. It deletes some stored failures, so that their work runs again. The *repair* that is stored with a failure
- * lists the entries to delete (`Failures.ts`).
+ * An operator's resume of a failed execution deletes some stored failures, so that their work runs again. The
+ * *repair* that is stored with a failure lists the entries to delete (`Failures.ts`).
  */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"

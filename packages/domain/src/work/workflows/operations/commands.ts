@@ -1,6 +1,7 @@
 /**
- * Sends the signals, interrupts and resumes that the function gives to an execution outside a step. Each is sent only
- * once. A replay could otherwise approve or stop a new execution with the same key, or repeat work that has failed anew.
+ * Sends the signals, interrupts and resumes that a workflow's code addresses to an execution, outside a step. Each is
+ * sent only once. A replay could otherwise approve or stop a new execution with the same key, or repeat work that has
+ * failed anew.
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"

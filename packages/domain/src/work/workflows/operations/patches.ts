@@ -1,7 +1,7 @@
 /**
- * Decides whether an execution runs a step that a deploy has added (`WeftWorkflow.patched`). It does not if an earlier
- * run had begun what follows that step. The answer is stored, because later runs will have begun it in any case.
- * `run/Patches.ts` makes code without the patch respect that answer.
+ * Decides whether an execution runs a step that a deploy has added (`WeftWorkflow.patched`). Say the deploy adds
+ * step B before step C. An execution skips B if an earlier run had begun C. The decision is stored,
+ * because later replays find C begun either way. `run/Patches.ts` makes code without the patch respect it.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -27,7 +27,7 @@ export interface Next {
 
 const namesOf = (names: Next["step"]): ReadonlyArray<string> => [names ?? []].flat()
 
-/** Says why `before` can never match, if it can't. The answer would be `true` for each past iteration of a loop. */
+/** Says why `before` can never match, if it can't. The result would be `true` for each past iteration of a loop. */
 const faultOf = (before: Next): string | undefined => {
   const unknown = Object.keys(before).find((key) => !waitKinds.some((kind) => kind === key))
   if (unknown !== undefined) return `names a ${JSON.stringify(unknown)}. Use one of ${waitKinds.join(", ")}`
@@ -42,7 +42,7 @@ const faultOf = (before: Next): string | undefined => {
 const refuse = (run: WorkflowRun, name: string, text: string) =>
   Effect.die(new Error(run.refuse(`patched(${JSON.stringify(name)}) ${text}. Deploy, and resume`)))
 
-/** Returns the answer for a patch that has no stored one. */
+/** Decides a patch that has no stored decision. */
 const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next: ReadonlyArray<string>) {
   const { answered, asked, begun, reached } = run.patches
   // The children of several workflows often share a key, such as the id of an order. An earlier one would count as begun.
@@ -53,8 +53,8 @@ const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next
     return yield* refuse(run, name, text)
   }
   if (!next.some((each) => answered.has(each)) && !(yield* begun.hasAny(next))) return true
-  // An execution may sleep through one deploy. A second new step that names only the first then finds nothing begun,
-  // although the execution is past both. That shows only here, so stop before a loop repeats it for all its iterations.
+  // One deploy adds B before C, and the next adds A with only B in `before`. An execution that began C before both
+  // deploys never began B, so it wrongly runs A. That shows only here, at B. Stop before a loop repeats the mistake.
   const wrong = [...asked].find(([, it]) => it.isFirstYes && it.next.includes(`step ${name}`))
   if (wrong === undefined) return false
   const text = `is skipped, but the new step ${JSON.stringify(wrong[0])} before it was not. Let that one also name the ${next.join(" and the ")}`

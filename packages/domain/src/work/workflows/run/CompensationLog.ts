@@ -67,7 +67,7 @@ export class CompensationLog {
     }
     if (run.state._tag === "finalizing" && coroutine.step === undefined) {
       // This `withCompensation` is itself inside a compensation. The workflow's scope has already closed with the
-      // failure, so Effect would run the new compensation at once, and undo a part of the undoing. So nothing is
+      // failure, so Effect would run the new compensation immediately, and undo a part of the undoing. So nothing is
       // registered.
       frame.payload = () => Effect.void
       return undefined

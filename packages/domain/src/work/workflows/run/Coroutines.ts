@@ -98,7 +98,7 @@ export class Coroutines implements Supervisor.Supervisor {
     })
   }
 
-  /** Interrupts a coroutine at once, also one inside `withCompensation`. */
+  /** Interrupts a coroutine immediately, also one inside `withCompensation`. */
   interrupt(coroutine: Coroutine): void {
     const { deferred, fiber } = coroutine
     coroutine.deferred = undefined

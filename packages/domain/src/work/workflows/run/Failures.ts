@@ -5,7 +5,7 @@
  * refunded the withdrawal. A resume must not try the deposit again. So a resume repeats failed work by itself only if
  * no other work has begun since. In any other case, the operator names the step.
  *
- * A *resume* is an operator's request to go on with an execution that has failed. A `Repair` tells it which stored
+ * A *resume* is an operator's request to continue an execution that has failed. A `Repair` tells it which stored
  * failures to `forget`, so that their steps run again, and which other `choices` the operator has.
  */
 import type * as Cause from "effect/Cause"

@@ -1,7 +1,7 @@
 /**
  * Keeps the order in which the waits of an execution have ended, and tells a replay which event comes next
  * (`replay.ts`). Pure. A wait is named by its *path*: the labels of the races and steps around it, and then its own.
- * A *label* is the kind and the name of a journal entry.
+ * A label is a journal entry's kind and name.
  *
  * Each wait ends by one *event*: the run gives it its outcome, or drops it because its coroutine was interrupted. A
  * replay takes the same events in the same order. So the same coroutines win and lose, and the same compensations are
@@ -19,7 +19,7 @@ export interface StoredEvent {
   readonly how: "asked" | "given" | "late" | "dropped"
   readonly position: number
   /**
-   * `pending`: the replay has yet to repeat this event. `passed`: the replay goes on without waiting for it. `taken`:
+   * `pending`: the replay has yet to repeat this event. `passed`: the replay continues without waiting for it. `taken`:
    * this run has repeated or discarded it.
    */
   state: "pending" | "passed" | "taken"
@@ -169,7 +169,7 @@ export class History {
     return owner !== undefined && owner.some((segment, i) => segment !== path[i])
   }
 
-  /** Lets the replay go on without the events inside a race, which it will not run again. */
+  /** Lets the replay continue without the events inside a race, which it will not run again. */
   passInside(id: string): void {
     for (const event of this.inside.get(id) ?? []) if (event.state === "pending") event.state = "passed"
   }

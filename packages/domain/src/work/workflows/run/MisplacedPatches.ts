@@ -1,10 +1,10 @@
 /**
- * Finds a patch whose `before` is wrong, as after a typo. Such a patch is taken although the execution is past its place,
+ * Finds a patch whose `before` is wrong, as after a typo. Such a patch is taken although the execution is past it,
  * so a loop would run the new step for each past iteration.
  *
  * The sign is that the same fiber then comes to a step which had finished before the patch was taken. That step may only
- * have been moved. So the replay goes on, and the patch is right if the run comes to what `before` names. The execution
- * stops if it would first begin other work, take another patch, suspend or end.
+ * have been moved. So the replay continues, and the patch is right if the run comes to what `before` names. The
+ * execution stops if it would first begin other work, take another patch, suspend or end.
  */
 import * as Effect from "effect/Effect"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"

@@ -1,9 +1,9 @@
 /**
  * What a run knows about the steps that deploys have added behind `patched` (`operations/patches.ts`). An execution has
- * taken such a patch if the stored answer is `true`.
+ * taken such a patch if the stored decision is `true`.
  *
- * A taken patch binds all code. In a rolling deploy or after a rollback, code that lacks a new approval would pay out
- * what that has refused. So a run that has not come to a taken patch does not begin what follows it, and leaves the
+ * Say a patch adds an approval before a payment. In a rolling deploy or after a rollback, old code would pay although
+ * the approval was refused. So a run that has not reached a taken patch does not begin what follows it, and leaves the
  * execution to another worker. `bypassedPatches.ts` has the exception after a resume.
  */
 import * as Cause from "effect/Cause"

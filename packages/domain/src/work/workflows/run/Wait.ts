@@ -24,13 +24,13 @@ export type Work =
   | {
       readonly _tag: "plain" | "transactional"
       readonly start: (wait: Wait) => AnyFiber
-      /** Whether its result says nothing, so that the function can go on without the step. */
+      /** Whether its result says nothing, so that the function can continue without the step. */
       readonly isVoid: boolean
     }
   | { readonly _tag: "outside"; readonly start: Command }
 
 export interface Request {
-  /** The kind and the name of the entry that answers the wait. A sleep is answered by its time, too. */
+  /** The kind and the name of the entry that ends the wait. A sleep also ends when its time has come. */
   readonly kind: "step" | "signal" | "owned" | "detached"
   readonly name: string
   readonly work?: Work | undefined
@@ -57,8 +57,8 @@ export type StepState =
  * The time that a step has lost because no run was there to start it.
  *
  * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
- * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win at once.
- * So the run holds it back, and the step gets the time that it would have had (`headStart.ts`).
+ * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win
+ * immediately. So the run holds it back, and the step gets the time that it would have had (`headStart.ts`).
  */
 export interface HeadStart {
   readonly cameMillis: number
@@ -81,7 +81,7 @@ export interface Wait extends Request, OuterStep {
   resume: (self: Effect.Effect<Entry>) => void
 }
 
-/** Whether its coroutine will not go on, so that the wait must start nothing new. */
+/** Whether its coroutine will not continue, so that the wait must start nothing new. */
 export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed
 
 /** Whether the work can take effect before its outcome is stored. */

@@ -4,9 +4,8 @@
  * A coroutine that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts`
  * starts work and ends the waits, one at a time. So no coroutine sees a suspension until the whole run is closed.
  *
- * The *function* is the body of the workflow. A *label* is the kind and the name of a journal entry. The run *gives* a
- * wait its outcome, or *drops* the wait if its coroutine is interrupted. A *resume* is an operator's request to go on
- * with a failed execution.
+ * The run *gives* a wait its outcome, or *drops* the wait if its coroutine is interrupted. `stored/entries.ts` defines
+ * "function" and "label".
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -87,9 +86,9 @@ export class WorkflowRun implements RunState {
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
-  /** `false` if the run has lent its place in the worker, and won't get it back. It then leaves, as at a stop. */
+  /** `false` if the run has lent its slot in the worker, and won't get it back. It then leaves, as at a stop. */
   hasSlot = true
-  /** Whether the run has suspended although it had more to do. The next run is then due at once. */
+  /** Whether the run has suspended although it had more to do. The next run is then due immediately. */
   hasLeftEarly = false
   /** Whether the run only replays, and starts and stores nothing (`bypassedPatches.ts`). */
   isDry = false
@@ -217,7 +216,7 @@ export class WorkflowRun implements RunState {
     return text
   }
 
-  /** Like `refuse`, but the journal gets the halt, so that a resume can answer it. */
+  /** Like `refuse`, but the journal gets the halt, so that a resume can resolve it. */
   halt(fault: string): string {
     if (!this.mustEnd && this.state._tag !== "closed") this.state = { _tag: "closed", fault }
     this.changed()
@@ -460,7 +459,7 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Ends the wait for a step that returns nothing, without running the step. The function goes on as if it had
+   * Ends the wait for a step that returns nothing, without running the step. The function continues as if it had
    * succeeded.
    */
   skip(wait: Wait): void {

@@ -144,7 +144,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 }
 
 /**
- * Like `wait`, but another execution may use the run's place in the worker meanwhile. This stands in for a suspension,
+ * Like `wait`, but another execution may use the run's slot in the worker meanwhile. This stands in for a suspension,
  * so it first stores what that would, and shows what the run waits for.
  */
 const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
@@ -208,8 +208,8 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
     }
     case "suspend":
     case "handOver":
-      // Stop the released children and items first. Only that commit tells whether they end at once, or the execution
-      // must wait for their outcomes.
+      // Stop the released children and items first. Only that commit tells whether they end immediately, or the
+      // execution must wait for their outcomes.
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
       run.hasLeftEarly = move._tag === "handOver"
       return checkRoom(run, 0) ?? suspend(run)

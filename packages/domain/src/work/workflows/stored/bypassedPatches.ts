@@ -1,6 +1,6 @@
 /**
- * A resume may *bypass* a taken patch: if the repeated step succeeds, the function no longer comes to a patch in its
- * fallback. New code then looks like code that lacks the patch, which must not go on (`run/Patches.ts`). Pure.
+ * Handles a taken patch that a resume may *bypass*. Say the patch is in the fallback of a failed step, and that step
+ * now succeeds. New code then never calls the patch, and looks like old code, which must stop (`run/Patches.ts`). Pure.
  *
  * So a resume marks such patches, and keeps the failures that have led to them. A worker passes a marked patch if its code
  * is known to have it, because some run has called it. If none has, the worker first makes a *dry run*: a replay with

@@ -1,8 +1,8 @@
 /**
  * The types of the entries in an execution's journal, and the functions that name them. Pure.
  *
- * Each entry has a *kind* and a name, which together are its *label*. `Values` lists the kinds. The *function* is the
- * body of the workflow. A *resume* is an operator's request to go on with a failed execution. It *forgets* some stored
+ * Each entry has a kind and a name, which together are its *label*. `Values` lists the kinds. The *function* is the
+ * body of the workflow. An operator's resume of a failed execution *forgets* some stored
  * failures, so that their steps run again.
  */
 import * as Schema from "effect/Schema"
@@ -119,7 +119,7 @@ export interface Values {
    * number.
    */
   readonly generation: number
-  /** The `Repair` of the function's last failure, if the execution may go on after it. */
+  /** The `Repair` of the function's last failure, if the execution may continue after it. */
   readonly repair: Repair
   /**
    * Only in a child: marks work that a finalizer has asked for. The name is the label of that work. The value is the
@@ -137,7 +137,7 @@ export interface Values {
    * of a signal, a race, an item in another store, a step that waits for data, or one in flight at a stop.
    */
   readonly awaited: null
-  /** What `patched` has answered for the new step of this name. */
+  /** What `patched` has returned for the new step of this name. */
   readonly patch: false | TakenPatch
   /** A copy of an entry that a resume has forgotten, under its label (`bypassedPatches.ts`). */
   readonly superseded: Schema.Json

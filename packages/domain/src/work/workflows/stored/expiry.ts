@@ -39,8 +39,9 @@ export const expireSome = Effect.fnUntraced(function* (executions: Executions, k
 })
 
 /**
- * Makes the deletion a chore of this process, until `scope` closes. If a later run of the chore finds that no execution
- * has ended, it waits for one instead of running again. The first run does not, so that a short process follows nothing.
+ * Makes the deletion a cleanup task of this process, until `scope` closes. If a later run of the task finds that no
+ * execution has ended, it waits for one instead of running again. The first run does not, so that a short process
+ * follows nothing.
  */
 export const startExpiry = Effect.fnUntraced(function* (
   executions: Executions,

@@ -65,7 +65,7 @@ const restoreFrames = (
   return inner.length === 0 ? reason : withFrames(reason, inner, reader)
 }
 
-/** An error that does not fit its Schema is stored as a defect. Dies if a value does not fit. */
+/** An error that does not match its Schema is stored as a defect. Dies if a value does not match. */
 export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
   if (Exit.isSuccess(exit))
     return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (value) => ({ value }))

@@ -12,7 +12,7 @@ import type { Journal } from "./Journal.ts"
 import { begunSteps } from "./progress.ts"
 import { listOf, notUndone } from "./timeline.ts"
 
-/** What a person must decide before an execution can go on. */
+/** What a person must decide before an execution can continue. */
 export interface Question {
   readonly text: string
   readonly choices: Repair["choices"]
@@ -54,8 +54,8 @@ export const remainingWork = (journal: Journal): ReadonlyArray<string> => {
 
 /**
  * Gives the undone steps new idempotency keys. If a step has booked something and was undone, the outside service would
- * answer its old key with the cancelled booking. So the child begins a new generation of keys. Each other step that has
- * begun stays in its generation, because it may have taken effect.
+ * respond to its old key with the cancelled booking. So the child begins a new generation of keys. Each other step that
+ * has begun stays in its generation, because it may have taken effect.
  */
 const beginGeneration = (journal: Journal, undone: ReadonlySet<string>): void => {
   const { at, value } = journal.get("reopened")!
@@ -86,7 +86,7 @@ const unfinished = (journal: Journal): Array<string> => {
 
 /**
  * Prepares the journal. If it can't tell which steps must run again, it changes nothing, and returns a question for an
- * operator. `answer` has the labels of the steps that the operator has named.
+ * operator. `chosen` has the labels of the steps that the operator has named.
  */
 export const reopen = (journal: Journal, chosen: ReadonlyArray<string> | undefined): Question | undefined => {
   const {

@@ -23,7 +23,7 @@ const shellWord = (text: string): string => (/^[\w./-]+$/.test(text) ? text : `'
 export const commandOf = ({ name }: Executions, verb: "resume" | "remove", [tag, id]: Ref, ...flags: Array<string>) =>
   ["weft", "workflow", verb, nameOf(name, tag), id, ...flags].map(shellWord).join(" ")
 
-/** The choice that repeats no step. It lets mended code go on. */
+/** The choice that repeats no step. It lets mended code continue. */
 const none = "none"
 
 /** Whether a resume would fail in the same way again, unless it names a step. */
@@ -116,7 +116,7 @@ const resumeSeen = Effect.fnUntraced(function* (
   if (result !== undefined) return { isResumed: false }
   const idle = whyIdle(job, failureId)
   if (idle !== undefined) {
-    // A replay lets deployed code go on, for example past a sleep that it no longer has. A run in progress gets no
+    // A replay lets deployed code continue, for example past a sleep that it no longer has. A run in progress gets no
     // further run, because that would repeat a failure which nobody has seen.
     yield* executions.wake(ref)
     return { isResumed: false, idle: because(idle) }

@@ -3,7 +3,7 @@
  * driver begins the transaction, and rolls it back if needed.
  *
  * But Weft commits it, in the same message as its commit request. So the server never holds the lock of the store while
- * it waits for this process. Weft uses `COMMIT AND CHAIN`, which begins a new transaction at once, so that a pooler
+ * it waits for this process. Weft uses `COMMIT AND CHAIN`, which begins a new transaction immediately, so that a pooler
  * does not give the connection to another client. The driver's own `COMMIT` then ends that empty transaction.
  */
 import type { Attempt } from "@weft/domain/internal"

@@ -1,7 +1,7 @@
 /**
- * Limits how many jobs of a group run at once. At most `concurrency` jobs of a group have a permit, and only these are
- * in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small group.
- * The other jobs are blocked in the group's wait queue, in the order of their commits.
+ * Limits how many jobs of a group run concurrently. At most `concurrency` jobs of a group have a permit, and only these
+ * are in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small
+ * group. The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
  * A job keeps its permit until it is done, also between its attempts. Then it hands the permit to the first blocked
  * job, which goes to the end of the waiting list. So groups are served round-robin.

@@ -1,6 +1,6 @@
 /**
  * Stores the results, the errors or the checkpoints of a job queue: its *outputs*. Each of the three has a sub-schema
- * in the queue (`ValuePlaces`), which is registered and migrated by the same code as the Schema of values.
+ * in the queue (`ValueLocations`), which is registered and migrated by the same code as the Schema of values.
  *
  * An output differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
  * names its Schema by a fingerprint instead of a schema number. The reason is that a parent job in another queue keeps
@@ -34,7 +34,7 @@ export interface Outputs<A> {
    * whether the queue has one, and so uses `StoredJson`.
    */
   readonly subSchema: Collection<A> | undefined
-  /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
+  /** Throws `StoreError` (`InvalidInput`) if the value does not match its Schema, or would not read back. */
   readonly encode: (id: string, value: A, context: SchemaContext) => Output
   /**
    * Call this in each transaction that stores an output. Throws `StoreError` if `migrate` has fenced the Schema off.

@@ -1,6 +1,6 @@
 /**
- * Saves and checks *checkpoints*: what a handler stores with `run.saveCheckpoint`, so that the next run goes on there.
- * A checkpoint is in the job's own cell. So a run that has lost its job can't save one, and a take returns the
+ * Saves and checks *checkpoints*: what a handler stores with `run.saveCheckpoint`, so that the next run continues from
+ * there. A checkpoint is in the job's own cell. So a run that has lost its job can't save one, and a take returns the
  * checkpoint without a read.
  */
 import * as Result from "effect/Result"

@@ -26,8 +26,8 @@ const maxErrorCharacters = 8_000
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
 /**
- * Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. A run must be
- * able to end even if that Schema is asynchronous, so `refusal` then says why the error has lost its type.
+ * Returns the first error of a cause that matches the queue's Schema for errors and is not too long, encoded. A run
+ * must be able to end even if that Schema is asynchronous, so `refusal` then says why the error has lost its type.
  */
 const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>, context: SchemaContext) => {
   const tried = cause.reasons

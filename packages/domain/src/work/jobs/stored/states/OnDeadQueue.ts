@@ -4,7 +4,7 @@
  *
  * A job can die in a process that never made its queue: in the cleanup of a session, or when its child is cancelled.
  * That process doesn't know the option. So a cell says that the queue has an `onDead`, and the commit that ends the job
- * records its death. The dead job may be replaced or removed at once, so a death has a copy of its value.
+ * records its death. The dead job may be replaced or removed immediately, so a death has a copy of its value.
  */
 import * as Schema from "effect/Schema"
 import type { Key } from "../../../../core/keys/Key.ts"
@@ -31,7 +31,7 @@ export const Death = Schema.Struct({
   diedMillis: Schema.Finite,
   /**
    * How often `onDead` has failed for this death, and when it is to run next. Both are 0 at first, so the first run is
-   * due at once, whatever a clock says.
+   * due immediately, whatever a clock says.
    */
   failures: Schema.Int,
   dueMillis: Schema.Finite

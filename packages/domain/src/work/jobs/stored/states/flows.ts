@@ -179,7 +179,7 @@ const recordOutcome = (
 }
 
 /**
- * Whether a parent goes on waiting for a child that has ended. A dead child can still be retried, so the parent waits
+ * Whether a parent keeps waiting for a child that has ended. A dead child can still be retried, so the parent waits
  * as long as that child `stays` in the store, unless the child is optional.
  */
 const isAwaited = ({ isOptional }: StoredChild, { state }: ChildOutcome, stays: boolean): boolean =>
@@ -297,7 +297,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
   }
   const waits = ended.length < jobs.length
   // A child that has ended may be retried before its parent has started, and the parent must then wait for it again. So
-  // the parent is added to the child's `told`, unless the parent can start at once.
+  // the parent is added to the child's `told`, unless the parent can start immediately.
   for (const [child, parent] of waits || mayWait || failure !== undefined ? ended : []) {
     const job = cellsOf(child.queue).getJob(tx, child.id)!
     const metadata = { ...job.metadata, told: toldAfter(job.metadata, [parent]) }

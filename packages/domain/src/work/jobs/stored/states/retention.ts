@@ -1,6 +1,6 @@
 /**
  * Removes the finished jobs that were kept long enough, and stores how long that is. A queue's workers do the removal.
- * When it has none any more, any process goes on in a sweep.
+ * Once the queue has no worker, any process does it in a sweep.
  *
  * Each new worker stores its options. During a deploy, the older workers then remove nothing that the newest would keep.
  */

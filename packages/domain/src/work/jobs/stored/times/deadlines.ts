@@ -5,7 +5,7 @@
 import { isDone } from "../JobCells.ts"
 import type { JobMetadata } from "../JobValue.ts"
 
-/** Whether a job may not start at this time. A job with a checkpoint has begun in time, and goes on. */
+/** Whether a job may not start at this time. A job with a checkpoint has begun in time, and continues. */
 export const missesDeadline = ({ checkpoint, startBy }: JobMetadata, millis: number): boolean =>
   startBy !== undefined && Math.floor(millis) > startBy && checkpoint === undefined
 

@@ -16,13 +16,13 @@ import { faultToReport, firstDue, isInFlight } from "./waitStatus.ts"
 const maxSleepInRunMillis = 1_000
 
 /**
- * A run whose journal has more than `minEntries` stays for each sleep of up to `maxMillis`, and lends its place. If each
+ * A run whose journal has more than `minEntries` stays for each sleep of up to `maxMillis`, and lends its slot. If each
  * round of a loop caused a replay, the cost would grow with the square of their number.
  */
 const longJournal = { minEntries: 60, maxMillis: 60_000 }
 
 /**
- * A parent with more than `minChildren` children does not suspend at once, but waits for the next child to end:
+ * A parent with more than `minChildren` children does not suspend immediately, but waits for the next child to end:
  * `millisEach` for each child that it has, up to `maxMillis`. If the end of each child caused a replay, the cost would
  * grow with the square of their number.
  */
@@ -67,7 +67,7 @@ const staysFor = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMillis: n
 }
 
 /**
- * Whether the run lends its place until `dueMillis`, instead of suspending. A paused wait needs the end of the run: its
+ * Whether the run lends its slot until `dueMillis`, instead of suspending. A paused wait needs the end of the run: its
  * fault is reported then, or the next run starts it again.
  */
 const lendsFor = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, dueMillis: number): boolean =>

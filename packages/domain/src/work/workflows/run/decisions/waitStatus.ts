@@ -28,7 +28,7 @@ export const allowsWork = ({ state: { _tag } }: WorkflowRun, wait: Wait): boolea
   (wait.coroutine.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
 
 /**
- * Returns the journal entry that answers a wait, if there is one. For the start of a child, the entry of an earlier
+ * Returns the journal entry that ends a wait, if there is one. For the start of a child, the entry of an earlier
  * start does not count if that child was stopped since: it must be started anew.
  */
 export const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
