@@ -18,7 +18,7 @@ import { onRedis } from "../services/onRedis.ts"
 import { startCluster } from "../services/redis.ts"
 import { ask, type Client, nextChange, open, serverOf } from "./support.ts"
 
-const docs = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/internals/REDIS.md"), "utf8")
+const docs = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/operations/redis.md"), "utf8")
 
 /** The commands of the docs: for any server, for a cluster, and for pushes. */
 const [setUser = [], setClusterUser = [], setPushes = []] = docs
