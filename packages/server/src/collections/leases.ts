@@ -259,6 +259,10 @@ const leasesUntilRest = 3
 const untilRetry = <A>(reader: number | undefined, wait: Calling<Option.Option<A>>): Calling<Option.Option<A>> =>
   reader === undefined ? wait : Effect.map(Effect.timeoutOption(wait, retryUnreadableMillis), Option.flatten)
 
+/** Waits without a session until there may be an item. */
+const rest = <A, B>(calls: LeaseCalls<A, B>, reader: number | undefined): Calling<unknown> =>
+  untilRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.rest!(reader))))
+
 /**
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
  * end the lease.
@@ -335,8 +339,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       }
       yield* end({ _tag: "Cancelled" }, refusal)
       yield* taken
-      if (mustRest)
-        yield* restore(untilRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.rest!(reader)))))
+      if (mustRest) yield* restore(rest(calls, reader))
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.

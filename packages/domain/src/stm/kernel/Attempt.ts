@@ -177,14 +177,14 @@ export class Attempt implements TxView, TransactionHandle {
    * replaces any other. Aborting a branch only makes that branch run again. So a feature that wants to abort the whole
    * transaction calls this on the `root`.
    */
-  abort(abortReason: Abort): void {
-    if (this.abortReason === undefined || (abortReason._tag === "Refused" && this.abortReason._tag !== "Refused"))
-      this.abortReason = abortReason
+  abort(reason: Abort): void {
+    if (this.abortReason === undefined || (reason._tag === "Refused" && this.abortReason._tag !== "Refused"))
+      this.abortReason = reason
   }
 
   /** Aborts the attempt from inside an operation, and throws the bailout that ends its body. */
-  abandon(abortReason: Abort): never {
-    this.abort(abortReason)
+  abandon(reason: Abort): never {
+    this.abort(reason)
     throw restart
   }
 
