@@ -26,6 +26,12 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     env: { WEFT_SEED: "898152519" },
     testName: "delays, in one process"
   },
+  // A client split a batch that it had sent, and a duplicate of the request committed, too.
+  {
+    file: "packages/server/test/client/simulation/typedClients.simulation.test.ts",
+    env: { WEFT_SEED: "41000452", WEFT_HISTORIES: "1" },
+    testName: "each call"
+  },
   // A slow body loses more attempts, and each of several hot keys cools later, than the test had allowed.
   ...["898152524", "898152529"].map((seed) => ({
     file: "test/recovery/law.simulation.test.ts",

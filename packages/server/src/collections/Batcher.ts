@@ -8,6 +8,8 @@
  * 1. A batch reserves a number in its pipeline for each of its calls.
  * 2. The server refuses the calls behind a refused batch, and the client retries them (`serve/calls/Pipelines.ts`).
  * 3. At the moment when the batch leaves the send queue, its calls enter it with their numbers.
+ * 4. The batches behind it may be refused, too, and one by one that could exceed their timeout. So the client cancels
+ *    them together: their next copy has no calls, and the server refuses that regardless of its order.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -235,8 +237,9 @@ class Batcher {
     const { callers, calls, context, of } = batch
     if (callers.filter((caller) => caller !== undefined).length < 2) return this.split(batch)
     of.inFlight += calls.length
-    const payload = encodedPayload({ tag: of.tag, calls })
-    const sent = Effect.withFiber((fiber) => this.sender.send(of.tag, payload, fiber, this.positionOf(batch)))
+    const payload = { tag: of.tag, calls }
+    const position = this.positionOf(batch, payload)
+    const sent = Effect.withFiber((fiber) => this.sender.send(of.tag, encodedPayload(payload), fiber, position))
     batch.fiber = Effect.runForkWith(context)(withoutYields(sent))
     batch.fiber.addObserver((exit) => {
       const texts = Exit.isSuccess(exit) ? (exit.value as ReadonlyArray<string>) : undefined
@@ -248,18 +251,17 @@ class Batcher {
     })
   }
 
-  private positionOf(batch: Batch): BatchPosition {
+  private positionOf(batch: Batch, payload: { calls: Array<string> }): BatchPosition {
     const { calls, length, of } = batch
     let isUnwelcome = false
-    let wasLost = false
     const followsRefusal = () => of.refusals > batch.refusals
     return {
       tag: batchTag,
       calls: calls.length,
-      onLoss: () => void (wasLost = true),
       refuseCopy: () => {
-        // The batches behind a refused one may be refused, too. One by one, that could take longer than their timeout.
-        if (followsRefusal() && !wasLost) return Effect.fail(batchRefused)
+        if (followsRefusal() && (of.isRead || !batch.wasSent)) return Effect.fail(batchRefused)
+        // Only a stored refusal keeps an earlier copy, or a duplicate of it, from taking effect.
+        if (followsRefusal()) payload.calls = []
         // A server that only takes no writes can still tell the outcome of an earlier copy.
         const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
         isUnwelcome = !mayAsk && !this.fits(of, length)

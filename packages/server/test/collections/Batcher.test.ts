@@ -271,7 +271,7 @@ describe("a call in a batch", () => {
       // Each third call repeats a key, and so begins a batch. Each batch has a value that is not unique.
       const sets = Array.makeBy(22, (i) => outcomeOf(map.set(i < 4 ? 10 + i : (i - 4) % 3, i % 3 === 0 ? 0 : i)))
       const expected = Array.makeBy(22, (i) => (i > 0 && i % 3 === 0 ? "NotUnique" : undefined))
-      expect([yield* use(together(sets)), batchesIn(sent)]).toEqual([expected, 6])
+      expect([yield* use(together(sets)), batchesIn(sent)]).toEqual([expected, 11])
     }))
 
   it("fails if its client has closed, also while the other callers try again", () =>

@@ -43,6 +43,8 @@ const refuse = Effect.fail(batchRefused)
 const sizeOf = ({ calls }: Pick<BatchPayload, "calls">): number =>
   calls.reduce((n, text) => n + Number(text !== absent), 0)
 
+const isCancellation = ({ calls }: Partial<BatchPayload>): boolean => calls?.length === 0
+
 const isContended = (error: unknown): boolean => hasCode(error, "Contended")
 
 /** Whether one call may have caused a failure. Otherwise the attempt has ended, or the store has failed. */
@@ -69,6 +71,8 @@ const countingCalls = (calls: number, work: AnyEffect): AnyEffect =>
 /** What the handler of a batch does beyond that of a single call. */
 export interface Batching {
   readonly sizeOf?: (payload: any) => number
+  /** Whether a copy only asks to store a refusal. It writes no data, so it need not wait for the calls before it. */
+  readonly isCancellation?: (payload: any) => boolean
   /** Runs the `work` of a batch by `sequence`, which adds its order and its stored outcome. */
   readonly asBatch?: (payload: any, work: AnyEffect, sequence: (work: AnyEffect) => AnyEffect) => AnyEffect
 }
@@ -201,6 +205,7 @@ const writesOf = (store: StoreKey<any>, single: Single, handle: unknown) => {
   const write = Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
     // The audit log has a record for each commit. A bounded queue could drop an item that no stream has shown.
     if ((yield* IsAudited) || description?.queueCells?.capacity.isBounded === true) return yield* refuse
+    if (isCancellation({ calls })) return yield* refuse
     const present = calls.filter((text) => text !== absent)
     const payloads = yield* Effect.forEach(present, decode)
     yield* requireDistinctKeys(payloads)
@@ -221,6 +226,7 @@ export const batchOperationOf = (store: StoreKey<any>, single: Single, handle: u
   success: Texts,
   error: BatchRefused,
   sizeOf,
+  isCancellation,
   asBatch: asBatch(single.mode !== "read"),
   run: single.mode === "read" ? readsOf(store, single) : writesOf(store, single, handle)
 })
