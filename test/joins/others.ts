@@ -20,10 +20,11 @@ export const others: Record<string, string> = {
     Backup.fromFile Backup.verify FenceVerifier.admit FenceVerifier.seen JobThreads.serve LiveClient.mutate
     Locks.isAcquired Locks.release Locks.tryAcquire Login.identity Members.list Members.remove Members.snapshot
     Members.transfer RaftBackend.recover RaftNode.append RaftNode.awaitAll RaftNode.compact RaftNode.events
-    RaftNode.openSession RaftNode.propose RaftNode.read RaftNode.remove RaftNode.scrub RaftNode.status RaftNode.step
-    RaftNode.stop RaftNode.stopped RaftNode.switchVersion RaftNode.transfer Recovery.recover Replicated.drop
-    Replicated.recover ReplicatedThread.compact ReplicatedThread.serve ReplicatedThread.status
-    ReplicatedThread.stopped Started.ended Started.stop Tokens.generate Tokens.hash WorkerHost.serve Workers.running`,
+    RaftNode.nearLimits RaftNode.openSession RaftNode.propose RaftNode.read RaftNode.remove RaftNode.removed
+    RaftNode.scrub RaftNode.status RaftNode.step RaftNode.stop RaftNode.stopped RaftNode.switchVersion
+    RaftNode.transfer Recovery.recover Replicated.drop Replicated.recover ReplicatedThread.compact
+    ReplicatedThread.serve ReplicatedThread.status ReplicatedThread.stopped Started.ended Started.stop Tokens.generate
+    Tokens.hash WorkerHost.serve Workers.running`,
   "Only its type is exported, which the reports do not show.": `
     DJobs.Controls Members.Cluster`,
   "It is no operation: it makes a handle, a backend or a Layer, or is a plain value or function.": `
