@@ -25,7 +25,9 @@ it("the limit of the old generation leaves out the young one, wherever it is set
 
 it("a node warns of live data and of resident memory, but not of garbage", () => {
   const worker = join(import.meta.dirname, "processMemoryWorker.ts")
-  const printed = node("--expose-gc --max-old-space-size=100 --min-semi-space-size=64", [worker]).trim()
+  const heap = "--max-old-space-size=100 --min-semi-space-size=64"
+  // Above 80% of the limit, V8 would abort if collections take most of the time, as they do on a busy machine.
+  const printed = node(`--expose-gc ${heap} --no-detect-ineffective-gcs-near-heap-limit`, [worker]).trim()
   expect(printed).toMatch(/WARN.* of live data on a heap of 100 MB[^]*WARN.* of its container's/)
   const { garbage, left, live, used } = JSON.parse(printed.split("\n").at(-1)!)
   expect(left).toEqual([])
