@@ -33,7 +33,7 @@ import {
 import { structOf } from "../../protocol/calls/payloads.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { finalErrorOf } from "./outcomes.ts"
-import type { AnyEffect } from "./PipelinedCall.ts"
+import { type AnyEffect, outOfOrder, type PipelinedCall } from "./PipelinedCall.ts"
 
 type Single = Call<any, any, any>
 
@@ -43,6 +43,7 @@ const refuse = Effect.fail(batchRefused)
 const sizeOf = ({ calls }: Pick<BatchPayload, "calls">): number =>
   calls.reduce((n, text) => n + Number(text !== absent), 0)
 
+/** Whether a copy only asks to store a refusal. It writes no data, so it need not wait for the calls before it. */
 const isCancellation = ({ calls }: Partial<BatchPayload>): boolean => calls?.length === 0
 
 const isContended = (error: unknown): boolean => hasCode(error, "Contended")
@@ -68,19 +69,28 @@ const countingCalls = (calls: number, work: AnyEffect): AnyEffect =>
     return work
   })
 
+interface Runner {
+  readonly pipelined: PipelinedCall | undefined
+  /** Adds the stored outcome. */
+  readonly transact: (work: AnyEffect) => AnyEffect
+  /** Adds the stored outcome and the order. */
+  readonly sequence: (work: AnyEffect) => AnyEffect
+}
+
 /** What the handler of a batch does beyond that of a single call. */
 export interface Batching {
   readonly sizeOf?: (payload: any) => number
-  /** Whether a copy only asks to store a refusal. It writes no data, so it need not wait for the calls before it. */
-  readonly isCancellation?: (payload: any) => boolean
-  /** Runs the `work` of a batch by `sequence`, which adds its order and its stored outcome. */
-  readonly asBatch?: (payload: any, work: AnyEffect, sequence: (work: AnyEffect) => AnyEffect) => AnyEffect
+  /** Runs the `work` of a batch. */
+  readonly asBatch?: (payload: any, work: AnyEffect, runner: Runner) => AnyEffect
 }
 
 const asBatch =
   (isWrite: boolean): NonNullable<Batching["asBatch"]> =>
-  (payload, work, sequence) => {
-    const run = (body: AnyEffect) => sequence(isWrite ? countingCalls(sizeOf(payload), body) : body)
+  (payload, work, { pipelined, sequence, transact }) => {
+    const run = (body: AnyEffect) => {
+      const counted = isWrite ? countingCalls(sizeOf(payload), body) : body
+      return isCancellation(payload) ? outOfOrder(pipelined, transact(counted)) : sequence(counted)
+    }
     // One hot key may use up the retries of the store's policy. That failure is not stored, so store a refusal.
     const settled = Effect.catchIf(run(work), isContended, () => run(refuse))
     return Effect.catchCauseIf(settled, isRefusal, () => refuse)
@@ -226,7 +236,6 @@ export const batchOperationOf = (store: StoreKey<any>, single: Single, handle: u
   success: Texts,
   error: BatchRefused,
   sizeOf,
-  isCancellation,
   asBatch: asBatch(single.mode !== "read"),
   run: single.mode === "read" ? readsOf(store, single) : writesOf(store, single, handle)
 })
