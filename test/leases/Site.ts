@@ -8,6 +8,7 @@ import { Prng } from "@weft/domain/testing/Prng"
 import * as Sim from "@weft/domain/testing/Sim"
 import { Collections, ServerFunction } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
+import { RandomNames } from "../../packages/server/src/client/calls/CallIds.ts"
 import { OpenPort } from "../../packages/server/src/serve/net/listen.ts"
 import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
 import { layerConnection } from "../../packages/server/test/client/simulation/connection.ts"
@@ -183,6 +184,9 @@ export class Site {
       return observed
     })
     const logger = Logger.make(({ message }) => this.logs.push(String(message)))
-    return this.sim.run(Effect.provide(Effect.scoped(program), Logger.layer([logger])))
+    // The backoff after a crash follows from the id of the session, so the ids must be the same in each run.
+    const names = new Prng(1)
+    const named = Effect.provideService(program, RandomNames, () => String(names.uint32()).padEnd(16, "x"))
+    return this.sim.run(Effect.provide(Effect.scoped(named), Logger.layer([logger])))
   }
 }
