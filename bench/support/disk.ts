@@ -33,10 +33,10 @@ const WARM_UP_OPERATIONS = 10_000
 const MAX_WARM_UP_SECONDS = 10
 
 /** Returns whether to continue after a number of operations. */
-type GoesOn = (count: number) => boolean
+type Continues = (count: number) => boolean
 
 /** Limits a warm-up that starts now. */
-const warming = (seconds: number): GoesOn => {
+const warming = (seconds: number): Continues => {
   const from = performance.now()
   return (count) => {
     const past = (performance.now() - from) / 1000
@@ -45,7 +45,7 @@ const warming = (seconds: number): GoesOn => {
 }
 
 const before =
-  (until: number): GoesOn =>
+  (until: number): Continues =>
   () =>
     performance.now() < until
 
@@ -55,10 +55,10 @@ export const promiseRate = async (
   writers: number,
   seconds: number
 ): Promise<number> => {
-  const all = async (goesOn: GoesOn): Promise<number> => {
+  const all = async (continues: Continues): Promise<number> => {
     let sum = 0
     const loop = async (writer: number): Promise<void> => {
-      for (let i = 0; goesOn(sum); i++) {
+      for (let i = 0; continues(sum); i++) {
         await one(writer, i)
         sum++
       }
@@ -75,7 +75,7 @@ export const promiseRate = async (
 const countWhile = <E, R>(
   body: (fiber: number) => (i: number) => Effect.Effect<unknown, E, R>,
   fibers: number,
-  goesOn: GoesOn
+  continues: Continues
 ): Effect.Effect<ReadonlyArray<number>, E, R> =>
   Effect.suspend(() => {
     let sum = 0
@@ -83,7 +83,7 @@ const countWhile = <E, R>(
     const loops = counts.map((_, fiber) => {
       const one = body(fiber)
       return Effect.whileLoop({
-        while: () => goesOn(sum),
+        while: () => continues(sum),
         body: () => one(counts[fiber]!),
         step: () => {
           counts[fiber]! += 1
@@ -133,9 +133,9 @@ export const alternate = <E, R, E2, R2>(
 ): Effect.Effect<Alternated, E | E2, R | R2> =>
   Effect.gen(function* () {
     let [spentOurs, spentTheirs] = [0, 0]
-    const loop = Effect.fnUntraced(function* (goesOn: GoesOn) {
+    const loop = Effect.fnUntraced(function* (continues: Continues) {
       let count = 0
-      while (goesOn(count)) {
+      while (continues(count)) {
         const from = performance.now()
         for (let i = 0; i < block; i++) yield* ours
         const between = performance.now()

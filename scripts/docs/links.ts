@@ -7,7 +7,7 @@ import { root, type Source } from "../files.ts"
 export const link = /```.*?```|`[^`\n]*`|!?\[((?:[^[\]]|\[[^\]]*\])*)\]\((?![a-z]+:)([^)#\s]*)(#[^)\s]*)?\)/gs
 
 /**
- * `placeOf` says where the copy of a file of the repository is. A link to a file without a copy, such as a test,
+ * `locatePartition` says where the copy of a file of the repository is. A link to a file without a copy, such as a test,
  * becomes text. A link that is wrong in the repository stays, so that the check of the copies reports it.
  */
 export const withMovedLinks = ({ path, text }: Source, targetOf: (path: string) => string | undefined): string =>

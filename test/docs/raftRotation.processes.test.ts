@@ -42,7 +42,7 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
     Effect.provideService(References.MinimumLogLevel, "Info")
   )
   const count = (text: string) => logs.filter((line) => line.includes(text)).length
-  const goesOn = (some: typeof nodes) =>
+  const continues = (some: typeof nodes) =>
     Effect.forEach(some, ({ client, fiber }) => {
       const before = client.done
       return Effect.raceFirst(until(Effect.sync(() => client.done > before + 1)), Fiber.join(fiber))
@@ -52,11 +52,11 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
     const before = count("loaded new secrets")
     for (const id of some) write(id, files)
     yield* until(() => count("loaded new secrets") >= before + some.length)
-    yield* goesOn(nodes.filter((_, i) => some.includes(ids[i]!)))
+    yield* continues(nodes.filter((_, i) => some.includes(ids[i]!)))
   })
   /** Checks that no client has ended with an error, and that each has counted once. */
   const stop = Effect.gen(function* () {
-    yield* goesOn(nodes)
+    yield* continues(nodes)
     for (const { client } of nodes) client.isStopped = true
     for (const { fiber } of nodes) yield* Fiber.join(fiber)
     expect(yield* Effect.provide(total.get, nodes[0]!.store)).toBe(

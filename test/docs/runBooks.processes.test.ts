@@ -58,14 +58,14 @@ const shop = Effect.fnUntraced(function* (url: string) {
   const run = yield* connect(url)
 
   /** Waits until more orders are placed and read. Returns how many were placed before. */
-  const goesOn = Effect.suspend(() => {
+  const continues = Effect.suspend(() => {
     const { placed } = seen
     const hasRead = Effect.sync(() => seen.read.some(({ value }) => value > placed + 1))
     return Effect.as(until(hasRead), placed)
   })
   /** Stops the customer, and checks that all programs have recovered. Returns the orders that the store has. */
   const finish = Effect.gen(function* () {
-    yield* goesOn
+    yield* continues
     yield* Fiber.interrupt(customer)
     yield* run(place(seen.placed))
     const stored = yield* run(orders.values())
@@ -80,7 +80,7 @@ const shop = Effect.fnUntraced(function* (url: string) {
     return stored
   })
   yield* until(() => seen.tokens.length > 0 && seen.slowDeliveries > 0)
-  return { finish, goesOn, seen }
+  return { finish, continues, seen }
 })
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
@@ -90,10 +90,10 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
     Effect.gen(function* () {
       const { follow, local } = yield* site
       yield* follow("Example cluster")
-      const { finish, goesOn, seen } = yield* shop(local("weft://10.0.0.1,10.0.0.2,10.0.0.3"))
-      const saved = yield* goesOn
+      const { finish, continues, seen } = yield* shop(local("weft://10.0.0.1,10.0.0.2,10.0.0.3"))
+      const saved = yield* continues
       yield* follow("Backup")
-      const undone = (yield* goesOn) + 1
+      const undone = (yield* continues) + 1
       yield* follow("Restore")
       const stored = yield* finish
       assert.includeMembers([...stored], upTo(saved))
@@ -112,8 +112,8 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
       Effect.gen(function* () {
         const { follow, local } = yield* site
         yield* follow("Example server")
-        const { finish, goesOn, seen } = yield* shop(local("weft://10.0.0.4"))
-        yield* goesOn
+        const { finish, continues, seen } = yield* shop(local("weft://10.0.0.4"))
+        yield* continues
         yield* follow("Move to another store")
         const stored = yield* finish
         assert.deepStrictEqual(stored, upTo(seen.placed + 1))

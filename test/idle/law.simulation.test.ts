@@ -12,7 +12,7 @@ import { Stage } from "../outages/stage.ts"
 import { numbers, type Row, table } from "../outages/table.ts"
 
 /** Long enough for a worker to rest, for its session to close, and for the last report. */
-const untilRest = Effect.sleep("3 minutes")
+const untilIdle = Effect.sleep("3 minutes")
 
 /** Messages, finished jobs and the like are due when they expire. No timer may be left after that. */
 const expectNoTimer = Effect.fnUntraced(function* ({ sim }: Stage) {
@@ -45,7 +45,7 @@ const awake: Record<string, string> = {
 }
 
 /** Gives consumers the numbers 1 and 2, each followed by a rest. They must see each at once. */
-const restTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string, Row>, isRemote: boolean) {
+const idleTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string, Row>, isRemote: boolean) {
   const api = Record.map(rows, ({ make }, name) => make(name))
   const forRows = (run: (row: Row, name: string) => Effect.Effect<unknown, unknown, Scope.Scope> | undefined) =>
     Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
@@ -66,7 +66,7 @@ const restTwice = Effect.fnUntraced(function* (stage: Stage, rows: Record<string
     yield* Effect.sleep("2 seconds")
     const fed = Record.filter(seen, (_, name) => rows[name]!.produce !== undefined)
     expect(fed).toEqual(Record.map(fed, () => numbers.slice(0, n)))
-    yield* untilRest
+    yield* untilIdle
     expect(yield* callsDuring(stage, Effect.sleep("1 minute"))).toBe(0)
   }
 })
@@ -79,14 +79,14 @@ const idle = Record.mapKeys(
 describe("a wait or a stream at rest makes no call, and wakes promptly", () => {
   it.for(Object.entries(idle))("%s has no timer", ([name, row]) => {
     const stage = new Stage()
-    return stage.run(Effect.andThen(restTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
+    return stage.run(Effect.andThen(idleTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
   })
 
   // The connection keeps the timers that notice its silence. They make a rest costly to simulate, so all rows share one.
   it("in a client of a server", () => {
     const stage = new Stage()
     const served = Record.filter(idle, ({ isLocal }) => isLocal !== true)
-    return stage.run(restTwice(stage, served, true))
+    return stage.run(idleTwice(stage, served, true))
   })
 })
 
@@ -97,7 +97,7 @@ it("an application that has used each feature makes no call, and has no timer on
     // "Collections" needs a socket. The rows of a client above stand for it.
     for (const { before = Effect.void, call } of features.filter(({ name }) => name !== "Collections"))
       yield* Effect.provideContext(Effect.andThen(before, call), context)
-    yield* untilRest
+    yield* untilIdle
     expect(yield* callsDuring(stage, Effect.sleep("10 minutes"))).toBe(0)
     yield* expectNoTimer(stage)
   })
@@ -113,7 +113,7 @@ it("the workers of partitions have no timer", () => {
   const stage = new Stage()
   const program = Effect.gen(function* () {
     yield* Effect.forkScoped(Shards.worker(mails, () => Effect.void))
-    yield* untilRest
+    yield* untilIdle
     yield* expectNoTimer(stage)
   })
   return stage.run(Effect.provide(program, Shards.layer), "1000 days")

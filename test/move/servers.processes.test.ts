@@ -92,7 +92,7 @@ onPostgres("weft serve", ({ address }) =>
       const mistyped = yield* tryMove(from, `file:${here}/typo`, "--cancel")
       expect(mistyped).toMatchObject({ exitCode: 1, errors: expect.stringContaining(Backends.withoutPassword(to)) })
       expect(readdirSync(here)).not.toContain("typo")
-      yield* client.goesOn
+      yield* client.continues
 
       writeFileSync(secrets, to)
       const name = Backends.withoutPassword(to)

@@ -351,7 +351,7 @@ const openResources = Effect.fnUntraced(function* (options: Options & Times, clu
       running.driver?.receive(message)
     },
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
-    answer: (request, identity) => handleRequest(running, request, identity)
+    respond: (request, identity) => handleRequest(running, request, identity)
   })
   const limitWatch = yield* watchLimits(id, connections)
   running.limitWatch = limitWatch

@@ -47,7 +47,7 @@ const layerConnection = (
       ({ isSecure, isWebSocket, servers, token }) => {
         if (!isWebSocket) return invalidUrl("A browser can't use TCP", "Use ws:// or wss://")
         const transport = webSocketTransport({ ...options, isSecure, token: options.token ?? token })
-        return Effect.succeed(layerProtocol(servers, { ...transport, page: globalThis as object }))
+        return Effect.succeed(layerProtocol(servers, { ...transport, browser: globalThis as object }))
       }
     )
   )

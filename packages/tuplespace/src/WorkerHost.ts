@@ -14,7 +14,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
-import { toDefect, makeRefusal, type RunEnding, runJob } from "./workers/workerJobs.ts"
+import { toDefect, makeRefusal, type RunOutcome, runJob } from "./workers/workerJobs.ts"
 import { ToWorker, type ToSupervisor } from "./workers/workerMessages.ts"
 import type * as Worker from "./Worker.ts"
 
@@ -27,7 +27,7 @@ export const serve = async <const W extends Worker.Any, E>(
   /** The calls without a reply, by number. */
   const calls = new Map<number, Deferred.Deferred<void, Worker.WorkerRefused>>()
   let callCount = 0
-  let fiber: Fiber.Fiber<RunEnding, unknown> | undefined
+  let fiber: Fiber.Fiber<RunOutcome, unknown> | undefined
   let isStopped = false
   const start = (worker: string, input: unknown) =>
     Effect.suspend(() => {
@@ -44,12 +44,12 @@ export const serve = async <const W extends Worker.Any, E>(
     connection.listen((message) => {
       if (message._tag === "Run") {
         const worker = workers.find(({ name }) => name === message.worker)
-        const run: Effect.Effect<RunEnding, unknown> =
+        const run: Effect.Effect<RunOutcome, unknown> =
           worker === undefined
             ? Effect.succeed(toDefect(new Error(`The module of the worker process doesn't serve "${message.worker}"`)))
             : // The layer has what the workers need.
               Effect.provide(
-                runJob({ worker, input: message.input, start }) as Effect.Effect<RunEnding, never, any>,
+                runJob({ worker, input: message.input, start }) as Effect.Effect<RunOutcome, never, any>,
                 layer as Layer.Layer<any, E>
               )
         fiber = Effect.runFork(run)

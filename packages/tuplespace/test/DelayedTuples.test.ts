@@ -151,13 +151,13 @@ describe.each([
     simulate(connect, (_, sim) =>
       Effect.gen(function* () {
         const space = make({ redeliverAfter: "30 days" })
-        const timersAtRest = Effect.map(Effect.sleep("5 minutes"), () => sim.timers)
+        const timersWhenIdle = Effect.map(Effect.sleep("5 minutes"), () => sim.timers)
         yield* space.out(["task", 1])
         yield* Effect.scoped(Effect.flatMap(space.takeLeased(task), ({ done }) => done))
-        const before = yield* timersAtRest
+        const before = yield* timersWhenIdle
         yield* addAndFail(space, 2)
         yield* Effect.timeoutOption(space.take(task), "1 second")
-        expect(yield* timersAtRest).toBe(before)
+        expect(yield* timersWhenIdle).toBe(before)
       })
     ))
 

@@ -95,7 +95,7 @@ class Load {
   )
 
   /** Waits until each kind of work has gone on. */
-  readonly goesOn = Effect.suspend(() => {
+  readonly continues = Effect.suspend(() => {
     const [{ items, jobs, locks }, produced] = [{ ...this.progress }, this.produced]
     const { progress } = this
     const hasGoneOn = () =>
@@ -107,15 +107,15 @@ class Load {
 /** Replaces the primary by a replica that lacks the last commits. */
 const failOver = Effect.fnUntraced(function* (group: SentinelGroup, load: Load, round: number) {
   const old = yield* Effect.promise(() => group.whole())
-  yield* load.goesOn
+  yield* load.continues
   yield* ask(old, "ACL", "SETUSER", "default", "-psync", "-sync")
   yield* ask(old, "CLIENT", "KILL", "TYPE", "replica")
-  yield* load.goesOn
+  yield* load.continues
   const bringBack = yield* Effect.promise(() => faults[round % faults.length]!(old, group))
   const next = yield* Effect.promise(() => group.primary(old))
   // The old primary answers again, and does not know that it was replaced.
   yield* Effect.promise(async () => bringBack())
-  yield* load.goesOn
+  yield* load.continues
   // The Sentinels would do that, too, after 8 seconds or more.
   yield* ask(old, "REPLICAOF", "127.0.0.1", next.port)
   yield* ask(old, "ACL", "SETUSER", "default", "+@all")

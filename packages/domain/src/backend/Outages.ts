@@ -26,7 +26,7 @@ const maxBackoffMillis = 1_000
  * Whether a caller waits for an outage to end, instead of failing. After `CommitUnknown`, its calls
  * then ask the store for their outcome.
  */
-export const RetriesInOutages = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", {
+export const RetriesInOutages = /* @__PURE__ */ Context.Reference<boolean>("@weft/RetriesInOutages", {
   defaultValue: () => false
 })
 

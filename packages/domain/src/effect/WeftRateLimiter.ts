@@ -85,15 +85,15 @@ const updateState = <S, A>(
           "now",
           (tx) => [tx.nowMillis(), nowMillisAfter(tx, `${states.name}/${key}`, before?.atMillis)] as const
         )
-        const { answer, next } = rule(before?.state, atMillis)
-        if (next === undefined) return answer
+        const { result, next } = rule(before?.state, atMillis)
+        if (next === undefined) return result
         const after = { state: next.state, atMillis }
         // `untilMillis` is by the limit's clock, which may be ahead of ours. The time to live is counted from our own
         // time, so that the state expires at `untilMillis`. Otherwise the process with the fastest clock would find it
         // expired too early.
         if (next.untilMillis === undefined) yield* states.modify(key, () => after)
         else yield* states.set(key, after, { timeToLive: Math.ceil(next.untilMillis - storeMillis) })
-        return answer
+        return result
       })
     )
   )

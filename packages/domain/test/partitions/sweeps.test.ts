@@ -41,7 +41,7 @@ const workers: Record<string, Effect.Effect<unknown, unknown, Store>> = {
   "a process that never waits": Effect.forever(Effect.andThen(jobs.add(0), jobs.process(idle))),
   "a client's process": forClients.take(undefined),
   "a client's worker": forClients.schedule,
-  "a client's worker at rest": forClients.rest(true)
+  "a client's worker at rest": forClients.park(true)
 }
 
 describe("a job that its sender has left arrives", () => {

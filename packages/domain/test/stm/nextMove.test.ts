@@ -3,17 +3,17 @@ import { expect, it } from "vitest"
 import { rangeOf } from "../../src/core/commits/Reads.ts"
 import { maxTurnKeys } from "../../src/core/commits/Turns.ts"
 import { groupsOf, HotRanges } from "../../src/stm/contention/HotRanges.ts"
-import { backoffMillis, type Facts, type Move, nextMove, type Standing } from "../../src/stm/contention/nextMove.ts"
+import { backoffMillis, type Facts, type Move, nextMove, type Strategy } from "../../src/stm/contention/nextMove.ts"
 
 const plain: Facts = {
   limit: "sharedPriority",
   local: 0,
   foreign: 0,
-  lostTurns: 0,
-  lostKeys: 1,
+  missedTurns: 0,
+  conflictKeys: 1,
   exceedsTurn: false,
   isUrgent: false,
-  isWrongGuess: false,
+  isStaleRead: false,
   isHot: false,
   needsTrialRun: false,
   canWinInTurn: false,
@@ -21,35 +21,35 @@ const plain: Facts = {
 }
 const [isHot, isUrgent] = [true, true]
 
-it.for<[string, Standing, Partial<Facts>, Move]>([
+it.for<[string, Strategy, Partial<Facts>, Move]>([
   ["a first conflict", "new", { local: 1 }, "queued"],
-  ["too many keys for queues", "new", { local: 1, lostKeys: 65 }, "optimistic"],
+  ["too many keys for queues", "new", { local: 1, conflictKeys: 65 }, "optimistic"],
   ["two conflicts in the process", "queued", { local: 2 }, "queued"],
   ["three of them", "queued", { local: 3 }, "localPriority"],
-  ["two of them on many keys", "optimistic", { local: 2, lostKeys: 65 }, "localPriority"],
+  ["two of them on many keys", "optimistic", { local: 2, conflictKeys: 65 }, "localPriority"],
   ["three of them with a slow body", "queued", { local: 3, isSlow: true }, "sharedPriority"],
   ["11 conflicts on ever new keys", "queued", { foreign: 11 }, "queued"],
   ["12 of them", "queued", { foreign: 12 }, "sharedPriority"],
   ["one of them if it is urgent", "new", { foreign: 1, isUrgent }, "queued"],
   ["two of them if it is urgent", "queued", { foreign: 2, isUrgent }, "sharedPriority"],
-  ["a wrong guess", "queued", { isWrongGuess: true, local: 3 }, "queued"],
-  ["a wrong guess with priority", "localPriority", { isWrongGuess: true }, "stay"],
-  ["hot data", "new", { isHot }, "inLine"],
-  ["hot data after any number of conflicts", "inLine", { isHot, isUrgent, local: 99, foreign: 99 }, "inLine"],
-  ["hot data and a body that only seems slow", "queued", { isHot, isSlow: true, local: 3 }, "inLine"],
-  ["hot data with local priority", "localPriority", { isHot }, "inLine"],
+  ["a wrong guess", "queued", { isStaleRead: true, local: 3 }, "queued"],
+  ["a wrong guess with priority", "localPriority", { isStaleRead: true }, "stay"],
+  ["hot data", "new", { isHot }, "turn"],
+  ["hot data after any number of conflicts", "turn", { isHot, isUrgent, local: 99, foreign: 99 }, "turn"],
+  ["hot data and a body that only seems slow", "queued", { isHot, isSlow: true, local: 3 }, "turn"],
+  ["hot data with local priority", "localPriority", { isHot }, "turn"],
   ["hot data with shared priority", "sharedPriority", { isHot }, "sharedPriority"],
   ["hot data and unknown reads", "new", { isHot, needsTrialRun: true }, "optimistic"],
-  ["a loss early in a turn", "inLine", { isHot, canWinInTurn: true, local: 9 }, "stay"],
-  ["two lost turns", "inLine", { isHot, lostTurns: 2 }, "inLine"],
-  ["three lost turns", "inLine", { isHot, lostTurns: 3 }, "sharedPriority"],
-  ["one lost turn if it is urgent", "inLine", { isHot, lostTurns: 1, isUrgent }, "sharedPriority"],
-  ["a body that fits into no turn", "inLine", { isHot, exceedsTurn: true }, "sharedPriority"],
-  ["that body without `escalate`", "inLine", { isHot, exceedsTurn: true, limit: "localPriority" }, "queued"],
-  ["that body with SQL", "inLine", { isHot, exceedsTurn: true, limit: "inLine" }, "optimistic"],
-  ["many lost turns with SQL", "inLine", { isHot, lostTurns: 99, limit: "inLine" }, "inLine"],
+  ["a loss early in a turn", "turn", { isHot, canWinInTurn: true, local: 9 }, "stay"],
+  ["two lost turns", "turn", { isHot, missedTurns: 2 }, "turn"],
+  ["three lost turns", "turn", { isHot, missedTurns: 3 }, "sharedPriority"],
+  ["one lost turn if it is urgent", "turn", { isHot, missedTurns: 1, isUrgent }, "sharedPriority"],
+  ["a body that fits into no turn", "turn", { isHot, exceedsTurn: true }, "sharedPriority"],
+  ["that body without `escalate`", "turn", { isHot, exceedsTurn: true, limit: "localPriority" }, "queued"],
+  ["that body with SQL", "turn", { isHot, exceedsTurn: true, limit: "turn" }, "optimistic"],
+  ["many lost turns with SQL", "turn", { isHot, missedTurns: 99, limit: "turn" }, "turn"],
   ["a user who gives way", "new", { isHot, local: 99, foreign: 99, limit: "optimistic" }, "optimistic"]
-])("the move after %s", ([, standing, facts, move]) => expect(nextMove(standing, { ...plain, ...facts })).toBe(move))
+])("the move after %s", ([, strategy, facts, move]) => expect(nextMove(strategy, { ...plain, ...facts })).toBe(move))
 
 it("the backoff doubles up to a limit, and begins later on a remote store", () => {
   expect([1, 2, 3, 4, 5, 99].map((conflicts) => backoffMillis(conflicts, false))).toEqual([1, 2, 4, 8, 16, 32])

@@ -68,12 +68,12 @@ test("a transaction does not use the copy of a view that is older than its other
 
 test("transactions that are interrupted while they queue for a key don't delay the others", function* () {
   const { engine } = yield* Store
-  const [isQueued, goesOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+  const [isQueued, continues] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
   const increment = Tx.transact(
     Effect.gen(function* () {
       const n = Number((yield* Cells.get("hot")) ?? 0)
       yield* Effect.yieldNow
-      if ((yield* Tx.attempt).number > 1) yield* Effect.andThen(isQueued.open, goesOn.await)
+      if ((yield* Tx.attempt).number > 1) yield* Effect.andThen(isQueued.open, continues.await)
       yield* Cells.set("hot", n + 1)
     })
   )
@@ -81,7 +81,7 @@ test("transactions that are interrupted while they queue for a key don't delay t
   yield* Effect.andThen(isQueued.await, Effect.sleep(1))
   yield* Fiber.interruptAll(fibers.splice(5, 10))
   const beganMillis = yield* Clock.currentTimeMillis
-  yield* Effect.andThen(goesOn.open, Fiber.joinAll(fibers))
+  yield* Effect.andThen(continues.open, Fiber.joinAll(fibers))
   assert.strictEqual(yield* Cells.get("hot"), 10)
   assert.isBelow((yield* Clock.currentTimeMillis) - beganMillis, engine.options.keyHoldMillis)
 })

@@ -76,7 +76,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
   const respond = (payload: Uint8Array, { identity }: Hello): void => {
     const request = Schema.decodeUnknownSync(requestCodec)(Buffer.from(payload).toString())
     acceptor.run(
-      Effect.map(endpoint.answer(request, identity), (reply) => {
+      Effect.map(endpoint.respond(request, identity), (reply) => {
         connection.send(withHead(Buffer.from(Schema.encodeSync(replyCodec)(reply))))
         connection.finish("answered")
       })

@@ -355,7 +355,7 @@ describe("a peer", () => {
         maxMessageBytes: 0,
         receive: () => {},
         unreachable: () => {},
-        answer: () => Effect.never
+        respond: () => Effect.never
       })
       connections.connect({ b: [address] })
       yield* until(() => connections.isConnected("b"))

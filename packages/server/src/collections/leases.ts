@@ -204,7 +204,7 @@ export interface LeaseCalls<A, B> {
    * Waits without a session until there may be an item. With it, a take that has waited long lets its session close.
    * A tuple space lacks it, because its takers would lose their positions.
    */
-  readonly rest?: ((reader: number | undefined) => Calling<unknown>) | undefined
+  readonly park?: ((reader: number | undefined) => Calling<unknown>) | undefined
   /** With it, a take skips the items that this client can't decode. Otherwise it fails there. */
   readonly reader?: Reader | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
@@ -253,15 +253,15 @@ const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean 
 const unreadableMillis = 1_000
 
 /** A take that has waited for so many leases rests (`LeaseCalls.rest`). */
-const leasesUntilRest = 3
+const leasesUntilParking = 3
 
 /** Ends a wait that skips the work of a `reader` when it is time to try that work again. */
 const untilRetry = <A>(reader: number | undefined, wait: Calling<Option.Option<A>>): Calling<Option.Option<A>> =>
   reader === undefined ? wait : Effect.map(Effect.timeoutOption(wait, retryUnreadableMillis), Option.flatten)
 
 /** Waits without a session until there may be an item. */
-const rest = <A, B>(calls: LeaseCalls<A, B>, reader: number | undefined): Calling<unknown> =>
-  untilRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.rest!(reader))))
+const park = <A, B>(calls: LeaseCalls<A, B>, reader: number | undefined): Calling<unknown> =>
+  untilRetry(reader, Effect.asSome(retryingInOutages(calls.connection, calls.park!(reader))))
 
 /**
  * Waits for an item. Call it inside `Effect.uninterruptibleMask`, and pass the `restore` of that mask. The caller must
@@ -313,15 +313,15 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         () => !session.mayBeOver(),
         () => retryingInOutages(calls.connection, calls.take(id, reader))
       )
-      let mustRest = false
+      let mustPark = false
       const tired = Effect.sync(() => {
-        mustRest = true
+        mustPark = true
         return Option.none<A>()
       })
       const limited =
-        calls.rest === undefined
+        calls.park === undefined
           ? take
-          : Effect.timeoutOrElse(take, { duration: leasesUntilRest * session.leaseMillis, orElse: () => tired })
+          : Effect.timeoutOrElse(take, { duration: leasesUntilParking * session.leaseMillis, orElse: () => tired })
       const taken = yield* Effect.exit(restore(orIfLost(session.run(untilRetry(reader, limited)), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // The handler's calls are retried under overload. Otherwise the handler would fail, and its work would be done
@@ -339,7 +339,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       }
       yield* end({ _tag: "Cancelled" }, refusal)
       yield* taken
-      if (mustRest) yield* restore(rest(calls, reader))
+      if (mustPark) yield* restore(park(calls, reader))
     }
   }).pipe(
     // Opening the session may fail in an outage. `beginWait` then retries.
@@ -459,7 +459,7 @@ const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, re
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
   const take = (restore: Restore) => acquire(calls, restore)
   // A worker rests as a whole (`runWorker.ts`).
-  const takeForWorker = (restore: Restore) => acquire({ ...calls, rest: undefined }, restore)
+  const takeForWorker = (restore: Restore) => acquire({ ...calls, park: undefined }, restore)
 
   /**
    * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and not confirmed. If the

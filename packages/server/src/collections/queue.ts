@@ -154,7 +154,7 @@ const leasedTakesOf = <A>(
     store,
     reader,
     take: (id, reader) => send("lease", { id, reader }),
-    rest: (reader) => send("lease", { reader }),
+    park: (reader) => send("lease", { reader }),
     end: (id, end) => send("end", { id, end }),
     acknowledge: (id, result) => send("acknowledge", { id, result }),
     labelOf: ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`

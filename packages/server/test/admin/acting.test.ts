@@ -92,9 +92,9 @@ for (const by of ["page", "command line"]) {
     Effect.gen(function* () {
       const [admin, weft] = [yield* client, yield* commandLine]
       const lock = Lock.write("/exports/2026")
-      const [isHeld, goesOn] = [yield* Latch.make(), yield* Latch.make()]
+      const [isHeld, continues] = [yield* Latch.make(), yield* Latch.make()]
       const stuck = yield* lock
-        .withLock(Effect.all([isHeld.open, goesOn.await, visits.add(100)]))
+        .withLock(Effect.all([isHeld.open, continues.await, visits.add(100)]))
         .pipe(
           Effect.provide(Store.layer(Layer.succeed(Backend, yield* Backend))),
           Effect.provideService(Sessions.Owner, "exporter"),
@@ -121,7 +121,7 @@ for (const by of ["page", "command line"]) {
         assert.match(yield* weft("lock", "free", "/exports/2026"), /^1 .*session of exporter/s)
         assert.match(yield* weft("lock", "free", "/exports/2026", "--yes"), /^0 .*ended +write +exporter/s)
       }
-      yield* Effect.andThen(Fiber.join(next), goesOn.open)
+      yield* Effect.andThen(Fiber.join(next), continues.open)
       assert.include((yield* Fiber.join(stuck)).message, "lost")
       assert.strictEqual(yield* visits.get, 1)
     }).pipe(withLongLease, Effect.scoped, Effect.provide(served()))

@@ -46,7 +46,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         let token = old
         yield* afterChange(Effect.map(create("shop", users), (made) => (token = made)))
         const second = yield* busyClient("second", { url, token })
-        yield* first.goesOn
+        yield* first.continues
         yield* afterChange(weft({}, "token", "revoke", "shop", "--old", "--file", users))
         // The first client has lost its connection, and is refused when it tries again.
         yield* until(Effect.map(get("/metrics"), (text) => /refusals_total\{.*reason="Denied"/.test(text)))
@@ -127,7 +127,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const first = yield* busyClient("first", { url, tls: { ca: authority, ...ada } })
         yield* trust(authority + next.authority)
         const second = yield* busyClient("second", { url, tls: { ca: authority, ...next.ada } })
-        yield* first.goesOn
+        yield* first.continues
         yield* trust(next.authority)
         yield* second.stop
         // The first client has lost its connection, and tries again.

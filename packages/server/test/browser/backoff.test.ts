@@ -23,7 +23,7 @@ const layerWith = (page: EventTarget, { credentials }: BrowserClient.Options) =>
   })
   return Layer.provide(
     Collections.layerRemote(served),
-    layerProtocol([{ host: "127.0.0.1", port: 1 }], { ...transport, page })
+    layerProtocol([{ host: "127.0.0.1", port: 1 }], { ...transport, browser: page })
   )
 }
 

@@ -22,7 +22,7 @@ const writer = Effect.fnUntraced(function* (url: string) {
   )
   const fiber = yield* Effect.forkScoped(Effect.repeat(addNext, Schedule.spaced(100)))
   /** Waits for some more commits. */
-  const goesOn = Effect.suspend(() => {
+  const continues = Effect.suspend(() => {
     const goal = acknowledged.length + 3
     const count = Effect.sync(() => acknowledged.length)
     return Effect.repeat(count, { until: (count) => count >= goal, schedule: Schedule.spaced(20) })
@@ -33,14 +33,14 @@ const writer = Effect.fnUntraced(function* (url: string) {
     const stored = new Set(yield* onStore(numbers.values()))
     return acknowledged.filter((number) => !stored.has(number))
   })
-  return { goesOn, missing }
+  return { continues, missing }
 })
 
 const cluster = Effect.fnUntraced(function* (url = "weft://10.0.0.1,10.0.0.2,10.0.0.3") {
   const { follow, local, on } = yield* site
   yield* follow("Example cluster")
   const program = yield* writer(local(url))
-  yield* program.goesOn
+  yield* program.continues
   const [a, b, c] = yield* Effect.all([on("a"), on("b"), on("c")])
   return { a, b, c, follow, local, program }
 })
@@ -50,10 +50,10 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
     Effect.gen(function* () {
       const { a, c, follow, program } = yield* cluster()
       yield* c.loseDisk
-      yield* program.goesOn
+      yield* program.continues
       yield* follow("Lost disk")
       yield* a.loseDisk
-      yield* program.goesOn
+      yield* program.continues
       assert.deepStrictEqual(yield* program.missing, [])
     }).pipe(Effect.scoped)
   )
@@ -61,15 +61,15 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
   it.live("lost majority", () =>
     Effect.gen(function* () {
       const { a, b, c, follow, local, program } = yield* cluster()
-      const safe = yield* program.goesOn
+      const safe = yield* program.continues
       // A read at the survivor shows that it has those commits.
       yield* a.runUntil(local("weft status weft://10.0.0.1"), () => true)
       yield* Effect.all([b.loseDisk, c.loseDisk], { concurrency: 2 })
       yield* follow("Lost majority")
       yield* a.runUntil("weft member list", (output) => !output.includes("learner"))
-      const recovered = yield* program.goesOn
+      const recovered = yield* program.continues
       yield* a.loseDisk
-      yield* program.goesOn
+      yield* program.continues
       const lost = (yield* program.missing).filter((number) => number < safe || number >= recovered - 2)
       assert.deepStrictEqual(lost, [])
     }).pipe(Effect.scoped)
@@ -79,7 +79,7 @@ describe.skipIf(process.platform !== "linux")("run-books", { timeout: 400_000 },
     Effect.gen(function* () {
       const { follow, program } = yield* cluster("weft://10.0.0.1,10.0.0.2,10.0.0.3,10.0.1.1,10.0.1.2,10.0.1.3")
       yield* follow("New addresses")
-      yield* program.goesOn
+      yield* program.continues
       assert.deepStrictEqual(yield* program.missing, [])
     }).pipe(Effect.scoped)
   )

@@ -78,7 +78,7 @@ const test = (name: string, hasInbox: boolean, body: (site: Site) => Effect.fn.R
     return sim.run(Effect.provide(Effect.scoped(tested), Logger.layer([])))
   })
 
-const untilRest = Effect.sleep("100 seconds")
+const untilIdle = Effect.sleep("100 seconds")
 
 const callsIn30Seconds = Effect.fnUntraced(function* (calls: Array<string>) {
   calls.length = 0
@@ -91,7 +91,7 @@ test(
   true,
   function* ({ calls, client, delayOfRow, handler }) {
     yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
-    yield* untilRest
+    yield* untilIdle
     expect(yield* callsIn30Seconds(calls)).toBe(10)
     expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
   }
@@ -99,21 +99,21 @@ test(
 
 test("a waiting `process` finds a row", true, function* ({ client, delayOfRow, handler }) {
   yield* Effect.forkScoped(Effect.provideContext(mails.process(handler), client))
-  yield* untilRest
+  yield* untilIdle
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 })
 
 test("a resting worker reads only while the store of its server has an inbox", false, function* (site) {
   const { calls, client, delayOfRow, handler, moveTo } = site
   yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
-  yield* untilRest
+  yield* untilIdle
   expect(yield* callsIn30Seconds(calls)).toBe(0)
 
-  yield* Effect.andThen(moveTo({ hasInbox: true }), untilRest)
+  yield* Effect.andThen(moveTo({ hasInbox: true }), untilIdle)
   expect(Context.get(client, Store).capabilities.hasInbox).toBe(true)
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 
-  yield* Effect.andThen(moveTo({ hasInbox: false }), untilRest)
+  yield* Effect.andThen(moveTo({ hasInbox: false }), untilIdle)
   expect(yield* callsIn30Seconds(calls)).toBe(0)
 })
 
@@ -121,9 +121,9 @@ test("a resting worker finds a row after a move of which a commit has told first
   const { client, delayOfRow, handler, moveTo } = site
   const write = Operation.make(Store, "write", (tx) => tx.set(encodePart("other"), InboxCells.idValue()))
   yield* Effect.forkScoped(Effect.provideContext(mails.worker(handler), client))
-  yield* Effect.andThen(untilRest, Effect.provideContext(write, client))
+  yield* Effect.andThen(untilIdle, Effect.provideContext(write, client))
   yield* Effect.andThen(moveTo({ hasInbox: true }), Effect.provideContext(write, client))
-  yield* untilRest
+  yield* untilIdle
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 })
 
@@ -135,7 +135,7 @@ test("a `process` that has lost its first job to another one finds a row", true,
   // A new epoch ends the lease.
   yield* moveTo({ hasInbox: true })
   yield* Effect.provideContext(mails.process(Effect.succeed), sql)
-  yield* untilRest
+  yield* untilIdle
   expect(yield* delayOfRow).toBeLessThanOrEqual(3_000)
 })
 
@@ -143,8 +143,8 @@ test("a `process` that has lost its first job to another one finds a row", true,
 const rowAfterMigration = Effect.fnUntraced(function* <E>({ client, sql }: Site, wait: Effect.Effect<void, E, Store>) {
   yield* Effect.provideContext(Effect.flatMap(mails.add("1"), mails.remove), client)
   const waiting = yield* Effect.forkScoped(Effect.provideContext(wait, client))
-  yield* Effect.andThen(untilRest, Effect.provideContext(Migrations.migrate(newer), sql))
-  yield* Effect.andThen(untilRest, Effect.provideContext(insertRow, sql))
+  yield* Effect.andThen(untilIdle, Effect.provideContext(Migrations.migrate(newer), sql))
+  yield* Effect.andThen(untilIdle, Effect.provideContext(insertRow, sql))
   return waiting
 })
 

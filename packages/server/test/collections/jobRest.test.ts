@@ -44,7 +44,7 @@ const test = (name: string, body: (site: Site) => Effect.fn.Return<void, unknown
     return sim.run(Effect.provide(Effect.scoped(tested), Logger.layer([])))
   })
 
-const untilRest = Effect.sleep("100 seconds")
+const untilIdle = Effect.sleep("100 seconds")
 
 test("a client's worker rests without a session, and wakes for jobs", function* ({
   calls,
@@ -59,7 +59,7 @@ test("a client's worker rests without a session, and wakes for jobs", function* 
   expect(yield* sessions).toBe(0)
   const since = yield* Clock.currentTimeMillis
   yield* locally(collections.mails.addMany([{ value: "now" }, { value: "later", delay: "150 seconds" }]))
-  yield* untilRest
+  yield* untilIdle
   calls.length = 0
   yield* Effect.sleep("40 seconds")
   expect([yield* sessions, calls]).toEqual([0, []])

@@ -34,7 +34,7 @@ it("a user's busy lane is not forgotten with its idle ones", () => {
   expect(fill(workload, { connection, store: "a" })).toBe(0)
 })
 
-it.each(["read", "write", "wait", "upkeep"] as const)(
+it.each(["read", "write", "wait", "keepAlive"] as const)(
   "a call in the lane %s still counts after another has ended",
   (lane) => {
     const [workload, connection] = [new Workload({}), new InFlight()]

@@ -105,7 +105,7 @@ export const visit = Effect.fnUntraced(function* (port: number, { credentials, h
     return sockets.at(-1)!
   }
   const transport = webSocketTransport({ credentials, isSecure: false, open, token: undefined })
-  const connection = layerProtocol([{ host: "127.0.0.1", port, path: "/weft" }], { ...transport, page })
+  const connection = layerProtocol([{ host: "127.0.0.1", port, path: "/weft" }], { ...transport, browser: page })
   const context = yield* Layer.build(Layer.provide(Collections.layerRemote(app), connection))
   return { on: Effect.provideContext(context), sockets }
 })

@@ -52,7 +52,7 @@ export const serveHere = (environment: Record<string, string>, ...args: Array<st
   serveStoreHere("memory", environment, ...args)
 
 /**
- * Starts a client that adds to the counter `name` without a pause. `goesOn` waits for further commits, and dies if one
+ * Starts a client that adds to the counter `name` without a pause. `continues` waits for further commits, and dies if one
  * has failed. `stop` also checks that each commit has counted once.
  */
 export const busyClient = Effect.fnUntraced(function* (name: string, options: RemoteStore.Options) {
@@ -62,16 +62,16 @@ export const busyClient = Effect.fnUntraced(function* (name: string, options: Re
   let isStopped = false
   const step = Effect.map(Effect.delay(counter.increment, 10), () => done++)
   const fiber = yield* Effect.forkScoped(Effect.provide(Effect.repeat(step, { until: () => isStopped }), store))
-  const goesOn = Effect.suspend(() => {
+  const continues = Effect.suspend(() => {
     const before = done
     return Effect.raceFirst(until(Effect.sync(() => done > before + 2)), Effect.orDie(Fiber.join(fiber)))
   })
   const stop = Effect.gen(function* () {
-    yield* goesOn
+    yield* continues
     isStopped = true
     yield* Fiber.join(fiber)
     expect(yield* Effect.provide(counter.get, store)).toBe(done)
   })
-  yield* goesOn
-  return { goesOn, stop }
+  yield* continues
+  return { continues, stop }
 })

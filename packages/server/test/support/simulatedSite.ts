@@ -57,7 +57,7 @@ export const openPage = Effect.fnUntraced(function* (
       new WebSocket(url, { createConnection: () => connect(server.host), headers: { "x-forwarded-for": address } })
   })
   const addresses = servers.map((name) => ({ host: name, port: 80 }))
-  const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
+  const protocol = layerProtocol(addresses, { ...transport, browser: isService ? undefined : {} })
   const remote = Collections.layerRemote(api, ofRemote)
   const use = Effect.provideContext(yield* Layer.build(Layer.provide(remote, protocol)))
   const live = yield* use(Live.client)

@@ -37,7 +37,7 @@ export interface FollowedPair<T> {
 }
 
 /** The wait queue of all tickets with equal templates. */
-interface Line {
+interface WaitQueue {
   readonly template: Compiled
   /** By their keys, in the order of their arrival. */
   readonly tickets: Map<Key, FollowedTicket>
@@ -45,7 +45,7 @@ interface Line {
 
 /** How far one call of `pairs` has come in a wait queue. */
 interface Cursor {
-  readonly line: Line
+  readonly queue: WaitQueue
   readonly rest: Iterator<FollowedTicket, undefined>
   /** The first ticket that has no tuple yet. */
   next: FollowedTicket | undefined
@@ -60,7 +60,7 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
    * The wait queues by their mask (which fields of the template have plain values), their class (these values) and
    * their template as text. No map is empty.
    */
-  private readonly lines = new Map<number, Map<Key, Map<string, Line>>>()
+  private readonly queues = new Map<number, Map<Key, Map<string, WaitQueue>>>()
   /** Tickets with a template that this process can't match. */
   private readonly privateTickets = new Map<Key, Cell>()
   private readonly tuples = new Map<Key, FollowedTuple<T>>()
@@ -75,9 +75,9 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     const template = this.templates.templateOf(content)
     if (template === undefined) return void this.privateTickets.set(key, cell)
     const ticket = { key, cell, content, template, stamp: stampOf(key) }
-    const classes = orAdd(this.lines, template.mask, () => new Map<Key, Map<string, Line>>())
-    const lines = orAdd(classes, classOf(template.fields, template.mask), () => new Map<string, Line>())
-    orAdd(lines, lineNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
+    const classes = orAdd(this.queues, template.mask, () => new Map<Key, Map<string, WaitQueue>>())
+    const queues = orAdd(classes, classOf(template.fields, template.mask), () => new Map<string, WaitQueue>())
+    orAdd(queues, queueNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
     this.tickets.set(key, ticket)
   }
 
@@ -103,14 +103,14 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     if (ticket === undefined) return
     this.tickets.delete(key)
     const { fields, mask } = ticket.template
-    const [ofClass, name] = [classOf(fields, mask), lineNameOf(ticket)]
-    const classes = this.lines.get(mask)!
-    const lines = classes.get(ofClass)!
-    const { tickets } = lines.get(name)!
+    const [ofClass, name] = [classOf(fields, mask), queueNameOf(ticket)]
+    const classes = this.queues.get(mask)!
+    const queues = classes.get(ofClass)!
+    const { tickets } = queues.get(name)!
     tickets.delete(key)
-    if (tickets.size === 0) lines.delete(name)
-    if (lines.size === 0) classes.delete(ofClass)
-    if (classes.size === 0) this.lines.delete(mask)
+    if (tickets.size === 0) queues.delete(name)
+    if (queues.size === 0) classes.delete(ofClass)
+    if (classes.size === 0) this.queues.delete(mask)
   }
 
   /** Whether it knows a ticket or a tuple. */
@@ -123,7 +123,7 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
    * no ticket gets, unless a take of this process matches them.
    */
   pairs(): ReadonlyArray<FollowedPair<T>> {
-    const cursors = new Map<Line, Cursor>()
+    const cursors = new Map<WaitQueue, Cursor>()
     const pairs: Array<FollowedPair<T>> = []
     // A requeued tuple is older than those that were added before it came back.
     for (const key of [...this.tuples.keys()].sort()) {
@@ -145,17 +145,17 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
    * Returns the wait queues that match a tuple, and as `first` the one with the earliest ticket that has no tuple yet.
    * If the predicate of a still earlier ticket throws, the take of that ticket fails.
    */
-  private competitorsFor(tuple: T, cursors: Map<Line, Cursor>) {
+  private competitorsFor(tuple: T, cursors: Map<WaitQueue, Cursor>) {
     const matching: Array<Cursor> = []
     const failing: Array<readonly [FollowedTicket, PredicateFailed]> = []
     let first: Cursor | undefined
-    for (const [mask, classes] of this.lines) {
-      for (const line of classes.get(classOf(tuple, mask))?.values() ?? []) {
-        const cursor = orAdd(cursors, line, () => cursorIn(line))
-        const match = matchOrFailure(line.template, tuple)
+    for (const [mask, classes] of this.queues) {
+      for (const queue of classes.get(classOf(tuple, mask))?.values() ?? []) {
+        const cursor = orAdd(cursors, queue, () => cursorIn(queue))
+        const match = matchOrFailure(queue.template, tuple)
         if (match === false) continue
         if (match !== true) {
-          for (const ticket of line.tickets.values())
+          for (const ticket of queue.tickets.values())
             if (cursor.next !== undefined && ticket.stamp >= cursor.next.stamp) failing.push([ticket, match])
           continue
         }
@@ -169,19 +169,19 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
   }
 
   private hasOwnTicket(cursor: Cursor): boolean {
-    return (cursor.hasOwnTicket ??= [...cursor.line.tickets.values()].some(({ content }) =>
+    return (cursor.hasOwnTicket ??= [...cursor.queue.tickets.values()].some(({ content }) =>
       this.templates.isOwn(content.nonce)
     ))
   }
 }
 
-const cursorIn = (line: Line): Cursor => {
-  const rest = line.tickets.values()
-  return { line, rest, next: rest.next().value, isCertain: true }
+const cursorIn = (queue: WaitQueue): Cursor => {
+  const rest = queue.tickets.values()
+  return { queue, rest, next: rest.next().value, isCertain: true }
 }
 
 /** Each private template has a wait queue of its own. */
-const lineNameOf = ({ key, content }: FoundTicket): string =>
+const queueNameOf = ({ key, content }: FoundTicket): string =>
   content.template === undefined ? key : JSON.stringify(content.template)
 
 const orAdd = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {

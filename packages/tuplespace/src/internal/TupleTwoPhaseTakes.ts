@@ -10,7 +10,7 @@ import * as Exit from "effect/Exit"
 import { releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/unstable"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
-import { hasLostToOtherProcess } from "@weft/domain/internal"
+import { hasForeignConflict } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
@@ -101,7 +101,7 @@ export class TupleTwoPhaseTakes<T extends ReadonlyArray<unknown>> {
       const known = this.contended.get(name)
       if (known !== undefined) return inTwoPhases(known)
       const unlessContended = this.taking(request, (tx) => {
-        if (hasLostToOtherProcess(tx)) return undefined
+        if (hasForeignConflict(tx)) return undefined
         const max = wanted(tx)
         const taken = byRead(tx, max)
         return taken.length === 0 && request.skipsReserved !== true && isBusy(tx, takers, max) ? undefined : taken

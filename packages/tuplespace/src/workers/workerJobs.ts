@@ -18,15 +18,15 @@ interface Defect {
 }
 
 /** How the program of a worker ended. */
-export type RunEnding =
+export type RunOutcome =
   | { readonly _tag: "Done" }
   /** With a declared error, encoded. */
   | { readonly _tag: "Failed"; readonly error: unknown }
   | Defect
 
 /** How a worker ended: its program ended, or its thread or process did. */
-export type Ending =
-  | RunEnding
+export type Outcome =
+  | RunOutcome
   | {
       readonly _tag: "Died"
       readonly message: string
@@ -64,7 +64,7 @@ export const encodeInput = (worker: Worker.Any, input: unknown): Effect.Effect<u
   )
 
 /** Runs a worker here, with all its services except for starting others. */
-export const runJob = ({ input, start, worker }: Job): Effect.Effect<RunEnding, never, any> => {
+export const runJob = ({ input, start, worker }: Job): Effect.Effect<RunOutcome, never, any> => {
   const evaluator: Worker.Evaluator["Service"] = {
     start: (other, otherInput) =>
       Effect.flatMap(encodeInput(other, otherInput), (encoded) => start(other.name, encoded))
@@ -78,16 +78,16 @@ export const runJob = ({ input, start, worker }: Job): Effect.Effect<RunEnding, 
         evaluator
       )
     ),
-    (exit) => endingOf(worker, exit)
+    (exit) => outcomeOf(worker, exit)
   )
 }
 
-const endingOf = (worker: Worker.Any, exit: Exit.Exit<unknown, unknown>): Effect.Effect<RunEnding> => {
+const outcomeOf = (worker: Worker.Any, exit: Exit.Exit<unknown, unknown>): Effect.Effect<RunOutcome> => {
   if (Exit.isSuccess(exit)) return Effect.succeed({ _tag: "Done" })
   const failed = exit.cause.reasons.find(Cause.isFailReason)
   if (failed === undefined) return Effect.succeed(toDefect(Cause.squash(exit.cause)))
   return Effect.match(Schema.encodeUnknownEffect(JsonCodec.of(worker.error))(failed.error), {
-    onSuccess: (error): RunEnding => ({ _tag: "Failed", error }),
+    onSuccess: (error): RunOutcome => ({ _tag: "Failed", error }),
     onFailure: () => toDefect(failed.error)
   })
 }
@@ -104,26 +104,26 @@ export const toDefect = (thrown: unknown): Defect =>
     : { _tag: "Defect", message: String(thrown), errorClass: "", trace: "" }
 
 /** Returns the name and the error of a worker that failed. */
-export const failureOf = (worker: Worker.Any, ending: Exclude<Ending, { _tag: "Done" }>) =>
-  Effect.map(toError(worker, ending), (error) => ({ worker: worker.name, error }))
+export const failureOf = (worker: Worker.Any, outcome: Exclude<Outcome, { _tag: "Done" }>) =>
+  Effect.map(toError(worker, outcome), (error) => ({ worker: worker.name, error }))
 
 const toError = Effect.fnUntraced(function* (
   worker: Worker.Any,
-  ending: Exclude<Ending, { _tag: "Done" }>
+  outcome: Exclude<Outcome, { _tag: "Done" }>
 ): Effect.fn.Return<unknown> {
-  switch (ending._tag) {
+  switch (outcome._tag) {
     case "Failed": {
-      const error = yield* Effect.exit(Schema.decodeUnknownEffect(JsonCodec.of(worker.error))(ending.error))
+      const error = yield* Effect.exit(Schema.decodeUnknownEffect(JsonCodec.of(worker.error))(outcome.error))
       if (Exit.isSuccess(error)) return error.value
-      const message = `Worker "${worker.name}" failed with an error that it doesn't declare: ${JSON.stringify(ending.error)}`
+      const message = `Worker "${worker.name}" failed with an error that it doesn't declare: ${JSON.stringify(outcome.error)}`
       return new Worker.WorkerDefect({ message, errorClass: "", trace: "" })
     }
     case "Defect": {
-      const { errorClass, message, trace } = ending
+      const { errorClass, message, trace } = outcome
       return new Worker.WorkerDefect({ message, errorClass, trace })
     }
     case "Died": {
-      const { exitCode, message, signal } = ending
+      const { exitCode, message, signal } = outcome
       return new Worker.WorkerDied({
         message,
         ...(signal === undefined ? {} : { signal }),

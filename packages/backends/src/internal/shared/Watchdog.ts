@@ -171,7 +171,7 @@ export class Watch {
   private readonly check = (): void => {
     const { options, timeouts } = this.watchdog
     const { checkMillis } = timeouts
-    if (this.calls === 0) return this.rest()
+    if (this.calls === 0) return this.becomeIdle()
     this.schedule(this.check, checkMillis)
     const { silence } = this
     if (silence === undefined || this.connection.bytesRead() !== this.bytesRead) return this.beginSilence()
@@ -184,7 +184,7 @@ export class Watch {
   }
 
   /** Stops the checks while no call waits, and schedules a ping if the connection has one. */
-  private rest(): void {
+  private becomeIdle(): void {
     this.state = "idle"
     const { ping } = this.connection
     if (ping !== undefined) this.schedule(ping, this.watchdog.timeouts.failoverMillis)

@@ -92,10 +92,10 @@ const emptied = (): void => {
   ] as const)("a running process goes on after %s, again and again", ([, statements]) =>
     Effect.gen(function* () {
       const { url } = yield* serverOf()
-      const goesOn = yield* application(url)
+      const continues = yield* application(url)
       for (const credit of [10, 20]) {
         for (const statement of statements) yield* run(url, statement)
-        yield* goesOn(credit)
+        yield* continues(credit)
       }
     })
   )
@@ -231,16 +231,16 @@ const dumps = (): void => {
       const server = yield* serverOf()
       yield* (yield* open(server.url)).set("kept", "1")
       const restore = yield* dumpOf(server)
-      const goesOn = yield* application(server.url)
+      const continues = yield* application(server.url)
       yield* run(server.url, "drop schema weft cascade")
       for (const section of ["pre-data", "data"]) {
         yield* restore(server.url, `--section=${section}`)
         assert.match(yield* refusal(open(server.url)), /^Unavailable.*restore has not finished/)
       }
       yield* restore(server.url, "--section=post-data")
-      yield* goesOn(10)
+      yield* continues(10)
       yield* restore(server.url, "--clean")
-      yield* goesOn(20)
+      yield* continues(20)
       assert.strictEqual(yield* (yield* open(server.url)).get("kept"), "1")
     })
   )
@@ -281,7 +281,7 @@ const templates = (): void => {
   it.live("a running process waits while the database is gone, and a new one is refused at once", () =>
     Effect.gen(function* () {
       const { create, drop, url } = yield* setUp()
-      const [goesOn, client] = [yield* application(url), yield* open(url)]
+      const [continues, client] = [yield* application(url), yield* open(url)]
       yield* drop
       const read = yield* Effect.forkChild(client.get("kept"), { startImmediately: true })
       assert.match(yield* refusal(open(url)), /^Denied.*"shop" does not exist/)
@@ -289,7 +289,7 @@ const templates = (): void => {
       yield* Effect.timeoutOption(Fiber.join(read), 500)
       yield* create
       assert.strictEqual(yield* Fiber.join(read), "1")
-      yield* goesOn(10)
+      yield* continues(10)
     })
   )
 
@@ -341,7 +341,7 @@ const replication = (): void => {
     Effect.gen(function* () {
       const [blue, green] = [yield* serverOf(logical), yield* serverOf(logical)]
       const network = yield* networkTo(blue)
-      const goesOn = yield* application(network.url)
+      const continues = yield* application(network.url)
       const client = yield* open(network.url, sleepy)
       yield* client.set("copied", "1")
       yield* run(green.url, migrationSql())
@@ -355,7 +355,7 @@ const replication = (): void => {
       yield* ask(green, "drop subscription move")
       assert.deepStrictEqual([yield* client.get("copied"), yield* client.get("streamed")], ["1", "1"])
       assert.strictEqual(yield* epoch(client), 1)
-      yield* goesOn(10)
+      yield* continues(10)
       assert.strictEqual((yield* (yield* open(green.url, { namespace: "new" })).set("a", "1"))._tag, "Committed")
     })
   )

@@ -18,7 +18,7 @@ export interface Next<S> {
 
 /** The state after a step, or none if it did not change, and the result. */
 export interface Step<S, A> {
-  readonly answer: A
+  readonly result: A
   readonly next?: Next<S> | undefined
 }
 
@@ -53,11 +53,11 @@ export const takeFromWindow = (
   const open = isOpen(before, now) ? before : undefined
   const { endMillis, tokens: taken } = open ?? { tokens: 0, endMillis: now }
   const sum = taken + tokens
-  if (limit !== undefined && sum > limit) return { answer: [sum, endMillis - now] }
+  if (limit !== undefined && sum > limit) return { result: [sum, endMillis - now] }
   let end = endMillis
   if (limit === undefined) end += refillMillis * tokens
   else if (open === undefined && tokens > 0) end += refillMillis * limit
-  return { answer: [sum, end - now], next: { state: { tokens: sum, endMillis: end }, untilMillis: end } }
+  return { result: [sum, end - now], next: { state: { tokens: sum, endMillis: end }, untilMillis: end } }
 }
 
 // Token buckets --------------------------------------------------------------------------------------------------------
@@ -94,7 +94,7 @@ export const takeFromBucket = (
   const left = full - tokens
   const kept = allowOverflow || left >= 0 ? left : full
   return {
-    answer: [left, Math.max(0, now - refilled)],
+    result: [left, Math.max(0, now - refilled)],
     next: {
       state: { tokens: kept, refilledMillis: refilled },
       untilMillis: refilled + Math.ceil(limit - kept) * refillMillis
@@ -143,18 +143,18 @@ export const delayRequest = (
   now: number,
   { fallbackMillis, tokens }: { readonly tokens: number; readonly fallbackMillis: number }
 ): Step<LearnedLimit, Admission> => {
-  if (before === undefined) return { answer: { delayMillis: 0, epoch: 0, phase: "inactive" } }
+  if (before === undefined) return { result: { delayMillis: 0, epoch: 0, phase: "inactive" } }
   const { epoch, phase } = before
   if (phase === "cooldown") {
-    if (before.endMillis > now) return { answer: { delayMillis: before.endMillis - now, epoch, phase } }
+    if (before.endMillis > now) return { result: { delayMillis: before.endMillis - now, epoch, phase } }
     const state: LearnedLimit = { phase: "learning", epoch: epoch + 1, startMillis: now, tokens }
     return {
-      answer: { delayMillis: 0, epoch: epoch + 1, phase: "learning" },
+      result: { delayMillis: 0, epoch: epoch + 1, phase: "learning" },
       next: { state, untilMillis: now + fallbackMillis + graceMillis }
     }
   }
   if (phase === "learning") {
-    return { answer: { delayMillis: 0, epoch, phase }, next: { state: { ...before, tokens: before.tokens + tokens } } }
+    return { result: { delayMillis: 0, epoch, phase }, next: { state: { ...before, tokens: before.tokens + tokens } } }
   }
   const { limit, windowMillis } = before
   const refillMillis = windowMillis / limit
@@ -164,7 +164,7 @@ export const delayRequest = (
   // Requests wait for the window that their last token belongs to.
   const firstMillis = endMillis - sum * refillMillis
   const delayMillis = Math.max(0, firstMillis + Math.floor((sum - 1) / limit) * windowMillis - now)
-  return { answer: { delayMillis, epoch, phase }, next: { state: { ...before, tokens: sum, endMillis } } }
+  return { result: { delayMillis, epoch, phase }, next: { state: { ...before, tokens: sum, endMillis } } }
 }
 
 /** Learns from a 429 whose server asked for a pause. */
@@ -174,7 +174,7 @@ export const learnFromRefusal = (
   feedback: { readonly epoch: number; readonly tokens: number; readonly pauseMillis: number }
 ): Step<LearnedLimit, void> => {
   const epoch = before?.epoch ?? 0
-  if (epoch !== feedback.epoch) return { answer: undefined }
+  if (epoch !== feedback.epoch) return { result: undefined }
   const pauseMillis = boundedPause(feedback.pauseMillis)
   const accepted = before?.phase === "learning" ? before.tokens - feedback.tokens : 0
   if (before?.phase === "learning" && accepted > 0) {
@@ -188,11 +188,11 @@ export const learnFromRefusal = (
       tokens: accepted,
       endMillis
     }
-    return { answer: undefined, next: { state, untilMillis: now + windowMillis + graceMillis } }
+    return { result: undefined, next: { state, untilMillis: now + windowMillis + graceMillis } }
   }
   const endMillis = Math.max(before?.phase === "cooldown" ? before.endMillis : 0, now + pauseMillis)
   return {
-    answer: undefined,
+    result: undefined,
     next: { state: { phase: "cooldown", epoch, endMillis }, untilMillis: endMillis + graceMillis }
   }
 }

@@ -70,7 +70,7 @@ const weightOf = (tickets: Iterable<readonly [Key, Demand]>): number => {
 }
 
 /** What a waiter knows after a commit. With `unknown`, it must read the store again. */
-export type Standing = "granted" | "waits" | "unknown"
+export type RequestState = "granted" | "waits" | "unknown"
 
 export class TicketsAhead {
   /**
@@ -124,7 +124,7 @@ export class TicketsAhead {
    * the waiter watches: the tickets ahead, and its own cleanup action. Any key that is no known ticket gives `unknown`.
    * The caller must pass each such commit, in order.
    */
-  strikeOff(keys: ReadonlyArray<Key>): Standing {
+  strikeOff(keys: ReadonlyArray<Key>): RequestState {
     for (const key of keys) {
       const ticket = this.tickets.get(key)
       if (ticket === undefined) return "unknown"

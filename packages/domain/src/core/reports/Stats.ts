@@ -92,7 +92,7 @@ export interface Stats {
 export const maxCharacters = 256
 
 /** Keys that are stored for each name. */
-const maxLostKeys = 5
+const maxConflictKeys = 5
 
 /** Names of jobs that are stored for each queue. Otherwise one queue could crowd out everything else. */
 const maxJobNames = 50
@@ -194,7 +194,7 @@ const rowOf = ({
   conflicts,
   roundTrips,
   times,
-  lost.toSorted((a, b) => b[1] - a[1]).slice(0, maxLostKeys),
+  lost.toSorted((a, b) => b[1] - a[1]).slice(0, maxConflictKeys),
   detail.slice(0, maxCharacters),
   course === undefined ? [] : courseRow(course),
   ...(running === undefined ? [] : [running])

@@ -28,7 +28,7 @@ export interface ConflictCounters {
 }
 
 /** What a transaction has read, and another one has changed. */
-export interface LostReads {
+export interface ConflictingReads {
   readonly keys: ReadonlyArray<{ readonly key: Key }>
   readonly ranges: ReadonlyArray<KeySpan>
 }
@@ -39,7 +39,7 @@ export interface LostReads {
  */
 export const updateConflictMetrics = (
   { byCollection, byKey }: ConflictCounters,
-  { keys, ranges }: LostReads,
+  { keys, ranges }: ConflictingReads,
   context: Context.Context<never>
 ): void => {
   const collections = new Set([...keys.map(({ key }) => key), ...ranges.map(({ start }) => start)].map(collectionOf))
@@ -47,11 +47,11 @@ export const updateConflictMetrics = (
     useLabel(context, "collection", collection)
     Metric.withAttributes(byCollection, { collection }).updateUnsafe(1, context)
   }
-  const lost = [
+  const conflicting = [
     ...keys.slice(0, maxCountedKeys).map(({ key }) => ({ collection: collectionOf(key), key: format(key) })),
     ...ranges.slice(0, 1).map(({ start }) => ({ collection: collectionOf(start), key: "range" }))
   ]
-  for (const labels of lost) {
+  for (const labels of conflicting) {
     useLabel(context, "key", labels.key)
     Metric.withAttributes(byKey, labels).updateUnsafe(1, context)
   }

@@ -651,7 +651,7 @@ export class GroupCommit {
         return reply
       case "Conflict":
         if (reply.takenKey !== undefined)
-          return { _tag: "Stale", stale: { _tag: "LineUp", hotRanges: [rangeOf(reply.takenKey)] } }
+          return { _tag: "Stale", stale: { _tag: "NeedsTurn", hotRanges: [rangeOf(reply.takenKey)] } }
         return {
           _tag: "Stale",
           stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))

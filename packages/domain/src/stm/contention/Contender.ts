@@ -7,7 +7,7 @@
  * After each conflict, the caller's retry policy, if there is one, first decides whether to continue. Its delay
  * replaces the default backoff. During that delay, the transaction holds nothing.
  *
- * A transaction gets its contender only when it meets others. The run loop then calls `afterLoss` or `lineUp` between
+ * A transaction gets its contender only when it meets others. The run loop then calls `afterConflict` or `lineUp` between
  * two attempts, and `willRead` before each read.
  */
 import * as Context from "effect/Context"
@@ -27,7 +27,7 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { IsOutside } from "../interop/sharedWork.ts"
 import { IsYielding } from "../client/Policy.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
-import type { LineUp, OutdatedRead } from "../kernel/AbortReason.ts"
+import type { NeedsTurn, OutdatedRead } from "../kernel/AbortReason.ts"
 import type * as Kernel from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
@@ -38,7 +38,7 @@ import { awaitedBy, donorsOf } from "./inheritance.ts"
 import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
 import type { TurnQueue } from "./TurnQueue.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
-import { backoffMillis, fewConflicts, type History, mayLineUp, nextMove, type Standing } from "./nextMove.ts"
+import { backoffMillis, fewConflicts, type History, mayWaitForTurn, nextMove, type Strategy } from "./nextMove.ts"
 import { askPolicies } from "./policies.ts"
 import { needsSnapshot, readsMoreThan } from "./readers.ts"
 import { slowMillisOf } from "./SharedPriority.ts"
@@ -68,7 +68,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private readonly engine: ContendedEngine
   private readonly transaction: RunningTransaction
   /** How the current attempt competes (`nextMove.ts`). */
-  standing: Standing = "new"
+  strategy: Strategy = "new"
   /**
    * The keys that the transaction holds in `KeyQueues`. `ticket` is its entry in the turn queue, and `priority` its
    * priority.
@@ -83,18 +83,18 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** `History` in `nextMove.ts` explains these counts. */
   private local = 0
   private foreign = 0
-  private lostTurns = 0
+  private missedTurns = 0
   private hasOutlastedTurn = false
   /**
    * The keys that the transaction queues for: each key on which it has had a conflict, and the bounds of each such
    * range.
    */
-  private lostKeys: Set<Key> | undefined = undefined
+  private conflictKeys: Set<Key> | undefined = undefined
   /**
    * The names of the ranges on which it has conflicted with other processes since the last wait. Set at the first such
    * conflict.
    */
-  lostHotRanges: Set<Key> | undefined = undefined
+  conflictRanges: Set<Key> | undefined = undefined
   /** The time of the first conflict. */
   private startMillis: number | undefined = undefined
   /**
@@ -148,16 +148,16 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (Context.get(context, IsYielding)) return "optimistic"
     // A priority of its own would come after the inherited one, and so wait for the transaction that waits for it.
     if (donorsOf(this.transaction).length > 0) return "optimistic"
-    if (options.external !== undefined && this.escalate !== true) return "inLine"
+    if (options.external !== undefined && this.escalate !== true) return "turn"
     return this.escalate === false ? "localPriority" : "sharedPriority"
   }
 
   get history(): History {
-    const { engine, foreign, limit, local, lostTurns } = this
+    const { engine, foreign, limit, local, missedTurns } = this
     const escalatesEarly = this.policyStep !== undefined || this.escalate === true || engine.sync !== undefined
     const isUrgent = escalatesEarly || this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
     const exceedsTurn = this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
-    return { exceedsTurn, foreign, isUrgent, limit, local, lostTurns }
+    return { exceedsTurn, foreign, isUrgent, limit, local, missedTurns }
   }
 
   private get now(): number {
@@ -190,7 +190,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    */
   beforeFirstRead(key: Key, hotRanges: ReadonlyArray<HotRange>, reads: Reads): Effect.Effect<void> | undefined {
     const { label, number, options } = this.transaction
-    this.standing = hotRanges.length === 0 ? "queued" : "optimistic"
+    this.strategy = hotRanges.length === 0 ? "queued" : "optimistic"
     if (hotRanges.length === 0) return this.engine.keyQueues.take(key, this)
     this.beforeBody()
     // A trial run continues without waiting, to find out what the transaction reads. Only a first attempt of a
@@ -198,7 +198,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const isTrial = number > 1 || options.readOnly === true || this.engine.turnQueue.needsTrialRun(label)
     return isTrial || !hotRanges.some(({ isWorthTurns }) => isWorthTurns)
       ? undefined
-      : this.waitInLine(hotRanges, reads)
+      : this.joinTurnQueue(hotRanges, reads)
   }
 
   /**
@@ -224,22 +224,23 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * Decides what follows a conflict or a stale read. The effect ends when the next attempt may begin, or fails if there
    * must be none.
    */
-  afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown> {
-    const lost = loss.local ? [] : this.conflictRangesOf(attempt, loss)
-    const repeated = lost.filter(({ start }) => this.lostHotRanges?.has(start))
-    if (!loss.local) this.lostHotRanges = new Set([...(this.lostHotRanges ?? []), ...lost.map(({ start }) => start)])
+  afterConflict(attempt: Attempt, outdated: OutdatedRead): Effect.Effect<void, unknown> {
+    const conflicting = outdated.local ? [] : this.conflictRangesOf(attempt, outdated)
+    const repeated = conflicting.filter(({ start }) => this.conflictRanges?.has(start))
+    if (!outdated.local)
+      this.conflictRanges = new Set([...(this.conflictRanges ?? []), ...conflicting.map(({ start }) => start)])
     // A transaction that only reads may stop competing. Its next attempt then holds its snapshot instead.
-    if (needsSnapshot(this.engine, attempt, loss)) {
-      if (loss._tag === "Conflict") this.count(loss)
+    if (needsSnapshot(this.engine, attempt, outdated)) {
+      if (outdated._tag === "Conflict") this.count(outdated)
       this.transaction.keepsSnapshot = true
       this.releaseAll()
       return Effect.void
     }
-    const move = (backsOff = false) => this.move(attempt, loss, { lost, repeated }, backsOff)
-    if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : move()
-    const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))
+    const move = (backsOff = false) => this.move(attempt, outdated, { conflicting, repeated }, backsOff)
+    if (outdated._tag === "StaleRead") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : move()
+    const asked = askPolicies(this.engine, this.transaction, this, this.count(outdated))
     const refusal = this.refusalOfRetry()
-    if (asked === undefined) return refusal ?? move(!loss.local)
+    if (asked === undefined) return refusal ?? move(!outdated.local)
     return Effect.flatMap(asked, (delay) => {
       if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? move()
       this.releaseAll()
@@ -264,13 +265,13 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /** Counts a conflict, and returns it as a policy sees it. */
-  private count(loss: OutdatedRead): Conflict {
+  private count(outdated: OutdatedRead): Conflict {
     const now = this.now
     this.startMillis ??= now
-    if (loss.local) this.local++
+    if (outdated.local) this.local++
     else this.foreign++
-    this.engine.noteConflict(this.transaction, loss)
-    const { _tag, ...changed } = loss
+    this.engine.noteConflict(this.transaction, outdated)
+    const { _tag, ...changed } = outdated
     return { ...changed, attempt: this.local + this.foreign, elapsedMillis: now - this.startMillis }
   }
 
@@ -281,8 +282,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    */
   private move(
     attempt: Attempt,
-    loss: OutdatedRead,
-    { lost, repeated }: Record<"lost" | "repeated", ReadonlyArray<Range>>,
+    outdated: OutdatedRead,
+    { conflicting, repeated }: Record<"conflicting" | "repeated", ReadonlyArray<Range>>,
     backsOff: boolean
   ): Effect.Effect<void, StoreError> {
     const { engine, ticket, transaction, turn } = this
@@ -291,35 +292,35 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     // conflicted on a key that no earlier attempt has read. In these cases the cell covers the whole collections in
     // which the conflict was.
     const unsure = [
-      ...loss.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
-      ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
+      ...outdated.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
+      ...outdated.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
     ]
-    addAttempt(reads, contested, attempt, loss)
+    addAttempt(reads, contested, attempt, outdated)
     // Whether the transaction was in the turn queue, and another process has still changed one of the ranges that it
     // has waited for.
-    const isBeaten = ticket?.hotRanges.some((range) => lost.some(({ start }) => start === range.start)) === true
+    const isBeaten = ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
     // Whether another attempt within the same turn can win. It can after a conflict within this process. It also can if
     // it was beaten and the turn has a priority cell, because the other process has learned of that cell from the reply
     // to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
-    const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
-    if (!canWinInTurn) this.loseTurn()
-    const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesLine(attempt, range))]
+    const canWinInTurn = turn?.isOpen === true && (outdated.local || (isBeaten && turn.sharedKey !== undefined))
+    if (!canWinInTurn) this.missTurn()
+    const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesTurn(attempt, range))]
     const mayWait = this.isWriter && obeysTurns(engine, transaction)
     if (mayWait) for (const range of heated) engine.turnQueue.heat(range)
     const hotRanges = mayWait ? this.hotRangesOf(attempt, heated) : []
-    const keysBefore = this.lostKeys?.size
-    const move = nextMove(this.standing, {
+    const keysBefore = this.conflictKeys?.size
+    const move = nextMove(this.strategy, {
       ...this.history,
       isSlow: this.isSlow,
       canWinInTurn,
-      isWrongGuess: loss._tag === "WrongGuess",
+      isStaleRead: outdated._tag === "StaleRead",
       isHot: hotRanges.some((range) => range.isWorthTurns || heated.length > 0),
       needsTrialRun: !attempt.hasBodyEnded && transaction.number === 1,
-      lostKeys: this.addLostKeys(loss)
+      conflictKeys: this.addConflictKeys(outdated)
     })
     if (move === "stay") return Effect.void
-    if (move === "inLine") return this.waitInLine(hotRanges, engine.trialRunOf(attempt).reads, isBeaten)
-    this.standing = move
+    if (move === "turn") return this.joinTurnQueue(hotRanges, engine.trialRunOf(attempt).reads, isBeaten)
+    this.strategy = move
     return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
       if (move === "queued") return this.queueForKeys(keysBefore)
       // A transaction with priority must not wait for a key whose holder waits for that priority.
@@ -330,7 +331,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       for (const channel of unsure) reads.widen(channel)
       const { exceedsTurn } = this.history
       const noticeMillis = exceedsTurn ? noticeAfterTurn(engine, this.bodyMillis) : this.bodyMillis
-      return this.priority.acquireShared(reads, contested, noticeMillis, exceedsTurn || this.lostTurns > 0)
+      return this.priority.acquireShared(reads, contested, noticeMillis, exceedsTurn || this.missedTurns > 0)
     })
   }
 
@@ -355,8 +356,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const { engine } = this
     if (engine.sync !== undefined) return []
     const asked = ranges.length === 0 ? [] : engine.trialRunOf(attempt).reads.ranges
-    const lost = asked.filter((range) => ranges.some(({ end, start }) => range.start <= start && end <= range.end))
-    return [...lost, ...keys.map(({ key }) => rangeOf(key))].filter(({ start }) =>
+    const conflicting = asked.filter((range) =>
+      ranges.some(({ end, start }) => range.start <= start && end <= range.end)
+    )
+    return [...conflicting, ...keys.map(({ key }) => rangeOf(key))].filter(({ start }) =>
       engine.turnQueue.hotRanges.mayBeHot(start)
     )
   }
@@ -368,7 +371,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * needlessly keep it apart from other readers. And on a store with a writer lease, most retries win anyway once their
    * process has the lease.
    */
-  private deservesLine(attempt: Attempt, range: Range): boolean {
+  private deservesTurn(attempt: Attempt, range: Range): boolean {
     const { capabilities, hasWriterLease } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
     // A body that reads a range, and then fetches the keys that it found there, mostly conflicts at that fetch. It has
@@ -384,25 +387,25 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /** Waits in the turn queue after an attempt that was not allowed to commit, because it needs a turn on hot ranges. */
-  lineUp(attempt: Attempt, { hotRanges }: LineUp): Effect.Effect<void> {
+  waitForTurn(attempt: Attempt, { hotRanges }: NeedsTurn): Effect.Effect<void> {
     const { engine, ticket, transaction } = this
     // The transaction has skipped its trial run and waited in the turn queue, but now needs further ranges. A trial run
     // would have shown that. Noting a high cost makes later transactions with this label do one.
     if (ticket !== undefined && transaction.number === 1) engine.turnQueue.noteCost(transaction.label, averageWindow)
-    else this.loseTurn()
+    else this.missTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
     // The ranges are heated only if some are not hot yet. If waiting for a turn always kept a range hot, a busy process
     // would keep taking turns long after the other processes have left.
     if (engine.turnQueue.hotRangesAmong({ keys: [], ranges: hotRanges }).length < hotRanges.length)
       for (const range of hotRanges) engine.turnQueue.heat(range)
-    return this.waitInLine(this.hotRangesOf(attempt, hotRanges), engine.trialRunOf(attempt).reads)
+    return this.joinTurnQueue(this.hotRangesOf(attempt, hotRanges), engine.trialRunOf(attempt).reads)
   }
 
-  private waitInLine(hotRanges: ReadonlyArray<HotRange>, reads: Reads, isBeaten = false): Effect.Effect<void> {
+  private joinTurnQueue(hotRanges: ReadonlyArray<HotRange>, reads: Reads, isBeaten = false): Effect.Effect<void> {
     const { engine, transaction } = this
     const attempt = transaction.attempt!
     this.releaseAll()
-    this.standing = "inLine"
+    this.strategy = "turn"
     if (engine.isClosing || engine.isClosed) return Effect.void
     const [sinceMillis, resumed] = [monotonicMillis(engine.clock), Deferred.makeUnsafe<void>()]
     const resume = () => {
@@ -447,13 +450,13 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * Leaves the turn queue without a commit. If the oldest member of a turn fails, the later members often fail with it.
    * If each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
    */
-  private loseTurn(): void {
-    if (this.ticket?.wasOldest === true) this.lostTurns++
-    this.leaveLine()
+  private missTurn(): void {
+    if (this.ticket?.wasOldest === true) this.missedTurns++
+    this.leaveTurnQueue()
     this.ticket = undefined
   }
 
-  leaveLine(commit?: MemberCommit): void {
+  leaveTurnQueue(commit?: MemberCommit): void {
     if (this.ticket !== undefined) this.engine.turnQueue.leave(this.ticket, commit)
   }
 
@@ -463,17 +466,17 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    */
   stepAside(): void {
     this.releaseKeys()
-    this.leaveLine()
+    this.leaveTurnQueue()
     this.ticket = undefined
   }
 
   // Queues -----------------------------------------------------------------------------------------------------------
 
-  private addLostKeys({ keys, ranges }: OutdatedRead): number {
-    const lost = (this.lostKeys ??= new Set())
-    for (const { key } of keys) lost.add(key)
-    for (const { end, start } of ranges) lost.add(start).add(end)
-    return lost.size
+  private addConflictKeys({ keys, ranges }: OutdatedRead): number {
+    const conflicting = (this.conflictKeys ??= new Set())
+    for (const { key } of keys) conflicting.add(key)
+    for (const { end, start } of ranges) conflicting.add(start).add(end)
+    return conflicting.size
   }
 
   /**
@@ -481,11 +484,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * deadlock.
    */
   private queueForKeys(keysBefore: number | undefined): Effect.Effect<void> {
-    const lost = [...this.lostKeys!].sort()
-    for (const key of lost) this.engine.keyQueues.startQueue(key)
-    if (lost.length === keysBefore && this.heldKeys.length === keysBefore) return Effect.void
+    const conflicting = [...this.conflictKeys!].sort()
+    for (const key of conflicting) this.engine.keyQueues.startQueue(key)
+    if (conflicting.length === keysBefore && this.heldKeys.length === keysBefore) return Effect.void
     this.releaseKeys()
-    return this.takeKeys(lost, 0)
+    return this.takeKeys(conflicting, 0)
   }
 
   private takeKeys(keys: ReadonlyArray<Key>, from: number): Effect.Effect<void> {
@@ -507,7 +510,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const all = new Footprint()
     all.coverAll()
     this.footprints = { reads: all, contested: all }
-    this.standing = "sharedPriority"
+    this.strategy = "sharedPriority"
     return (this.priority = new HeldPriority(this.engine)).acquireShared(all, all, 0, false)
   }
 
@@ -524,7 +527,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (this.pausedIn !== transaction.attempt) return awaited
     const { contested, reads } = this.footprints!
     return Effect.flatMap(awaited, () =>
-      this.standing === "sharedPriority"
+      this.strategy === "sharedPriority"
         ? this.priority!.acquireShared(reads, contested, 0, false)
         : this.priority!.acquireLocal(reads, contested)
     )
@@ -532,16 +535,16 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   releaseAll(): void {
     this.releaseKeys()
-    this.leaveLine()
+    this.leaveTurnQueue()
     this.priority?.release()
   }
 
   reset(): void {
     this.releaseAll()
-    this.standing = "optimistic"
-    this.local = this.foreign = this.lostTurns = 0
+    this.strategy = "optimistic"
+    this.local = this.foreign = this.missedTurns = 0
     this.hasOutlastedTurn = false
-    this.policyStep = this.footprints = this.priority = this.ticket = this.lostHotRanges = undefined
+    this.policyStep = this.footprints = this.priority = this.ticket = this.conflictRanges = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()
   }
 }
@@ -574,12 +577,12 @@ export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransact
   const contender = contenderIn(transaction)
   return contender === undefined
     ? !Context.get(transaction.context, IsYielding)
-    : mayLineUp(contender.standing, contender.history)
+    : mayWaitForTurn(contender.strategy, contender.history)
 }
 
 /** Returns the turn in which the body of a transaction runs. */
 export const turnOf = (tx: TxView): Turn | undefined => contenderIn(asAttempt(tx).transaction)?.turn
 
 /** Whether an earlier attempt has conflicted with another process since the last wait. */
-export const hasLostToOtherProcess = (tx: TxView): boolean =>
-  contenderIn(asAttempt(tx).transaction)?.lostHotRanges !== undefined
+export const hasForeignConflict = (tx: TxView): boolean =>
+  contenderIn(asAttempt(tx).transaction)?.conflictRanges !== undefined

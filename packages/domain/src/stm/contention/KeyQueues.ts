@@ -161,9 +161,9 @@ export class KeyQueues {
       else queue.wasChecked = true
     }
     // A resumed transaction may wait again. If no queue is left now, that wait starts checks of its own.
-    const goesOn = this.awaited.size > 0
+    const continues = this.awaited.size > 0
     this.resumeGranted()
-    return goesOn
+    return continues
   }
 
   /** Resumes, without the key, the waiters that have not written and have waited behind readers for too long. */

@@ -13,7 +13,7 @@ import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { IsYielding } from "../client/Policy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { LineUp } from "../kernel/AbortReason.ts"
+import type { NeedsTurn } from "../kernel/AbortReason.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { addReads, changes, type ContendedEngine, contenderIn, obeysTurns } from "./Contender.ts"
 import { donorsOf, IsUserWork } from "./inheritance.ts"
@@ -33,10 +33,10 @@ export const beforeFirstRead = (
   const { keyQueues, turnQueue } = engine
   if (keyQueues.size === 0 && turnQueue.hotRanges.isEmpty) return undefined
   const { number, options } = transaction
-  const { standing = "new", wait } = contenderIn(transaction) ?? {}
+  const { strategy = "new", wait } = contenderIn(transaction) ?? {}
   // A body may have several fibers. If one of them waits in the turn queue already, the others must wait with it.
   // Otherwise their reads would fix a snapshot that is outdated when the turn comes.
-  if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
+  if (strategy !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
   const first = reads ?? { keys: [key], ranges: [] }
   const hotRanges =
     turnQueue.hotRanges.isEmpty || !obeysTurns(engine, transaction) ? [] : turnQueue.hotRangesAmong(first)
@@ -46,13 +46,13 @@ export const beforeFirstRead = (
 
 /**
  * Decides whether an attempt must wait for a turn, instead of committing `writes`. If so, returns the abort reason
- * `LineUp`, and the attempt counts as the trial run. Returns `undefined` if the attempt may commit.
+ * `NeedsTurn`, and the attempt counts as the trial run. Returns `undefined` if the attempt may commit.
  */
 export const beforeCommit = (
   engine: ContendedEngine,
   attempt: Attempt,
   writes: ReadonlyArray<Write>
-): LineUp | undefined => {
+): NeedsTurn | undefined => {
   const { turnQueue, sharedPriority } = engine
   const taken = sharedPriority.takenRangeOf(writes)
   if (taken === undefined && turnQueue.hotRanges.isEmpty) return undefined
@@ -72,9 +72,9 @@ export const beforeCommit = (
     turnQueue.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
   }
   if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
-  if (taken !== undefined) return { _tag: "LineUp", hotRanges: [taken] }
+  if (taken !== undefined) return { _tag: "NeedsTurn", hotRanges: [taken] }
   const mustWait = hotRanges.some((range) => range.isWorthTurns || (range.users > 0 && changes(attempt, range)))
-  return mustWait ? { _tag: "LineUp", hotRanges } : undefined
+  return mustWait ? { _tag: "NeedsTurn", hotRanges } : undefined
 }
 
 /**

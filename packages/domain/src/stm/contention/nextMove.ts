@@ -2,13 +2,13 @@
  * Decides how the next attempt of a transaction competes after a conflict or a stale read. `Contender.ts`
  * gathers the facts, and takes the step. Pure.
  *
- * The mechanisms in `Standing` go from cheap to costly for other writers. Only conflicts move a transaction to a
+ * The mechanisms in `Strategy` go from cheap to costly for other writers. Only conflicts move a transaction to a
  * costlier mechanism. The time that it has waited never does.
  */
 import { maxTurnKeys } from "../../core/commits/Turns.ts"
 
 /** How the current attempt of a transaction competes. */
-export type Standing =
+export type Strategy =
   /** It has not competed yet, so it may still wait before its first read. */
   | "new"
   /** It holds nothing. On hot data, the attempt is a trial run. */
@@ -16,23 +16,23 @@ export type Standing =
   /** It has queued for keys within its process (`KeyQueues.ts`). */
   | "queued"
   /** It waits for a turn, or has begun in one (`TurnQueue.ts`). */
-  | "inLine"
+  | "turn"
   | "localPriority"
   | "sharedPriority"
 
 /** The standing of the next attempt. `stay` keeps all that the transaction holds. */
-export type Move = Exclude<Standing, "new"> | "stay"
+export type Move = Exclude<Strategy, "new"> | "stay"
 
 /** What a transaction has gone through since its last wait for a change. */
 export interface History {
   /** The costliest mechanism that its caller allows. */
-  readonly limit: "optimistic" | "inLine" | "localPriority" | "sharedPriority"
+  readonly limit: "optimistic" | "turn" | "localPriority" | "sharedPriority"
   /** Its conflicts with transactions of this process. */
   readonly local: number
   /** Its conflicts with other processes. */
   readonly foreign: number
   /** How often it was the oldest member of a turn, and still failed to commit in that turn. */
-  readonly lostTurns: number
+  readonly missedTurns: number
   /** Whether its body has outlasted a turn. */
   readonly exceedsTurn: boolean
   /**
@@ -43,7 +43,7 @@ export interface History {
 }
 
 export interface Facts extends History {
-  readonly isWrongGuess: boolean
+  readonly isStaleRead: boolean
   /** Whether it is a writer that has read hot data. */
   readonly isHot: boolean
   /** Whether its first body was cut short, so that a turn could not bring all its reads. */
@@ -53,7 +53,7 @@ export interface Facts extends History {
   /** Whether only a few of its attempts fit into `maxPriorityTime`. */
   readonly isSlow: boolean
   /** The number of keys on which it has had a conflict. */
-  readonly lostKeys: number
+  readonly conflictKeys: number
 }
 
 /**
@@ -75,23 +75,23 @@ const maxBackoffMillis = 32
  * Whether a transaction may wait for a turn. After too many lost turns it leaves the turn queue to get priority. If its
  * limit allows no priority, it stays in the turn queue.
  */
-export const mayLineUp = (standing: Standing, { exceedsTurn, isUrgent, limit, lostTurns }: History): boolean => {
-  if (limit === "optimistic" || standing === "sharedPriority" || exceedsTurn) return false
-  return limit === "inLine" || lostTurns < (isUrgent ? 1 : fewConflicts)
+export const mayWaitForTurn = (strategy: Strategy, { exceedsTurn, isUrgent, limit, missedTurns }: History): boolean => {
+  if (limit === "optimistic" || strategy === "sharedPriority" || exceedsTurn) return false
+  return limit === "turn" || missedTurns < (isUrgent ? 1 : fewConflicts)
 }
 
-export const nextMove = (standing: Standing, facts: Facts): Move => {
+export const nextMove = (strategy: Strategy, facts: Facts): Move => {
   const { foreign, limit, local } = facts
   if (facts.canWinInTurn) return "stay"
-  const isServed = mayLineUp(standing, facts)
-  if (isServed && facts.isHot) return facts.needsTrialRun ? "optimistic" : "inLine"
-  if (limit === "optimistic" || limit === "inLine") return "optimistic"
-  const hasPriority = standing === "localPriority" || standing === "sharedPriority"
-  const hasManyKeys = facts.lostKeys > maxTurnKeys
+  const isServed = mayWaitForTurn(strategy, facts)
+  if (isServed && facts.isHot) return facts.needsTrialRun ? "optimistic" : "turn"
+  if (limit === "optimistic" || limit === "turn") return "optimistic"
+  const hasPriority = strategy === "localPriority" || strategy === "sharedPriority"
+  const hasManyKeys = facts.conflictKeys > maxTurnKeys
   const withoutPriority = hasManyKeys ? "optimistic" : "queued"
   // A stale read earns no priority, but the transaction does queue for its keys. All writers of a process have the
   // same outdated cache. Without a queue, they would all fetch the new value together, and then conflict.
-  if (facts.isWrongGuess && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
+  if (facts.isStaleRead && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
   const needsLocal = hasPriority || local >= (hasManyKeys ? urgentConflicts : fewConflicts)
   // Shared priority also stops the writers of other processes. A slow transaction that needs local priority gets the
   // shared one immediately: only a few of its attempts fit into the time limit of a priority, so it can't afford a

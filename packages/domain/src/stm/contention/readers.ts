@@ -43,7 +43,7 @@ export const holdsFromStart = ({ isWriter, keepsSnapshot }: RunningTransaction):
 export const needsSnapshot = (engine: StoreClient, attempt: Attempt, { _tag }: OutdatedRead): boolean => {
   const { isWriter, keepsSnapshot, lastAbortReason } = attempt.transaction
   if (isWriter) return false
-  const hasLostBefore = lastAbortReason?._tag === "Conflict" || lastAbortReason?._tag === "WrongGuess"
-  if (keepsSnapshot || hasLostBefore || isLongReader(attempt)) return true
+  const hasConflictedBefore = lastAbortReason?._tag === "Conflict" || lastAbortReason?._tag === "StaleRead"
+  if (keepsSnapshot || hasConflictedBefore || isLongReader(attempt)) return true
   return _tag === "Conflict" && isReaderWithPolicy(engine, attempt)
 }

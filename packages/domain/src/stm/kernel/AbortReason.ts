@@ -10,12 +10,12 @@ export type ChangedReads = Pick<Conflict, "keys" | "ranges">
 /**
  * A read differs from the store.
  * - `Conflict`: another transaction has changed it since the attempt began.
- * - `WrongGuess`: the attempt took it from the memory of its process, where it may have been outdated from the start.
+ * - `StaleRead`: the attempt took it from the memory of its process, where it may have been outdated from the start.
  *
  * Whoever finds the difference calls it a `Conflict`. The run loop then asks whether the attempt has guessed.
  */
 export interface OutdatedRead extends Pick<Conflict, "keys" | "ranges" | "local" | "cause"> {
-  readonly _tag: "Conflict" | "WrongGuess"
+  readonly _tag: "Conflict" | "StaleRead"
 }
 
 /** Something that Weft itself has relied on has changed. No other transaction competes with this one. */
@@ -28,8 +28,8 @@ export interface Restart {
 }
 
 /** The attempt has used hot data outside its turn, so its commit would probably conflict, or make others conflict. */
-export interface LineUp {
-  readonly _tag: "LineUp"
+export interface NeedsTurn {
+  readonly _tag: "NeedsTurn"
   /** That data. A key is a range of one. */
   readonly hotRanges: ReadonlyArray<Range>
 }
@@ -45,7 +45,7 @@ interface Refused {
   readonly defect: Error
 }
 
-export type AbortReason = OutdatedRead | LineUp | Restart | Wait | Refused
+export type AbortReason = OutdatedRead | NeedsTurn | Restart | Wait | Refused
 
 /**
  * The reasons that are final, whatever the body does next. A wait is not final: `Tx.orElse` or a race may find

@@ -18,7 +18,7 @@ import type { Reads } from "../../core/commits/Reads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { LineUp, OutdatedRead } from "./AbortReason.ts"
+import type { NeedsTurn, OutdatedRead } from "./AbortReason.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import type { Snapshot } from "./Snapshot.ts"
 import type { WorkBudget } from "./WorkBudget.ts"
@@ -102,9 +102,9 @@ export interface Contender {
    * `Conflict` is counted, and asks the caller's Schedule. Fails if that Schedule has ended. For a transaction that has
    * not written, this may set `keepsSnapshot` instead, so that the next attempt holds its version.
    */
-  afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown>
+  afterConflict(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown>
   /** Waits for the transaction's turn. */
-  lineUp(attempt: Attempt, abortReason: LineUp): Effect.Effect<void>
+  waitForTurn(attempt: Attempt, abortReason: NeedsTurn): Effect.Effect<void>
   /** Runs the work that precedes a restart, so that the transaction's own priority does not block it. */
   beforeRestart(first: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError>
   /**

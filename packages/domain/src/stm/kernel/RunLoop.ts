@@ -22,17 +22,17 @@
  *
  *     reason      because                                  and then
  *     Conflict    another commit has changed a read        the caller's Schedule decides; then a turn, at last priority
- *     WrongGuess  a read from a cache was outdated         runs again, and asks the store first
- *     LineUp      it has used hot data outside its turn    waits for a turn of its process, and runs again in it
+ *     StaleRead  a read from a cache was outdated         runs again, and asks the store first
+ *     NeedsTurn      it has used hot data outside its turn    waits for a turn of its process, and runs again in it
  *     Restart     what Weft has relied on no longer holds  runs again, after the reason's `first`
  *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
  *     Refused     the body has broken a rule               dies
  *
- * `WrongGuess`, `LineUp` and `Restart` are *free*: they are not the caller's doing, so they never ask the caller's
+ * `StaleRead`, `NeedsTurn` and `Restart` are *free*: they are not the caller's doing, so they never ask the caller's
  * Schedule. If a value from the cache turns out to be outdated, the process can't tell whether it changed before or
- * during the attempt. The first time, this counts as a `WrongGuess`. The next attempt takes its snapshot from the
+ * during the attempt. The first time, this counts as a `StaleRead`. The next attempt takes its snapshot from the
  * store, so any later change is a real conflict. After `maxRestarts` restarts in a row, the transaction fails with an
- * error that is not transient. A `Wait` resets the count of restarts, and allows one more `WrongGuess`.
+ * error that is not transient. A `Wait` resets the count of restarts, and allows one more `StaleRead`.
  *
  * A transaction is a reader until it writes. If a reader is long, or has had to run again twice because of other
  * commits, it holds its snapshot: its version stays readable, whatever others commit. So a reader always ends, asks
@@ -69,14 +69,14 @@ export const maxRestarts = 256
 type BodyExit<A, E> = Exit.Exit<A, E | StoreError>
 
 /** The rest of a transaction. It may also fail with any error of the caller's retry policy. */
-type Rest<A, R> = Effect.Effect<A, unknown, R>
+type Continuation<A, R> = Effect.Effect<A, unknown, R>
 
 export class RunLoop<A, E, R> {
   declare private readonly transaction: RunningTransaction
   declare private readonly body: Effect.Effect<A, E, R>
   /** The restarts since the last abort of another kind. */
   private restarts = 0
-  /** Whether an outdated read has been excused as a `WrongGuess` since the last wait. Only one is. */
+  /** Whether an outdated read has been excused as a `StaleRead` since the last wait. Only one is. */
   private hasGuessedWrong = false
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
@@ -85,7 +85,7 @@ export class RunLoop<A, E, R> {
   }
 
   /** Begins an attempt. The caller must call `transaction.end`, however the effect ends. */
-  begin(): Rest<A, R> {
+  begin(): Continuation<A, R> {
     const { transaction } = this
     const attempt = transaction.beginAttempt()
     transaction.engine.stats.attempts++
@@ -95,8 +95,8 @@ export class RunLoop<A, E, R> {
     const body = work === undefined ? this.runBody(attempt) : Effect.flatMap(work, () => this.runBody(attempt))
     return Effect.matchCauseEffect(body, {
       onSuccess: (value) =>
-        this.locatedRest(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
-      onFailure: (cause) => this.locatedRest(attempt, Exit.failCause(cause))
+        this.locatedContinuation(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
+      onFailure: (cause) => this.locatedContinuation(attempt, Exit.failCause(cause))
     })
   }
 
@@ -104,7 +104,7 @@ export class RunLoop<A, E, R> {
    * Continues as `afterBody`, and makes a failure name the user's function. The rest of the first attempt includes all
    * later ones. Wrapping the whole transaction instead would slow one in memory by a tenth.
    */
-  private locatedRest(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+  private locatedContinuation(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { number, options } = this.transaction
     const rest = this.afterBody(attempt, exit)
     const hasSucceeded = rest === exit && exit._tag === "Success"
@@ -118,7 +118,7 @@ export class RunLoop<A, E, R> {
   }
 
   /** Restores the caller's context, and chooses what follows. */
-  private afterBody(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+  private afterBody(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { transaction } = this
     const isBlocked = attempt.abortReason === undefined && attempt.isBlocked(exit)
     if (isBlocked) transaction.outageRetries ??= "wanted"
@@ -145,20 +145,24 @@ export class RunLoop<A, E, R> {
     return this.commit(attempt, exit)
   }
 
-  private commit(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+  private commit(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const isWriting = Exit.isSuccess(exit) && attempt.journal.hasWrites
     if (!mayCommit(attempt, isWriting)) return this.afterAbort(attempt, attempt.abortReason!)
     const outcome = attempt.engine.committer.commit(attempt, exit)
     return outcome === committed ? this.finish(attempt, exit) : this.awaitCommit(attempt, exit, outcome)
   }
 
-  private awaitCommit(attempt: Attempt, exit: BodyExit<A, E>, outcome: ReturnType<Committer["commit"]>): Rest<A, R> {
+  private awaitCommit(
+    attempt: Attempt,
+    exit: BodyExit<A, E>,
+    outcome: ReturnType<Committer["commit"]>
+  ): Continuation<A, R> {
     return Effect.flatMapEager(outcome, (isCommitted) =>
       isCommitted ? this.finish(attempt, exit) : this.commit(attempt, exit)
     )
   }
 
-  private finish(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+  private finish(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { transaction } = this
     transaction.result = exit
     if (attempt.hooks === undefined || Exit.isFailure(exit)) return exit
@@ -169,17 +173,23 @@ export class RunLoop<A, E, R> {
 
   // Abort reasons ----------------------------------------------------------------------------------------------------
 
-  private afterAbort(attempt: Attempt, found: Abort): Rest<A, R> {
+  private afterAbort(attempt: Attempt, found: Abort): Continuation<A, R> {
     const { transaction } = this
     transaction.endAttempt()
     const abortReason = (attempt.abortReason = found._tag === "Conflict" ? this.causeOf(attempt, found) : found)
     switch (abortReason._tag) {
       case "Conflict":
-      case "WrongGuess":
+      case "StaleRead":
         this.restarts = 0
-        return this.beginAfter(abortReason, transaction.engine.contenderOf(transaction).afterLoss(attempt, abortReason))
-      case "LineUp":
-        return this.beginAfter(abortReason, transaction.engine.contenderOf(transaction).lineUp(attempt, abortReason))
+        return this.beginAfter(
+          abortReason,
+          transaction.engine.contenderOf(transaction).afterConflict(attempt, abortReason)
+        )
+      case "NeedsTurn":
+        return this.beginAfter(
+          abortReason,
+          transaction.engine.contenderOf(transaction).waitForTurn(attempt, abortReason)
+        )
       case "Restart": {
         if (++this.restarts > maxRestarts)
           return Exit.fail(tooManyRestarts(attempt.label, abortReason.reason, maxRestarts))
@@ -200,10 +210,10 @@ export class RunLoop<A, E, R> {
     }
     if (this.hasGuessedWrong || attempt.engine.reader.hasGuessed?.(attempt, conflict) !== true) return conflict
     this.hasGuessedWrong = true
-    return { ...conflict, _tag: "WrongGuess" }
+    return { ...conflict, _tag: "StaleRead" }
   }
 
-  private waitForChange(attempt: Attempt): Rest<A, R> {
+  private waitForChange(attempt: Attempt): Continuation<A, R> {
     const { engine } = attempt
     // If the attempt has read from a commit that fails, no change of the store would wake it.
     return Effect.flatMap(engine.reader.awaitDependencies?.(attempt) ?? Effect.void, () => {
@@ -215,7 +225,7 @@ export class RunLoop<A, E, R> {
   }
 
   /** Continues as `afterBody`, but from now on a transient error starts another attempt. */
-  private outliveOutages(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+  private outliveOutages(attempt: Attempt, exit: BodyExit<A, E>): Continuation<A, R> {
     const { transaction } = this
     transaction.outageRetries = "active"
     let hasFailed = false
@@ -245,7 +255,7 @@ export class RunLoop<A, E, R> {
     this.hasGuessedWrong = false
   }
 
-  private beginAfter(abortReason: AbortReason, pause: Effect.Effect<void, unknown>): Rest<A, R> {
+  private beginAfter(abortReason: AbortReason, pause: Effect.Effect<void, unknown>): Continuation<A, R> {
     const { transaction } = this
     const wrapped = transaction.participants.reduceRight(
       (inner, participant) => participant.aroundWait?.(inner, abortReason) ?? inner,

@@ -130,8 +130,8 @@ export class SyncReader implements Reader {
   private moveForward(attempt: SyncAttempt): void {
     const conflict = this.conflictOf(attempt)
     if (conflict !== undefined) {
-      const goesOn = !attempt.hasBodyEnded && (isLongReader(attempt) || isReaderWithPolicy(this.engine, attempt))
-      return goesOn ? this.hold(attempt, attempt.version) : attempt.abandon(conflict)
+      const continues = !attempt.hasBodyEnded && (isLongReader(attempt) || isReaderWithPolicy(this.engine, attempt))
+      return continues ? this.hold(attempt, attempt.version) : attempt.abandon(conflict)
     }
     const { journal } = attempt
     journal.forgetUnread()

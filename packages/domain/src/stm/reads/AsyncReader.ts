@@ -87,13 +87,13 @@ export class AsyncReader implements Reader {
   private distrustsCacheAfter({ journal, transaction }: Attempt, abortReason: Abort): boolean {
     // A member of a turn can trust the cache, because the reply that granted the turn has brought it up to date.
     if (contenderIn(transaction)?.turn !== undefined && abortReason._tag !== "Restart") return false
-    if (abortReason._tag !== "Conflict" && abortReason._tag !== "WrongGuess") return true
+    if (abortReason._tag !== "Conflict" && abortReason._tag !== "StaleRead") return true
     // A writer can use the cache if it has the new values already. A reader asks the store anyway, because it would
     // otherwise need that round trip at its end, to check what it has read from the cache.
     if (journal.hasWrites && this.hasValuesAfter(abortReason)) return false
     // The last attempt conflicted with another process, so the read cache probably has outdated values of the same
     // keys. A store on this host is an exception, because its cache has caught up by now.
-    return abortReason.local ? abortReason._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
+    return abortReason.local ? abortReason._tag === "StaleRead" : this.engine.backend.capabilities.reach !== "host"
   }
 
   /**
@@ -128,7 +128,7 @@ export class AsyncReader implements Reader {
     if (cause !== undefined) return false
     if (snapshot.hasAssumptions || keys.some(({ key }) => this.rememberedCells.has(key))) return true
     // `local` is only an estimate of who has caused the conflict. If a commit of this process has really overwritten
-    // one of the reads, the conflict is certain, and no `WrongGuess`.
+    // one of the reads, the conflict is certain, and no `StaleRead`.
     return snapshot.needsCheck && (!local || this.speculativeReads.findOverwritten(journal, snapshot) === undefined)
   }
 

@@ -130,8 +130,8 @@ export class ExternalCommit {
       // The attempt may have to wait for a transaction with priority, or for a turn. The external transaction must not
       // stay open meanwhile, so the attempt ends and runs again later.
       if (isHeldBack(engine, attempt)) return this.abort(giveWay(attempt))
-      const lineUp = beforeCommit(engine, attempt, pending.writes)
-      if (lineUp !== undefined) return this.abort(lineUp)
+      const needsTurn = beforeCommit(engine, attempt, pending.writes)
+      if (needsTurn !== undefined) return this.abort(needsTurn)
       // A request normally asks the store to reject it if another client has the turn on its keys. A member of a turn
       // must not ask for that. Its request has a client id of its own, so the store would take the member's own turn
       // for that of another client.
@@ -244,7 +244,7 @@ export class ExternalCommit {
       }
       case "Conflict":
         this.notice(reply.version)
-        if (reply.takenKey !== undefined) return this.abort({ _tag: "LineUp", hotRanges: [rangeOf(reply.takenKey)] })
+        if (reply.takenKey !== undefined) return this.abort({ _tag: "NeedsTurn", hotRanges: [rangeOf(reply.takenKey)] })
         return this.abort(conflictOn(reply, false))
       case "TooOld":
         this.notice(reply.version)

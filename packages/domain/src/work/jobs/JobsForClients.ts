@@ -6,7 +6,7 @@ import type { ClientItemLeases } from "../../data/leases/ClientLeases.ts"
 import type { LeaseLost } from "../../data/leases/LeaseLost.ts"
 import type { RequestId } from "../../data/sessions/ClientRequests.ts"
 import type { BulkAction, BulkStep, Criteria } from "./operations/bulkSteps.ts"
-import type { Look, Standing } from "./operations/keepDeclared.ts"
+import type { Look, DeclarationState } from "./operations/keepDeclared.ts"
 import type { RequireQueues } from "./operations/wholeFlow.ts"
 import type { Cancellations } from "./stored/Cancellations.ts"
 import type * as JobTypes from "./types/JobTypes.ts"
@@ -48,8 +48,8 @@ export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, Act
    * Does the work of the scheduler, such as making due jobs ready (`Scheduler.ts`), on behalf of a client's worker.
    */
   readonly schedule: Effect.Effect<never, StoreError, any>
-  /** Waits until the queue has work, for a client's worker that rests (`Rest.ts`). */
-  readonly rest: (isNew: boolean) => Effect.Effect<void, StoreError, any>
+  /** Waits until the queue has work, for a client's worker that rests (`Parker.ts`). */
+  readonly park: (isNew: boolean) => Effect.Effect<void, StoreError, any>
   /** Waits until a declared set of schedules is replaced or challenged. */
   readonly untilContested: (set: string, digest: string) => Effect.Effect<void, StoreError, any>
   /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
@@ -57,7 +57,7 @@ export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, Act
     set: string,
     schedules: ReadonlyArray<DeclaredSchedule<A>>,
     last: Look | undefined
-  ) => Effect.Effect<Standing, StoreError, any>
+  ) => Effect.Effect<DeclarationState, StoreError, any>
   /** Runs one step of `retryAll`, `cancelAll` or `removeAll`. */
   readonly bulkStep: (
     action: BulkAction,

@@ -342,8 +342,8 @@ export const stop = Effect.fnUntraced(function* (
   if (!exists || result !== undefined) return false
   const journal = new Journal(yield* entriesOf(executions, ref))
   // A run may be in a step of which the journal knows nothing. A parent that starts this child again must expect that.
-  const isAtRest = journal.has("halt") || (job?.state === "delayed" && job.failure === undefined)
-  if (!isAtRest && journal.has("parents"))
+  const isSuspended = journal.has("halt") || (job?.state === "delayed" && job.failure === undefined)
+  if (!isSuspended && journal.has("parents"))
     yield* executions.journal.set([...ref, "begun", unknownStep], { at: yield* now, value: "cutOff" })
   for (const [name, { value }] of journal.all("owned"))
     if (value.state !== "stopped" && !journal.has("signal", name)) yield* executions.release(ref, name, value)

@@ -206,9 +206,9 @@ export const hear = (store: ModelStore, client: Client, changes: ReadonlyArray<K
   const keys = watch?.ahead === undefined ? [] : keysRead(watch, changes)
   if (keys.length === 0) return client
   const ahead = watch!.ahead!.copy()
-  const standing = ahead.strikeOff(keys)
-  if (standing === "granted") return onGranted(store, client)
-  return standing === "waits" ? { ...client, watch: { ...watch!, ahead } } : lookAgain(client)
+  const requestState = ahead.strikeOff(keys)
+  if (requestState === "granted") return onGranted(store, client)
+  return requestState === "waits" ? { ...client, watch: { ...watch!, ahead } } : lookAgain(client)
 }
 
 export const lookAgain = (client: Client): Client => ({ ...client, phase: "look", watch: undefined })

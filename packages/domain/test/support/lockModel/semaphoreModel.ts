@@ -79,9 +79,9 @@ const leave = (state: State, position: number): State => {
   if (typeof waiter !== "object") return { store, queue, holders, waiter }
   const ahead = waiter.ahead.copy()
   const keys = keysRead(waiter.watch, changes)
-  const standing = keys.length === 0 ? "waits" : ahead.strikeOff(keys)
+  const requestState = keys.length === 0 ? "waits" : ahead.strikeOff(keys)
   const next = { granted: "holds", unknown: "looks", waits: { ...waiter, ahead } } as const
-  return { store, queue, holders, waiter: next[standing] }
+  return { store, queue, holders, waiter: next[requestState] }
 }
 
 /** The last of `demands` is that of the waiter. Of a long queue, only the first `mayLeave` requests and the last two leave. */

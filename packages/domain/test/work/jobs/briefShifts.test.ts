@@ -23,7 +23,7 @@ import {
   second,
   takeDelayMillis,
   test,
-  untilRest,
+  untilIdle,
   value,
   warmUp
 } from "./restingWorld.ts"
@@ -59,7 +59,7 @@ describe("the commits of a job, with its add", () => {
           Effect.andThen(run(jobs.add(`${added++}`, { delay })), Effect.sleep(seconds * second))
         )
         const [before, count, max] = seconds < 3 ? [5, 10 * workers, 1.1 * awake[seconds - 1]!] : [1, 2, brief]
-        yield* Effect.andThen(untilRest, Effect.replicateEffect(one, before))
+        yield* Effect.andThen(untilIdle, Effect.replicateEffect(one, before))
         const { commits } = yield* callsIn(Effect.replicateEffect(one, count))
         expect(commits / count, `each ${seconds} s`).toBeLessThanOrEqual(max)
       }
@@ -86,7 +86,7 @@ describe("a brief shift", () => {
 
   test("starts new and delayed jobs beside a long one", function* ({ hasScheduler, millisUntil, note, run, start }) {
     yield* start(mails.worker((name) => (name === "long" ? anHour : note(name)), { concurrency: 2, grace: 0 }))
-    yield* Effect.all([run(warmUp), untilRest, run(mails.add("long")), aSecond])
+    yield* Effect.all([run(warmUp), untilIdle, run(mails.add("long")), aSecond])
     expect(inRoundTrips((yield* millisUntil("new", mails.add("new"))) - takeDelayMillis)).toBeLessThanOrEqual(4)
     const dueMillis = yield* millisUntil("due", mails.add("due", { delay: 500 }))
     expect(inRoundTrips(dueMillis - 500 - takeDelayMillis)).toBeLessThanOrEqual(8)
@@ -132,7 +132,7 @@ describe("a brief shift", () => {
     yield* start(
       mails.worker(() => Effect.scoped(Effect.map(Lock.write("/a").scoped, ({ token }) => void tokens.push(token))))
     )
-    yield* Effect.replicateEffect(Effect.andThen(run(mails.add("a")), untilRest), 2)
+    yield* Effect.replicateEffect(Effect.andThen(run(mails.add("a")), untilIdle), 2)
     expect(tokens[1]).toBeGreaterThan(tokens[0]!)
   })
 })
@@ -166,7 +166,7 @@ test("takes that fail in an outage neither pile up nor hold up other callers", f
   expect(calls[3]!.reads).toBeLessThan(1.2 * calls[1]!.reads)
   expect(inRoundTrips(Duration.toMillis(waited))).toBeLessThanOrEqual(2)
   process.state.isRefused = false
-  yield* untilRest
+  yield* untilIdle
   expect(starts.size).toBe(queues.length)
   expect((yield* callsIn(Effect.andThen(run(queues[0]!.add("a")), aSecond))).commits).toBe(3)
 })
@@ -306,7 +306,7 @@ for (const [number, edge] of [
         const fiber = yield* Effect.tap(Effect.forkScoped(process.run(worker)), aSecond)
         const hasHit = hitCommit(process, number, fault(process, fiber))
         const since = yield* Clock.currentTimeMillis
-        yield* Effect.all([run(mails.add("a")), aSecond, start(worker), untilRest])
+        yield* Effect.all([run(mails.add("a")), aSecond, start(worker), untilIdle])
         const isCompletionLost = number === 2 && name === "dies on its way"
         expect([hasHit(), starts.length]).toEqual([true, isCompletionLost ? 2 : 1])
         expect(starts.at(-1)! - since).toBeLessThan((/dies|leases/.test(name) ? 17 : 2) * second)

@@ -28,10 +28,10 @@ const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
 const wakeFirstWorker = Effect.replicateEffect(Effect.andThen(jobs.add(-1), Effect.sleep(50)), 4)
 
 /**
- * Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. Unless the workers are `atRest`,
+ * Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. Unless the workers are `isParked`,
  * the first is woken first, and the last is the scheduler.
  */
-const start = Effect.fnUntraced(function* (count: number, { atRest = false, hidesTaken = false } = {}) {
+const start = Effect.fnUntraced(function* (count: number, { isParked = false, hidesTaken = false } = {}) {
   const server = MemoryBackend.make()
   const started: Array<number> = []
   const open = Effect.gen(function* () {
@@ -62,7 +62,7 @@ const start = Effect.fnUntraced(function* (count: number, { atRest = false, hide
       const process = yield* open
       const fiber = yield* Effect.forkScoped(process.run(jobs.worker(handler, { concurrency: 4, grace: 0 })))
       yield* Effect.sleep(30)
-      if (i === 0 && !atRest) yield* producer.run(wakeFirstWorker)
+      if (i === 0 && !isParked) yield* producer.run(wakeFirstWorker)
       return { ...process, fiber }
     })
   )
@@ -221,7 +221,7 @@ it("workers don't race for delayed jobs", () =>
 it("resting workers race only for the first of frequent delayed jobs", () =>
   simulate(
     Effect.gen(function* () {
-      const { producer, started, workers } = yield* start(8, { atRest: true })
+      const { producer, started, workers } = yield* start(8, { isParked: true })
       const conflicts = () => workers.map(({ engine }) => engine.stats.foreignConflicts)
       for (const n of upTo(8)) yield* producer.run(jobs.add(n, { delay: 100 + 50 * n }))
       yield* Effect.sleep(100 + 50 * 4)
@@ -234,7 +234,7 @@ it("resting workers race only for the first of frequent delayed jobs", () =>
 it("workers that a backlog has woken from their rest start it in order, and no job after a pause", () =>
   simulate(
     Effect.gen(function* () {
-      const { producer, started } = yield* start(4, { atRest: true })
+      const { producer, started } = yield* start(4, { isParked: true })
       yield* producer.run(Tx.transact(Effect.forEach(upTo(100), (n) => jobs.add(n))))
       yield* Effect.sleep(50)
       yield* producer.run(jobs.pause)
@@ -248,7 +248,7 @@ it("workers that a backlog has woken from their rest start it in order, and no j
 it.each([1, 3])("a delayed job is on time right after a job has ended the rest of %i workers", (count) =>
   simulate(
     Effect.gen(function* () {
-      const { producer, started, workers } = yield* start(count, { atRest: true })
+      const { producer, started, workers } = yield* start(count, { isParked: true })
       yield* Effect.andThen(producer.run(jobs.add(1)), Effect.sleep(50))
       yield* Effect.forEach(workers.slice(1), ({ fiber }) => Fiber.interrupt(fiber))
       yield* Effect.andThen(producer.run(jobs.add(2, { delay: 20 })), Effect.sleep(50))

@@ -23,7 +23,7 @@ import {
   second,
   takeDelayMillis,
   test,
-  untilRest,
+  untilIdle,
   value,
   warmUp,
   type World
@@ -48,14 +48,14 @@ describe("a resting worker makes no call", () => {
       })
     )
     yield* run(mails.addMany([..."abcdefghi"].map((value) => ({ value }))))
-    yield* untilRest
+    yield* untilIdle
     expect([starts.size, yield* callsIn(anHour)]).toEqual([9, none])
   })
 
   test("in a paused queue, until it is resumed", function* ({ callsIn, hasScheduler, millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause]))
-    yield* untilRest
+    yield* untilIdle
     yield* run(Effect.all([mails.add("held"), Effect.sleep(second), mails.add("later", { delay: day })]))
     yield* Effect.sleep(second)
     expect([yield* hasScheduler, yield* callsIn(anHour)]).toEqual([false, none])
@@ -66,7 +66,7 @@ describe("a resting worker makes no call", () => {
   test("in a queue that was paused during its shift", function* ({ callsIn, note, run, start }) {
     yield* start(mails.worker(note))
     yield* run(Effect.all([mails.add("first"), Effect.sleep(second), mails.pause, mails.add("held")]))
-    yield* untilRest
+    yield* untilIdle
     expect(yield* callsIn(anHour)).toEqual(none)
   })
 
@@ -82,7 +82,7 @@ describe("a resting worker makes no call", () => {
     const limited = DJobs.make("mails", { value, rateLimit: { max: 1, per: "2 hours" } })
     yield* start(limited.worker(note))
     yield* run(limited.addMany([{ value: "a" }, { value: "b" }]))
-    yield* untilRest
+    yield* untilIdle
     expect(yield* callsIn(anHour)).toEqual(none)
     yield* anHour
     expect((starts.get("b")! - starts.get("a")!) / second).toBeCloseTo(2 * 3_600, 0)
@@ -97,7 +97,7 @@ describe("a resting worker makes no call", () => {
     const whileActive = starts.get("soon")! - soon
     const due = (yield* Clock.currentTimeMillis) + 2 * hour
     yield* run(mails.add("late", { at: new Date(due) }))
-    yield* untilRest
+    yield* untilIdle
     expect(yield* callsIn(anHour)).toEqual(none)
     yield* anHour
     expect(starts.get("late")! - due).toBeGreaterThanOrEqual(0)
@@ -109,7 +109,7 @@ describe("a resting worker makes no call", () => {
 describe("the cost of a rest", () => {
   test("the first job starts in 3 round trips, and frequent ones in 2", function* ({ millisUntil, note, run, start }) {
     yield* start(mails.worker(note))
-    yield* Effect.andThen(run(warmUp), untilRest)
+    yield* Effect.andThen(run(warmUp), untilIdle)
     const millis = yield* Effect.forEach("abcde", (name) => millisUntil(name, mails.add(name)))
     expect([millis[0]!, millis[4]!].map(inRoundTrips)).toEqual([3, 2])
   })
@@ -137,7 +137,7 @@ describe("a worker does not rest", () => {
   test("while a handler runs", function* ({ millisUntil, note, run, start }) {
     const handler = (name: string) => (name === "long" ? Effect.sleep(3 * minute) : note(name))
     yield* start(mails.worker(handler, { concurrency: 2 }))
-    yield* Effect.all([run(warmUp), run(mails.add("long")), untilRest])
+    yield* Effect.all([run(warmUp), run(mails.add("long")), untilIdle])
     expect(inRoundTrips((yield* millisUntil("short", mails.add("short"))) - takeDelayMillis)).toBe(2)
   })
 
@@ -154,7 +154,7 @@ describe("a worker does not rest", () => {
     permits.occupy(1)
     yield* start(Effect.raceFirst(mails.worker(note, options), other.worker(note, options)))
     yield* run(Effect.flatMap(Effect.tap(mails.add("removed"), Effect.sleep(second)), mails.remove))
-    yield* Effect.andThen(untilRest, run(other.add("a")))
+    yield* Effect.andThen(untilIdle, run(other.add("a")))
     permits.release(1)
     yield* Effect.sleep(second)
     expect([...starts.keys()]).toEqual(["a"])
@@ -171,7 +171,7 @@ describe("a worker does not rest", () => {
       isClosing: Effect.succeed(false),
       options: undefined,
       leaseMillis: Effect.succeed(second),
-      rest: {
+      parker: {
         untilWork: () =>
           Effect.as(
             Effect.sync(() => idlePeriods++),
@@ -227,7 +227,7 @@ describe("a resting worker", () => {
     yield* run(mails.add("abandoned"))
     yield* Effect.forkScoped(dying.run(mails.process(() => Effect.never)))
     yield* Effect.sleep(second)
-    yield* Effect.andThen(start(mails.worker(note)), untilRest)
+    yield* Effect.andThen(start(mails.worker(note)), untilIdle)
     dying.state.isKilled = true
     yield* Effect.sleep(16 * second)
     expect([...starts.keys()]).toEqual(["abandoned"])
@@ -235,13 +235,13 @@ describe("a resting worker", () => {
 
   test("leaves nothing in the store, although its process keeps its session", function* (world) {
     yield* world.start(Effect.raceFirst(mails.worker(world.note), Lock.write("/a").withLock(Effect.never)))
-    yield* Effect.andThen(world.run(mails.add("a")), untilRest)
+    yield* Effect.andThen(world.run(mails.add("a")), untilIdle)
     expect([yield* world.hasScheduler, yield* world.idleKeys]).toEqual([false, []])
   })
 
   test("listens to the inbox, and to one channel of its queue", function* ({ note, open }) {
     const { run, state } = yield* open
-    yield* Effect.andThen(Effect.forkScoped(run(mails.worker(note))), untilRest)
+    yield* Effect.andThen(Effect.forkScoped(run(mails.worker(note))), untilIdle)
     const queue = encodePart("mails")
     expect([state.inboxWatches, [...state.followed].filter((start) => start.startsWith(queue))]).toEqual([1, [queue]])
   })
@@ -377,7 +377,7 @@ for (const [older, newer] of [
     // The frequent jobs make it the scheduler.
     for (const pause of [minute, second])
       yield* Effect.replicateEffect(Effect.delay(run(mails.add("a", { delay: 100 })), pause), 6)
-    yield* untilRest
+    yield* untilIdle
     expect([(yield* run(mails.counts)).completed, yield* callsIn(anHour)]).toEqual([12, none])
     yield* startWith(older)
     expect((yield* run(mails.counts)).completed).toBeLessThan(2)

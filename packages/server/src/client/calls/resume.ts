@@ -51,7 +51,7 @@ export const resuming = <P, A, E>(
         return elements
       }
     )
-    const goesOn = ({ input: cause }: { readonly input: Cause.Cause<E> }) => {
+    const continues = ({ input: cause }: { readonly input: Cause.Cause<E> }) => {
       const now = steadyMillis(clock)
       // Usually an element ends an outage. But a stream without `keepsTrying` may have no element for hours. So for
       // such a stream, each broken connection begins a new outage.
@@ -66,7 +66,7 @@ export const resuming = <P, A, E>(
       Effect.sync(() => onRetry(whyNoResponse(cause)))
     const schedule: Schedule.Schedule<unknown, Cause.Cause<E>> = retry
     return Stream.catchCause(copy, (cause) => Stream.fail(cause)).pipe(
-      Stream.retry(Schedule.tap(Schedule.while(schedule, goesOn), report)),
+      Stream.retry(Schedule.tap(Schedule.while(schedule, continues), report)),
       Stream.catch(Stream.failCause)
     )
   })

@@ -20,25 +20,25 @@ const maxLoginMillis = 30_000
 
 /**
  * Thousands of idle browser clients must not each ask twice a second, nor all return together to a server that has just
- * started. So a browser client waits for this share of the outage so far, up to `maxPageMillis`. A short outage then
+ * started. So a browser client waits for this share of the outage so far, up to `maxBrowserMillis`. A short outage then
  * ends as soon as for others.
  */
 const shareOfOutage = 1 / 4
-const maxPageMillis = 10_000
+const maxBrowserMillis = 10_000
 
 /** The network is back, or the user looks at the page again, perhaps after a login in another tab. */
-const pageEvents = ["online", "visibilitychange"]
+const browserEvents = ["online", "visibilitychange"]
 
 export class Backoff {
   /** See `Transport`. */
-  private readonly page: Partial<EventTarget> | undefined
+  private readonly browser: Partial<EventTarget> | undefined
   /** Attempts since a connection has lasted, and the time between them. */
   private attempts = 0
   private waitedMillis = 0
   private readonly isWanted = Latch.makeUnsafe()
 
-  constructor(page: Partial<EventTarget> | undefined) {
-    this.page = page
+  constructor(browser: Partial<EventTarget> | undefined) {
+    this.browser = browser
   }
 
   /** Called when a connection has lasted. Returns whether anything has hurried since the last time. */
@@ -53,8 +53,8 @@ export class Backoff {
   /** Hurries at the events of a browser, until the scope ends. */
   get listen(): Effect.Effect<void, never, Scope.Scope> {
     return Effect.acquireRelease(
-      Effect.sync(() => pageEvents.forEach((name) => this.page?.addEventListener?.(name, this.hurry))),
-      () => Effect.sync(() => pageEvents.forEach((name) => this.page?.removeEventListener?.(name, this.hurry)))
+      Effect.sync(() => browserEvents.forEach((name) => this.browser?.addEventListener?.(name, this.hurry))),
+      () => Effect.sync(() => browserEvents.forEach((name) => this.browser?.removeEventListener?.(name, this.hurry)))
     )
   }
 
@@ -62,9 +62,9 @@ export class Backoff {
   wait(usualMillis: number, needsLogin: boolean): Effect.Effect<void> {
     const doubled = firstMillis * 2 ** this.attempts
     if (this.attempts++ === 0) return Effect.void
-    const ofPage = this.page === undefined ? 0 : Math.min(maxPageMillis, this.waitedMillis * shareOfOutage)
+    const ofBrowser = this.browser === undefined ? 0 : Math.min(maxBrowserMillis, this.waitedMillis * shareOfOutage)
     const short = Math.min(usualMillis, doubled)
-    const long = Math.max(short, needsLogin ? Math.min(maxLoginMillis, doubled) : ofPage)
+    const long = Math.max(short, needsLogin ? Math.min(maxLoginMillis, doubled) : ofBrowser)
     return Effect.gen({ self: this }, function* () {
       const jitter = 0.5 + (yield* Random.next) / 2
       yield* Effect.sleep(short * jitter)

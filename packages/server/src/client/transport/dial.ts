@@ -34,7 +34,7 @@ export interface Transport<L extends Link> {
   /**
    * The window, if this is a browser client. These are many, so they back off further in a long outage (`Backoff.ts`).
    */
-  readonly page?: Partial<EventTarget> | undefined
+  readonly browser?: Partial<EventTarget> | undefined
   /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
   readonly prepare?: Effect.Effect<void, Error> | undefined
   /**
@@ -122,7 +122,7 @@ export const dial = <L extends Link>(
   settleMillis: number
 ): Effect.Effect<Connection<L>, Error> =>
   Effect.suspend(() => {
-    const [{ page, prepare }, { callMillis, checkMillis }] = [transport, timeouts]
+    const [{ browser, prepare }, { callMillis, checkMillis }] = [transport, timeouts]
     const sockets = new Set<L>()
     const outcomes = new Map<Server, Connection<L> | Error>()
     const result = Deferred.makeUnsafe<Connection<L>, Error>()
@@ -139,7 +139,7 @@ export const dial = <L extends Link>(
     // A handshake may hang on a dead connection. A client with several servers then tries the next one, so only a
     // client with one address opens a second connection. Browser clients never do, because they are many, and would
     // double the logins of a busy server.
-    const triesTwice = servers.length === 1 && page === undefined
+    const triesTwice = servers.length === 1 && browser === undefined
     const keepTrying = (server: Server, hasResponded: Latch.Latch) =>
       attempt(server, (heard) => transport.connect(server, sockets, heard), timeouts, triesTwice).pipe(
         Effect.catch((error) => Effect.succeed(error)),

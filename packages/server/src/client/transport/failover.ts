@@ -51,13 +51,13 @@ const factorWhenAlone = 2
  * The same factor for a browser client with one address. It is higher, because there are many of them, and their links
  * are slow.
  */
-const factorOfPage = 5
+const factorInBrowser = 5
 
 /**
  * An idle browser client with one address skips its pings for so many checks, which is 10 seconds by default. With a
  * ping after each silent check, 1,000 idle clients kept their server busy for 30 ms of each second.
  */
-const idleChecksOfPage = 8
+const idleChecksInBrowser = 8
 
 /** How many times `#departures` can double the silence that the client tolerates. */
 const maxDoublings = 4
@@ -107,7 +107,7 @@ class Failover<L extends Link> {
     this.#servers = servers
     this.#transport = transport
     this.#failoverMillis = failoverMillis
-    this.backoff = new Backoff(transport.page)
+    this.backoff = new Backoff(transport.browser)
   }
 
   /** The time limits that follow from the client's own `failoverTimeout`, or else from that of its server. */
@@ -178,19 +178,19 @@ class Failover<L extends Link> {
     leaseMillis: number
   ): Effect.Effect<void> {
     const timeouts = this.#timeouts
-    const slowdown = this.#transport.page === undefined ? factorWhenAlone : factorOfPage
+    const slowdown = this.#transport.browser === undefined ? factorWhenAlone : factorInBrowser
     // With one address, the checks are further apart. That factor shrinks if the lease is shorter than the default,
     // because the client must then notice a dead connection sooner.
     const factor = Math.max(1, (slowdown * leaseMillis) / timeoutsOf().leaseMillis)
     // On a slow link, the response to a ping could take several checks. A browser client would take that for silence,
     // reconnect and log in again. So its checks are at least half a round trip apart.
-    const minCheckMillis = this.#transport.page === undefined ? 0 : roundTripMillis / 2
+    const minCheckMillis = this.#transport.browser === undefined ? 0 : roundTripMillis / 2
     const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let heardChecks = 0
     let [received, sent] = [socket.bytesRead, socket.bytesWritten]
-    const maxIdleChecks = this.#transport.page !== undefined && this.#servers.length === 1 ? idleChecksOfPage : 0
+    const maxIdleChecks = this.#transport.browser !== undefined && this.#servers.length === 1 ? idleChecksInBrowser : 0
     // How many more checks an idle browser client skips before it pings.
     let idleChecks = maxIdleChecks
     // Progress is measured in bytes, not messages, because a long message may take minutes. Bytes that have arrived but

@@ -121,10 +121,10 @@ const progressSchemas = {
 /** The live query by which a browser client learns which of its mutations a snapshot includes. */
 export const progressQuery = (
   store: StoreKey<any>,
-  placeOf: QueryBody<unknown, never, never>["placeOf"]
+  locatePartition: QueryBody<unknown, never, never>["locatePartition"]
 ): QueryBody<any, Progress, never> => ({
   name: `${reserved}mutations`,
-  placeOf,
+  locatePartition,
   ...progressSchemas,
   body: ({ pipeline }: { readonly pipeline: string }) =>
     Effect.flatMap(visibleCaller, ({ user }) =>

@@ -65,7 +65,7 @@ type Guard<S> = (
 
 /** Returns the lane of a call. Nothing is known of a call without a target, so it counts as one that may wait. */
 const laneOf = (target: Target | undefined): LaneName => {
-  if (target?.isKeepAlive === true) return "upkeep"
+  if (target?.isKeepAlive === true) return "keepAlive"
   if (target === undefined || target.waits) return "wait"
   return target.isWrite ? "write" : "read"
 }
@@ -200,14 +200,14 @@ export const guards = (limits: WorkLimits): Guards => {
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call
-        const order = isRead || lane === "wait" || lane === "upkeep" ? undefined : orderOf(headers[orderHeader])
+        const order = isRead || lane === "wait" || lane === "keepAlive" ? undefined : orderOf(headers[orderHeader])
         // Calls in different partitions have no entry in common that could keep their order.
         const handled =
           order === undefined || (target?.watchOf !== undefined && !order.isMutation)
             ? guarded(payload, call)
             : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
         if (remoteParentSpan !== undefined) return inTraceOf(remoteParentSpan, handled)
-        return lane === "upkeep" ? untraced(handled) : handled
+        return lane === "keepAlive" ? untraced(handled) : handled
       }
     },
     stream: (name, target, handler) => (payload, call) => {

@@ -46,13 +46,13 @@ export interface WorkLimits {
  * Reads and writes have separate lanes, because fast reads say nothing about how many writes a store can do. A
  * keep-alive call keeps a session alive, or releases what it holds.
  */
-export type LaneName = "read" | "write" | "wait" | "upkeep"
+export type LaneName = "read" | "write" | "wait" | "keepAlive"
 
 const policies: Readonly<Record<LaneName, Policy>> = {
   read: { limitsRunning: true, sheds: true },
   write: { limitsRunning: true, sheds: true },
   wait: { limitsRunning: false, sheds: false },
-  upkeep: { limitsRunning: true, sheds: false }
+  keepAlive: { limitsRunning: true, sheds: false }
 }
 
 /** What a call takes in memory beside its payload: its fiber, its context and its transaction. */
@@ -67,7 +67,7 @@ const smallCallBytes = 64 * 1024
 /** A connection with fewer calls in a lane is *quiet*. The lane lets its calls pass a flood from other connections. */
 const quietCalls = 4
 
-const perLane = (): Record<LaneName, number> => ({ read: 0, write: 0, wait: 0, upkeep: 0 })
+const perLane = (): Record<LaneName, number> => ({ read: 0, write: 0, wait: 0, keepAlive: 0 })
 
 class Usage {
   readonly calls = perLane()
@@ -257,8 +257,8 @@ export class Workload {
       usage.calls[work.lane] += sign * (work.calls ?? 1)
       usage.bytes[work.lane] += bytes
     }
-    const { read, upkeep, wait, write } = own.calls
-    if (read + write + wait + upkeep === 0) connection.byStore.delete(store)
+    const { read, keepAlive, wait, write } = own.calls
+    if (read + write + wait + keepAlive === 0) connection.byStore.delete(store)
     lane.bytes += bytes
     this.lanesByUser.get(user)!.bytes[work.lane] += bytes
   }
@@ -272,7 +272,7 @@ const shareOf = (ofStore: number, ofAll: number): number => (ofStore + ofAll) / 
  * other calls can't crowd them out.
  */
 const callsBeside = ({ lane }: Work, { calls }: Usage): number =>
-  lane === "upkeep" ? calls.upkeep : calls.read + calls.write + calls.wait
+  lane === "keepAlive" ? calls.keepAlive : calls.read + calls.write + calls.wait
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
   overloaded(

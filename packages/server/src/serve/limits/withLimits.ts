@@ -1,7 +1,7 @@
 /**
  * Applies the limits of a server to the calls of a store. `middleware.ts` does the same for those of collections.
  *
- * Each call gets a lane by its kind (`read`, `write`, `wait` or `upkeep`) and a size in bytes. The server's `Workload`
+ * Each call gets a lane by its kind (`read`, `write`, `wait` or `keepAlive`) and a size in bytes. The server's `Workload`
  * then runs it, queues it, or refuses it.
  */
 import * as Stream from "effect/Stream"
@@ -43,7 +43,7 @@ export const withLimits = (
       const bytes = bytesOfKeys(keys) + bytesOfKeys(turn?.keys ?? []) + bytesOfRanges(ranges)
       const work = workOf(
         "Store.read",
-        turn !== undefined ? "wait" : isKeepAliveRead(request) ? "upkeep" : "read",
+        turn !== undefined ? "wait" : isKeepAliveRead(request) ? "keepAlive" : "read",
         bytes
       )
       return workload.call(work, () => backend.read(request))
@@ -58,14 +58,14 @@ export const withLimits = (
       const changes = Stream.suspend(() => backend.changes(request))
       return streams.stream("Store.changes", workload.stream(work, changes))
     },
-    outcome: (id) => workload.call(workOf("Store.outcome", "upkeep", id.client.length), () => backend.outcome(id))
+    outcome: (id) => workload.call(workOf("Store.outcome", "keepAlive", id.client.length), () => backend.outcome(id))
   }
 }
 
 const bytesOfKeys = (keys: ReadonlyArray<string>): number => keys.reduce((sum, key) => sum + key.length, 0)
 
 const laneOf = (requests: ReadonlyArray<CommitRequest>): LaneName => {
-  if (requests.some(({ writes }) => isKeepAliveCommit(writes))) return "upkeep"
+  if (requests.some(({ writes }) => isKeepAliveCommit(writes))) return "keepAlive"
   // A commit without an id writes nothing. It only checks its reads.
   return requests.some(({ id }) => id !== undefined) ? "write" : "read"
 }

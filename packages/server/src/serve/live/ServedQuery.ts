@@ -126,7 +126,7 @@ export class ServedQuery {
       })
       // The partition may depend on the user. The result does not for that reason, so the users of a partition share it.
       const services = Effect.flatMap(
-        Effect.suspend(() => this.query.placeOf?.(input) ?? Effect.undefined),
+        Effect.suspend(() => this.query.locatePartition?.(input) ?? Effect.undefined),
         open
       )
       return Effect.map(Effect.catchDefect(Effect.catch(services, this.failForCaller), this.noPartition), (found) => ({

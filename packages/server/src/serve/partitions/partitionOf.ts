@@ -10,7 +10,9 @@ import type { Partition } from "../../collections/serverFunction.ts"
 
 /** Whether a function or a query of an API runs in partitions. */
 export const hasPartitions = (collections: Readonly<Record<string, any>>): boolean =>
-  Object.values(collections).some((member) => member["~serverFunction"]?.partition ?? member["~serverQuery"]?.placeOf)
+  Object.values(collections).some(
+    (member) => member["~serverFunction"]?.partition ?? member["~serverQuery"]?.locatePartition
+  )
 
 /** Returns the partition of a call. Does not wait for its store. */
 export const locate = <P>({ by, of }: Partition<P>, payload: P): Effect.Effect<PartitionRef, StoreError, any> =>

@@ -40,8 +40,8 @@ it(
     const before = process.cpuUsage()
     let [seed, faulty] = [first, 0]
     const missing = () => mustOccur.filter((kind) => !totals.has(kind))
-    const goesOn = () => givenCount === undefined && seed < first + coveringCount && missing().length > 0
-    for (; (seed < first + count || goesOn()) && faulty < maxFaulty; seed++) {
+    const continues = () => givenCount === undefined && seed < first + coveringCount && missing().length > 0
+    for (; (seed < first + count || continues()) && faulty < maxFaulty; seed++) {
       const { counts, log, violations } = await play(seed)
       for (const [kind, n] of counts) totals.set(kind, (totals.get(kind) ?? 0) + n)
       if (violations.length > 0) faulty++

@@ -297,7 +297,7 @@ const stream = <K, V>(
   options: Options | undefined
 ): Stream.Stream<Change<K, V>, StoreError, any> => {
   const { end, start } = source
-  return commits(base, [...base.upkeepRanges, { start, end }], options, (record, handledIndex, isLocal) => {
+  return commits(base, [...base.maintenanceRanges, { start, end }], options, (record, handledIndex, isLocal) => {
     const writer = { isLocal, ...base.migrationFlagOf(record) }
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)

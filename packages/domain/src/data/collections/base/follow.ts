@@ -128,7 +128,7 @@ class Follower<K, V> {
         }))
     }
     return retryingReads
-      .changes({ from, ranges: [...this.base.upkeepRanges, this.span], values: true, progress: false })
+      .changes({ from, ranges: [...this.base.maintenanceRanges, this.span], values: true, progress: false })
       .pipe(
         Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
         Stream.map(changesOf),

@@ -67,7 +67,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly deadLetters: DeadLetters<A>["list"]
   readonly retryDeadLetters: DeadLetters<A>["retry"]
   readonly removeDeadLetters: DeadLetters<A>["remove"]
-  readonly #allotments: QueueTwoPhaseTakes
+  readonly #twoPhaseTakes: QueueTwoPhaseTakes
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
   readonly #leasing: Leasing<Deliveries.InFlight<A>>
   #clientLeases: QueueForClients<A> | undefined
@@ -77,14 +77,14 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.base = base
     this.cells = cells
     this.#strategy = strategy
-    this.#allotments = new QueueTwoPhaseTakes(base, cells)
+    this.#twoPhaseTakes = new QueueTwoPhaseTakes(base, cells)
     const one = this.#takeRequest("take", 1, true)
     const takes = new GroupTakes<TakenItem<A>>(base, {
-      take: (wanted, found) => this.#allotments.take({ ...one, wanted, found }),
+      take: (wanted, found) => this.#twoPhaseTakes.take({ ...one, wanted, found }),
       requeue: one.requeue
     })
     this.take = Effect.map(retryingInOutages(base.store, takes.takeOne), ({ value }) => value)
-    const provider = Deliveries.itemProviderOf(this, this.#allotments)
+    const provider = Deliveries.itemProviderOf(this, this.#twoPhaseTakes)
     this.#handlers = new LeasedHandlers(provider)
     const takeItem = takeFrom(provider, this.#handlers)
     this.#leasing = {
@@ -236,7 +236,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
    * item.
    */
   #takeSome(label: string, min: number, max: number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    return Effect.map(this.#allotments.take({ ...this.#takeRequest(label, min), wanted: () => max }), valuesOf)
+    return Effect.map(this.#twoPhaseTakes.take({ ...this.#takeRequest(label, min), wanted: () => max }), valuesOf)
   }
 
   #takeRequest(label: string, min: number, isShared = false): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
@@ -421,7 +421,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   get forClients(): QueueForClients<A> {
     return (this.#clientLeases ??= new ClientItemLeases({
-      provider: Deliveries.itemProviderOf(this, this.#allotments),
+      provider: Deliveries.itemProviderOf(this, this.#twoPhaseTakes),
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
       heldAt: (tx, actionName, session) => Deliveries.heldAt(this.cells, tx, actionName, session),

@@ -30,7 +30,7 @@ import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import type { MoveBack } from "../../../core/sessions/SessionCells.ts"
 import { eventually, releaseInBackground } from "../../../stm/run/eventually.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
-import { hasLostToOtherProcess } from "../../../stm/contention/Contender.ts"
+import { hasForeignConflict } from "../../../stm/contention/Contender.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { isAfterWait } from "../../../stm/operations/waits.ts"
@@ -45,7 +45,7 @@ import { moveBack, type QueueCells } from "./QueueCells.ts"
 const twoPhaseTakesPerConflict = 64
 
 /** Longest time that a woken take backs off, in milliseconds. */
-const maxStandBackMillis = 50
+const maxBackoffMillis = 50
 
 type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 
@@ -82,7 +82,7 @@ export class QueueTwoPhaseTakes {
   /**
    * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes back off.
    */
-  private readonly standBackMillis = new WeakMap<Engine, number>()
+  private readonly backoffMillis = new WeakMap<Engine, number>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
     this.base = base
@@ -113,12 +113,12 @@ export class QueueTwoPhaseTakes {
     const read = this.base.operation(request.label, (tx) => {
       const max = request.wanted(tx)
       if (isAfterWait(tx)) {
-        if (this.standBackMillis.has(engine)) return "standBack"
+        if (this.backoffMillis.has(engine)) return "backOff"
         wokenMillis = tx.nowMillis()
-      } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
+      } else if (wokenMillis !== undefined && hasForeignConflict(tx)) {
         // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
         // than this attempt took. From now on, woken takes back off for twice that time.
-        this.standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
+        this.backoffMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxBackoffMillis))
         wokenMillis = undefined
       }
       // The codec may have begun to wait since this take did. A two-phase take would then only return its items.
@@ -126,22 +126,22 @@ export class QueueTwoPhaseTakes {
       // Other takes of this process may have begun to use two phases meanwhile. A read would conflict with each of
       // them, so this take uses two phases, too. That applies only to a take of one item. Takes of several items
       // continue to read, because many of their reservations would find the queue empty.
-      if (mayReserve && max === 1 && this.usesTwoPhases(engine)) return "allotment"
+      if (mayReserve && max === 1 && this.usesTwoPhases(engine)) return "twoPhase"
       // After a conflict with another process, switch to two phases only if the queue has all `max` items. A take that
       // finds fewer has read to the end of the queue, so its conflict may have been with an offer, not with another
       // consumer.
       const isContended =
         mayReserve &&
         max > 0 &&
-        hasLostToOtherProcess(tx) &&
+        hasForeignConflict(tx) &&
         this.cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
-      return isContended ? "allotment" : takeByRead(tx, request, max)
+      return isContended ? "twoPhase" : takeByRead(tx, request, max)
     })
     return Effect.flatMap(read, (taken) => {
-      if (taken === "standBack")
-        return Effect.delay(this.byRead(engine, request, true), this.standBackMillis.get(engine) ?? 0)
-      if (taken !== "allotment") {
-        if (taken.length > 0) this.standBackMillis.delete(engine)
+      if (taken === "backOff")
+        return Effect.delay(this.byRead(engine, request, true), this.backoffMillis.get(engine) ?? 0)
+      if (taken !== "twoPhase") {
+        if (taken.length > 0) this.backoffMillis.delete(engine)
         return Effect.succeed(taken)
       }
       this.twoPhaseTakesLeft.set(engine, twoPhaseTakesPerConflict)
@@ -156,7 +156,7 @@ export class QueueTwoPhaseTakes {
     return Effect.flatMap(this.reserveInBackground(engine, request, max), (taken) => {
       request.found?.(taken.length)
       if (taken.length > 0) {
-        this.standBackMillis.delete(engine)
+        this.backoffMillis.delete(engine)
         return Effect.succeed(taken)
       }
       // The reservation got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed

@@ -114,9 +114,9 @@ export class Retention {
     const { front, nextMillis } = this.trimFront(tx, limit)
     if (front === undefined || !this.isLongLived(tx, front)) return { nextMillis }
     const last = this.sweeps.get(tx.store)
-    const goesOn = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
+    const continues = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
     const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }
-    return this.sweep(tx, goesOn ? last : fresh, Math.max(2, limit))
+    return this.sweep(tx, continues ? last : fresh, Math.max(2, limit))
   }
 
   /** Moves a sweep on by a page, up to the first message that is neither expired nor long-lived. */

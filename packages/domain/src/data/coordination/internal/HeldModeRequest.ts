@@ -83,7 +83,7 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
   awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
     const { demand, engine, queue, stamp } = this
     return amongLocalWaiters({ engine, queue: queue.prefix, stamp, demand }, (untilNear) =>
-      this.waitInLine(queue.prefix, maxWaiters, (tx) => this.readAhead(tx), untilNear)
+      this.waitInQueue(queue.prefix, maxWaiters, (tx) => this.readAhead(tx), untilNear)
     )
   }
 

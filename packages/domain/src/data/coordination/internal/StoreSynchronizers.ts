@@ -257,10 +257,10 @@ export class StoreElection<Id> implements Election<Id> {
       // If an outage ends the session after the lock was granted, but before the term has begun, the work has not
       // started. The candidate then simply asks again. Not so if it has a timeout, or is a client of a server, which
       // asks again by itself.
-      const standsAgain = () =>
+      const runsAgain = () =>
         electedIn?.isLost() === true && options.timeout === undefined && fiber.getRef(OfClient) === undefined
       const led = this.tree.request({ write: [[this.name]] }, options).withLock(elected)
-      return Effect.catchIf(led, standsAgain, () => this.lead(self, options))
+      return Effect.catchIf(led, runsAgain, () => this.lead(self, options))
     })
   }
 

@@ -85,7 +85,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
       isProbablyNext = false
       return tx.startOver()
     }
-    return this.waitInLine(prefix, maxWaiters, read, untilNear)
+    return this.waitInQueue(prefix, maxWaiters, read, untilNear)
   }
 
   override get release(): Effect.Effect<void, never, Id> {

@@ -90,7 +90,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
    * A caller that knows the request to be far back in the queue passes `untilNear`. The request then reads nothing from
    * the queue until that effect has ended.
    */
-  protected waitInLine(
+  protected waitInQueue(
     queue: Key,
     maxWaiters: number,
     read: ReadAhead,
@@ -125,9 +125,9 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
       if (ahead.isGranted) return "granted"
       if (!mayWait()) return "waits"
       return retryUntil(tx, (version, keys) => {
-        const standing = ahead.strikeOff(keys)
-        if (standing === "granted") grantedAt = version
-        return standing !== "waits"
+        const requestState = ahead.strikeOff(keys)
+        if (requestState === "granted") grantedAt = version
+        return requestState !== "waits"
       })
     }
     const looked = versioned(this.store, `${this.label}.look`, look, {

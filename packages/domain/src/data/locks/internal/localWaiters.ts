@@ -21,7 +21,7 @@ import type { Session } from "../../sessions/Sessions.ts"
 const maxReadingAhead = 6
 
 /** The local requests in one queue of the store. */
-interface Line {
+interface WaitQueue {
   count: number
   /** The last that have joined, the oldest first, and their weight together. */
   readonly latest: Array<LocalWaiter>
@@ -31,35 +31,35 @@ interface Line {
 }
 
 /** By the key prefix of their queue. A large `Map` gets slow if one key is deleted and added again and again. */
-type Lines = Record<Key, Line | undefined>
+type WaitQueues = Record<Key, WaitQueue | undefined>
 
-const linesByOwner = sharedByCopies("localWaiters", () => new WeakMap<Engine | Session, Lines>())
+const waitQueuesByOwner = sharedByCopies("localWaiters", () => new WeakMap<Engine | Session, WaitQueues>())
 
-const linesOf = (owner: Engine | Session): Lines => {
-  let lines = linesByOwner.get(owner)
-  if (lines === undefined) linesByOwner.set(owner, (lines = Object.create(null) as Lines))
-  return lines
+const waitQueuesOf = (owner: Engine | Session): WaitQueues => {
+  let waitQueues = waitQueuesByOwner.get(owner)
+  if (waitQueues === undefined) waitQueuesByOwner.set(owner, (waitQueues = Object.create(null) as WaitQueues))
+  return waitQueues
 }
 
 /** Adds a request, and returns the earlier one that it may wait for. */
-const add = (line: Line, waiter: LocalWaiter, readingAhead: number): LocalWaiter | undefined => {
-  const { latest } = line
+const add = (waitQueue: WaitQueue, waiter: LocalWaiter, readingAhead: number): LocalWaiter | undefined => {
+  const { latest } = waitQueue
   latest.push(waiter)
-  line.count++
-  line.weight += waiter.demand.weight
+  waitQueue.count++
+  waitQueue.weight += waiter.demand.weight
   const ahead = latest.slice(Math.max(0, latest.length - readingAhead))
   const enough = ahead.reduce((sum, { demand }) => sum + demand.weight, waiter.demand.permits)
-  while (latest.length > readingAhead && line.weight - latest[0]!.demand.weight >= enough) {
-    line.watched = latest.shift()!
-    line.weight -= line.watched.demand.weight
+  while (latest.length > readingAhead && waitQueue.weight - latest[0]!.demand.weight >= enough) {
+    waitQueue.watched = latest.shift()!
+    waitQueue.weight -= waitQueue.watched.demand.weight
   }
-  return line.watched
+  return waitQueue.watched
 }
 
 /** A request among those of its process. Later ones may sleep until it calls `leave`. */
 export class LocalWaiter {
   readonly demand: Demand
-  private readonly lines: Lines
+  private readonly waitQueues: WaitQueues
   private readonly queues: ReadonlyArray<Key>
   private readonly stamp: Key
   /** The latest of the requests that it may wait for in its wait queues. */
@@ -67,14 +67,14 @@ export class LocalWaiter {
   private hasLeft = false
   private sleepers: Set<() => void> | undefined = undefined
 
-  constructor(lines: Lines, queues: ReadonlyArray<Key>, stamp: Key, demand: Demand, readingAhead: number) {
-    this.lines = lines
+  constructor(waitQueues: WaitQueues, queues: ReadonlyArray<Key>, stamp: Key, demand: Demand, readingAhead: number) {
+    this.waitQueues = waitQueues
     this.queues = queues
     this.stamp = stamp
     this.demand = demand
     for (const queue of queues) {
-      const line = (lines[queue] ??= { count: 0, latest: [], weight: 0, watched: undefined })
-      const other = add(line, this, readingAhead)
+      const waitQueue = (waitQueues[queue] ??= { count: 0, latest: [], weight: 0, watched: undefined })
+      const other = add(waitQueue, this, readingAhead)
       // Requests may join in another order than that of their queue.
       if (other === undefined || other.hasLeft || other.stamp >= stamp) continue
       if (this.watched === undefined || other.stamp > this.watched.stamp) this.watched = other
@@ -119,7 +119,7 @@ export class LocalWaiter {
     this.hasLeft = true
     // Otherwise a wait queue that never gets empty would keep all its past requests in memory.
     this.watched = undefined
-    for (const queue of this.queues) if (--this.lines[queue]!.count === 0) delete this.lines[queue]
+    for (const queue of this.queues) if (--this.waitQueues[queue]!.count === 0) delete this.waitQueues[queue]
     this.sleepers?.forEach((wake) => wake())
   }
 }
@@ -134,14 +134,14 @@ export const amongLocalWaiters = <A, E, R>(
 ): Effect.Effect<A, E, R> =>
   Effect.uninterruptibleMask((restore) => {
     const { demand, engine, queue, stamp } = request
-    const waiter = new LocalWaiter(linesOf(engine), [queue], stamp, demand, maxReadingAhead)
+    const waiter = new LocalWaiter(waitQueuesOf(engine), [queue], stamp, demand, maxReadingAhead)
     return Effect.onExitPrimitive(restore(wait(waiter.untilNear())), () => void waiter.leave())
   })
 
 /** Adds a writer, whose exclusive tickets are in `queues`. It must leave when it gives up or loses any of them. */
 export const addLocalWriter = (session: Session, queues: ReadonlyArray<Key>, stamp: Key): LocalWaiter =>
-  new LocalWaiter(linesOf(session), queues, stamp, exclusive, 0)
+  new LocalWaiter(waitQueuesOf(session), queues, stamp, exclusive, 0)
 
 /** Whether the session has a writer in any of these queues. */
 export const hasLocalWriter = (session: Session, queues: ReadonlyArray<Key>): boolean =>
-  queues.some((queue) => linesOf(session)[queue] !== undefined)
+  queues.some((queue) => waitQueuesOf(session)[queue] !== undefined)

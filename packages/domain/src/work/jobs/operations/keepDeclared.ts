@@ -24,21 +24,21 @@ export const lookIntervalMillis = 15_000
 export const maxUncontestedLooks = 20
 
 /** What a process has learned of its set. `challenge` is the number of the open challenge, unless the set is in force. */
-export const Standing = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
-export type Standing = typeof Standing.Type
+export const DeclarationState = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
+export type DeclarationState = typeof DeclarationState.Type
 
 /** What a process says in each look after its first. `isOverdue`: its challenge has had no response for long enough. */
-export const Look = Schema.Struct({ ...Standing.fields, isOverdue: Schema.Boolean })
+export const Look = Schema.Struct({ ...DeclarationState.fields, isOverdue: Schema.Boolean })
 export type Look = typeof Look.Type
 
 export const keepDeclared = Effect.fnUntraced(function* <R>(
   queue: string,
-  look: (last: Look | undefined) => Effect.Effect<Standing, StoreError, R>,
+  look: (last: Look | undefined) => Effect.Effect<DeclarationState, StoreError, R>,
   untilContested: (digest: string) => Effect.Effect<void, StoreError, R>,
   detach: (self: Effect.Effect<never, never, R>) => Effect.Effect<never, never, R>
 ): Effect.fn.Return<void, StoreError, R | Scope.Scope> {
   const label = `Job queue ${JSON.stringify(queue)}`
-  const log = ({ challenge }: Standing) =>
+  const log = ({ challenge }: DeclarationState) =>
     Effect.logInfo(
       challenge === undefined
         ? `${label}: the schedules of this process are now in effect`

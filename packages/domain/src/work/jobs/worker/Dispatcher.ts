@@ -212,7 +212,7 @@ export class Dispatcher<A, B> {
   /** Whether the last take was filled with jobs that are more urgent than `fairPriority`. */
   private owesTurn = false
   private isStopping = false
-  private willRest = false
+  private willPark = false
   private willNotify = false
   /** The fiber that waits for a wake-up. */
   private waiter: Fiber.Fiber<unknown, unknown> | undefined
@@ -668,7 +668,7 @@ export class Dispatcher<A, B> {
     let isNew = false
     const startable = base.operation("worker.idle", (tx) => {
       tx.prefetch([encodePart(cells.name), limits.controls], [first])
-      // This read makes the wait share its channel with that of `Rest.ts`.
+      // This read makes the wait share its channel with that of `Parker.ts`.
       tx.get(encodePart(cells.name))
       const isEmpty = tx.range(first).length === 0
       if (!isEmpty && limits.countStartable(tx, 1) > 0) return
@@ -738,7 +738,7 @@ export class Dispatcher<A, B> {
   }
 
   /** If the worker only waits for a wake-up, makes sure that no further dispatch begins. Returns whether it did. */
-  readonly stopIfIdle = (): boolean => (this.isStopping = this.willRest = this.state === "idle")
+  readonly stopIfIdle = (): boolean => (this.isStopping = this.willPark = this.state === "idle")
 
   /**
    * Stops the dispatcher after its last dispatch. Leaves the idle workers, and waits until all handlers have ended and
@@ -755,7 +755,7 @@ export class Dispatcher<A, B> {
     if (key !== undefined || this.controls === "limited") {
       const leave = base.operation("worker.stop", (tx) => {
         if (key !== undefined) cells.idleWorkers.leave(tx, key)
-        if (!this.willRest) cells.idleWorkers.wakeOne(tx)
+        if (!this.willPark) cells.idleWorkers.wakeOne(tx)
       })
       yield* releaseInBackground(base.store, leave)
     }

@@ -3,7 +3,7 @@
  *
  * If every worker did it, all would race for each due job. So one worker of all processes has the role of the
  * *scheduler*. Each new worker takes over that role when it starts. The others stand by, and take over if the scheduler
- * stops, rests, dies, or is late. While no worker has ticks, the queue has no scheduler (`Rest.ts`).
+ * stops, rests, dies, or is late. While no worker has ticks, the queue has no scheduler (`Parker.ts`).
  *
  * On each tick of its timer, a worker checks whether it must take over or has work as the scheduler. It also looks for
  * jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).

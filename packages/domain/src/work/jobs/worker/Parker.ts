@@ -57,7 +57,7 @@ interface WaitOptions {
 
 const firstOf = (start: Key) => ({ start, end: prefixEnd(start), limit: 1 })
 
-export class Rest {
+export class Parker {
   private readonly queue: Watched
 
   constructor(queue: Watched) {
@@ -146,7 +146,7 @@ export class Rest {
   }
 
   private operation<A>(run: (tx: TxView, clock: Clock.Clock) => A): Effect.Effect<A, StoreError, any> {
-    return Effect.clockWith((clock) => this.queue.base.operation("rest", (tx) => run(tx, clock)))
+    return Effect.clockWith((clock) => this.queue.base.operation("park", (tx) => run(tx, clock)))
   }
 
   private prefetch(tx: TxView, keys: ReadonlyArray<Key> = []): void {
