@@ -130,7 +130,7 @@ const asStoreError = (error: unknown): StoreError =>
 
 /**
  * Reads the new commits, loads the cells that are not in memory, and is served from memory. Starts again if a cell was
- * evicted meanwhile, or if a crash of Ceph has undone a commit that the result rests on.
+ * evicted meanwhile, or if a crash of Ceph has undone a commit that the result depends on.
  */
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
   store.localState.whileReading(async () => {

@@ -179,7 +179,8 @@ const changes = (
   })
 
 /**
- * Returns what a stream wants of the next commits after `from`, or a `Gap`. Returns nothing if there is no new commit.
+ * Returns the requested changes of the next commits after `from`, or a `Gap`. Returns nothing if there is no new
+ * commit.
  */
 const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Version): ReadonlyArray<Change> => {
   // A stream that wants no values can be served from memory, which has the keys of the recent commits. That memory

@@ -12,7 +12,7 @@
  * ```
  *
  * A lease is the time for which a holder may rely on its locks without renewing them. Each process renews its own locks
- * four times per lease. Just as often, it looks at the renewals of the other holders. If it sees the same renewal of a
+ * four times per lease. Just as often, it checks the renewals of the other holders. If it sees the same renewal of a
  * holder six times in a row, it releases that holder's locks. For a holder with a longer lease, it waits proportionally
  * longer.
  *
@@ -209,7 +209,7 @@ class OpenReleases {
 
 /**
  * Returns the holders that have not renewed for longer than their own lease. `leaseMillis` is the lease of this
- * process, which determines how often it looks.
+ * process, which determines how often it checks.
  */
 const holdersGone = (seen: Seen, leaseMillis: number) =>
   [...seen].filter(([holder, { times }]) => {
@@ -249,7 +249,7 @@ export const make = Effect.fnUntraced(function* (
   let safeUntil = 0
   let seen: Seen = new Map()
 
-  /** Sends a request that also renews the lease, if `renews` says so of its response. */
+  /** Sends a request that also renews the lease, if `renews` returns `true` for its response. */
   const countAsRenewal = Effect.fnUntraced(function* <A>(
     request: Effect.Effect<A, RaftError>,
     renews: (response: A) => boolean = () => true

@@ -243,7 +243,7 @@ export interface RaftNode {
   readonly removed: Effect.Effect<void>
 }
 
-/** Room for the other fields of a message, besides its data, in bytes. */
+/** The space for the other fields of a message, besides its data, in bytes. */
 const maxFieldBytes = 64 * 1024
 
 /** Length of the longest message: a forwarded command, entries, or a chunk of a snapshot. */
@@ -389,7 +389,7 @@ const becomeMember = (
   const isPromotionDue = isFounder(id, members) && learners.includes(id)
   if (seeds === undefined && isInPlace && !isPromotionDue) return Effect.void
   // A node that is not in its own configuration was removed, and must not join again. The exception is a node that is
-  // still joining, and lacks the entry that made it a member. That one has `recoverTo` set.
+  // still joining, and lacks the entry that made it a member. Such a node has `recoverTo` set.
   if (recoverTo === 0 && !membersOf(configuration.configuration).includes(id)) return Effect.void
   return ask(recoverTo === 0 && lineage !== undefined && configuration.index <= commit)
 }

@@ -101,7 +101,7 @@ const checkOthers = Effect.fnUntraced(function* (options: Options, raft: Raft, l
 
 /**
  * Applies the snapshot, and the log up to its first gap. That includes the entries beyond the node's commit index,
- * because they may have been committed without this node hearing of it.
+ * because they may have been committed without this node knowing.
  */
 const applyLog = Effect.fnUntraced(function* (options: Options, raft: Raft, storage: LogStorage) {
   const { id, limits = {}, machine, supports = 0 } = options

@@ -303,7 +303,7 @@ export const serve = async <E>(
           onSuccess: (result) => post({ number, result: result() }),
           onFailure: (error) => post({ number, error: Schema.encodeSync(RaftError)(error) })
         })
-        // After a defect, the request has no reply, and its caller would wait for ever. So the thread ends.
+        // After a defect, the request has no reply, and its caller would wait forever. So the thread ends.
         const fiber = fork(Effect.catchDefect(handled, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
         running.set(number, fiber)
         fiber.addObserver(() => running.delete(number))

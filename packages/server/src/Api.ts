@@ -179,7 +179,10 @@ type Totals<O> = O extends { readonly totals: infer T }
   ? { readonly totals: { readonly [N in keyof T]: MapTotal<KeyAt<T[N], O>, any> } }
   : unknown
 
-/** A declaration may have each option of its implementation, which gets them through `options`. `names` lists those. */
+/**
+ * Rejects unknown options. A declaration accepts all options of its implementation (`names`), which reads them from the
+ * declaration's `options`.
+ */
 const check = (kind: string, options: object, names: object): void =>
   checkOptions<object, {}>(`Api.${kind}`, options, { ...names, storeName: true })
 

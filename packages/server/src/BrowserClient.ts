@@ -31,7 +31,7 @@ export interface Options extends RemoteOptions, LoginOptions {
   readonly token?: Redacted.Redacted | undefined
 }
 
-/** A path stands for that path on the page's host. */
+/** Resolves a URL that is only a path against the page's host. */
 const absolute = (url: string): string => {
   const { location } = globalThis as { readonly location?: { readonly origin: string } }
   return url.startsWith("/") && location !== undefined ? location.origin.replace(/^http/, "ws") + url : url

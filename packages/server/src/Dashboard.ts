@@ -63,7 +63,7 @@ export interface Options extends LoginOptions {
   readonly audit?: boolean | undefined
 }
 
-/** Longest call, which is an edit of a large value. */
+/** The maximum size of a call. The largest calls are edits of large values. */
 const maxCallBytes = ByteSize.mebibytes(8)
 
 /** Opens a `Store` that writes no reports, so that the dashboard shows the work of the application, and not its own. */

@@ -67,7 +67,8 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
     const list = call(client("Members.list", undefined))
     return {
       list,
-      // Checked before the call, because a call that is retried after a lost response must find no error.
+      // Checked before the call, because a removal that is retried after a lost response must not fail for the missing
+      // member.
       remove: (id) => Effect.andThen(checkMember(list, id), call(client("Members.remove", { id }))),
       transfer: (to) => call(client("Members.transfer", to === undefined ? {} : { to })),
       snapshot: call(client("Members.snapshot", undefined))

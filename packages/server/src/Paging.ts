@@ -25,7 +25,9 @@ export interface Span {
   readonly untilCursor?: string | undefined
 }
 
-/** What a list needs of a `DMap.Page`. A query may change or filter the entries, but must pass on the cursors. */
+/**
+ * What a list needs of a `DMap.Page`. A query may change or filter the entries, but must return the cursors unchanged.
+ */
 export interface Page<out A> {
   /** The page's entries, in display order. */
   readonly entries: ReadonlyArray<A>
@@ -65,7 +67,7 @@ interface State {
   readonly shown: ReadonlyArray<Span>
   /** The spans that replace `shown` when all of them have a result. */
   readonly coming: ReadonlyArray<Span> | undefined
-  /** The most entries that each shown span has had. */
+  /** The highest number of entries that each shown span has had. */
   readonly peaks: ReadonlyMap<Span, number>
   /**
    * The progress of the last `loadMore`. `wanted`: no span is planned for the new page yet. `coming`: its span is in
@@ -115,7 +117,7 @@ const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<
       const isLast = i === shown.length - 1
       // A page that has lost more than half of its entries is joined with the next one, by dropping its end. This
       // compares with the page's own peak, and not with a fixed size. A page may always have been short because its
-      // query filters out entries. If it were joined, the result could be split and joined again for ever.
+      // query filters out entries. If it were joined, the result could be split and joined again forever.
       if (!isLast && next === untilCursor && entries.length < peaks.get(span)! / 2) return []
       const isExtended = isLast && more === "wanted" && untilCursor !== endOfRange
       const ends = [...new Set([splitAt ?? next, untilCursor])]

@@ -119,7 +119,7 @@ export const make = <
   })
 }
 
-/** Runs a step under the session that holds a lease. The step returns `None` if the work no longer belongs to that. */
+/** Runs a step under the session that holds a lease. The step returns `None` if the lease was lost. */
 const underLease = <X>(
   collection: { readonly name: string },
   { job, session }: typeof LeaseName.Type,

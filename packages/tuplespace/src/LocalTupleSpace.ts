@@ -61,7 +61,7 @@ export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
   return new Space(name, definition)
 }
 
-/** After so many new tuples with a time to live, expired tuples are removed. */
+/** After this many new tuples with a time to live, expired tuples are removed. */
 const tuplesPerCleanup = 1024
 
 /** A local space has no session, so it never loses a lease. */
@@ -240,7 +240,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       })
     )
 
-  /** Puts back a tuple that its taker never saw. This counts as no delivery. */
+  /** Puts back a tuple that its taker never saw. This does not count as a delivery. */
   private undoTake(entry: Entry<T>): void {
     this.table.requeue(entry)
     this.resumeWaiters()
@@ -451,9 +451,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   /**
-   * Resumes the fibers that have got a tuple. They continue immediately and may use the space, so call this only at the
-   * end of a change. If they cause further callbacks, the same loop runs these. So fibers that alternately add and take
-   * don't nest ever deeper on one stack.
+   * Resumes the fibers that have received a tuple. They continue immediately and may use the space, so call this only
+   * at the end of a change. If they cause further callbacks, the same loop runs these. So fibers that alternately add
+   * and take don't nest ever deeper on one stack.
    */
   private resumeWaiters(): void {
     if (this.isRunningCallbacks || this.pendingCallbacks.length === 0) return

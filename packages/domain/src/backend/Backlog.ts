@@ -14,7 +14,7 @@ import type { StoreError } from "./StoreError.ts"
 
 export const defaultMaxQueueMillis = 500
 
-/** The work of a burst may wait so many times as long as `maxQueueMillis`. */
+/** The work of a burst may wait this many times as long as `maxQueueMillis`. */
 export const burstFactor = 20
 
 /**
@@ -23,7 +23,7 @@ export const burstFactor = 20
  */
 const periodFactor = 0.5
 
-/** A queue is overloaded once it has grown for so many times `maxQueueMillis`. */
+/** A queue is overloaded once it has grown for this many times `maxQueueMillis`. */
 const overloadFactor = 3
 
 /**

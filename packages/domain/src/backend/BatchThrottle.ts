@@ -12,7 +12,7 @@ import { Backlog } from "./Backlog.ts"
  */
 const spareRequests = 2
 
-/** A batch may have so many requests unless the server is known to be slow. */
+/** A batch may have this many requests unless the server is known to be slow. */
 const firstBatchLength = 16
 
 /**
@@ -50,7 +50,7 @@ export class BatchThrottle {
     this.backlog.end(length, now, oldestSince)
   }
 
-  /** Records that the server has not done a batch. */
+  /** Records that the server has not processed a batch. */
   refused(oldestSince: number | undefined): void {
     this.maxBatchLength = spareRequests
     this.backlog.end(0, this.now(), oldestSince)

@@ -1,7 +1,7 @@
 /**
- * Decides which changes a `ReadCache` asks its store for. The cache *hears* a channel if each response brings the keys
- * that other processes have changed in it. This class also knows since when the cache has heard all of each channel.
- * Pure.
+ * Decides which invalidations a `ReadCache` subscribes to. The cache *hears* a channel while it is subscribed: each
+ * response then brings the keys that other processes have changed in it. This class also tracks since which version the
+ * cache has missed no change of each channel. Pure.
  *
  * Hearing a channel keeps its cached cells usable while other processes commit, but the store must send all their
  * changed keys. That does not always pay. Workers that share a queue would each get the keys of all others, and hardly
@@ -15,8 +15,8 @@
  * some if it has read a cell that another process had changed, because that value has saved, or would have saved, a
  * round trip. A transaction that only reads earns none: it has to ask the store anyway.
  *
- * A process that takes turns needs no credit for values. A value that a member lacks stops all processes for a round
- * trip, which costs about as much as a thousand values.
+ * A process that takes turns needs no credit for values. If a transaction in the turn must fetch a value, all other
+ * processes wait for that round trip, which costs about as much as a thousand values.
  */
 import type { CommitKeys, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -42,20 +42,23 @@ const searchCost = 2
  */
 const trialCredit = 8
 
-/** A value costs 1, like a key, and 1 more for each so many of its bytes. */
+/** A value costs 1, like a key, and 1 more per this many bytes. */
 const bytesPerKey = 128
 
-/** The most channels that are tracked, and the longest name of one. Any other counts as the channel `everything`. */
+/**
+ * The maximum number of tracked channels, and the maximum length of a name. Any other counts as the channel
+ * `everything`.
+ */
 const maxChannels = 128
 const maxChannelBytes = 256
 
 /**
- * An unused channel is forgotten after so many calls. Calls also stop listing channels if the list has not paid off for
- * so many calls (`filtersUntil`).
+ * An unused channel is evicted after this many calls. Calls also stop listing channels if the list has not paid off for
+ * this many calls (`filtersUntil`).
  */
 const maxIdleCalls = 1024
 
-/** After a process has asked for a turn, so many calls ask for the values of all heard channels. */
+/** After a process has asked for a turn, this many calls ask for the values of all heard channels. */
 const turnCalls = 32
 
 /** About what a commit adds to a response besides its keys, in bytes. */
@@ -94,7 +97,7 @@ export class CacheInterest {
   private readonly used = new Map<Channel, Used>()
   /**
    * `missedVersion` is the latest version that the cache has learned of as a commit of others. `filteredVersion` is the
-   * latest such version for which it has got only the keys of some channels.
+   * latest such version for which it has received only the keys of some channels.
    */
   private missedVersion: Version = -1
   private filteredVersion: Version = -1
@@ -177,8 +180,8 @@ export class CacheInterest {
    * channel's keys, so the channel earns credit.
    *
    * `cells` is the number of cells that the caller must read again if this returns false. A long transaction would do
-   * that after each fetch, so each of these cells earns 1. Measured for 1,200 reads beside a busy writer of the same
-   * map: the store returns 2,100 cells with this rule, and 724,000 without it.
+   * that after each fetch, so each of these cells earns 1. Measured for 1,200 reads concurrent with a busy writer of
+   * the same map: the store returns 2,100 cells with this rule, and 724,000 without it.
    */
   hasSince(channel: Channel, version: Version, cells = 0): boolean {
     const used = this.use(channel)

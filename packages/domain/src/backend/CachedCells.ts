@@ -1,6 +1,6 @@
 /**
- * The cells of a `ReadCache`, in two segments: those that the process has read, and those that it has only written or
- * been told of. Pure.
+ * The cells of a `ReadCache`, in two segments: those that the process has read, and those that it has only written, or
+ * received as changes of other processes. Pure.
  *
  * Most new orders and log lines are never read. In one segment, they would push out what the process reads all the
  * time: an order with an invoice of 40 kB took 2.4 calls instead of 1. But a process may also fill a map, and read it
@@ -14,7 +14,7 @@ import { CellCache } from "../core/machine/CellCache.ts"
 /** The part of the memory that is always left for unread cells. A process often reads what it has just written. */
 const minUnreadShare = 1 / 16
 
-/** A cell, and the version of the store at which the cache has got it. */
+/** A cell, and the version of the store at which the cache received it. */
 export interface CachedCell extends Cell {
   readonly cell: Cell
   readonly knownAt: Version
@@ -47,7 +47,7 @@ export class CachedCells {
     return cell
   }
 
-  /** Returns a cell, and leaves its position as it is. */
+  /** Returns a cell without counting that as a use. */
   peek(key: Key): CachedCell | undefined {
     return this.read.peek(key) ?? this.unread.peek(key)
   }
@@ -58,7 +58,10 @@ export class CachedCells {
     this.limitUnread()
   }
 
-  /** The cell counts as read only if it replaces one that does. The check that a key is free is no read of its first value. */
+  /**
+   * Stores a written cell. It counts as read only if it replaces a cell that was read. An insert's check that the key
+   * is absent does not count as such a read.
+   */
   setWritten(key: Key, cell: CachedCell): void {
     const replaced = this.read.peek(key)
     if (replaced?.isFirstMiss === true) this.read.take(key)

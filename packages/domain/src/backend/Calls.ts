@@ -1,9 +1,9 @@
 /**
- * Starts the calls of a store, and knows how much *company* a request usually has: how many requests are open
- * concurrently.
+ * Runs the calls to a store in fibers, and estimates the recent concurrency: how many requests are open at the same
+ * time.
  *
  * Concurrent requests can share a call if the first one waits for an iteration of the event loop. A lone request would
- * wait for nothing. So while there is no company, its caller starts the call immediately.
+ * wait for nothing. So while the concurrency is 1, the caller starts the call immediately.
  *
  * Even that call has a fiber of its own. It must outlive an interrupted caller, must end when the store closes, and
  * must not see the caller's services, such as a SQL transaction or a `TestClock`.
@@ -12,14 +12,16 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 
-/** With each observation, `company` falls to this share at most. So a pair is forgotten after 3 lone requests. */
+/**
+ * With each observation, `concurrency` decays by at most this factor. So it falls from 2 to 1 after 3 lone requests.
+ */
 const companyDecay = 7 / 8
 
 export class Calls {
   private readonly fork: <A, E>(call: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
   /** A new call reuses the slot of one that has ended. A `Set` would allocate its table again and again. */
   private readonly fibers: Array<Fiber.Fiber<unknown, unknown> | undefined> = []
-  /** A process often begins with a burst, so it expects company at first. */
+  /** A process often begins with a burst, so the estimate starts at 2. */
   private recentPeak = 2
 
   constructor(context: Context.Context<never>) {

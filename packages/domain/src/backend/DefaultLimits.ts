@@ -7,8 +7,8 @@ import { wholeMillis } from "./input/durations.ts"
 import { checkOptions } from "./input/knownOptions.ts"
 
 /**
- * Other default limits, for a caller that sees only a store's Layer, such as that of a tenant. A store reads this when
- * it opens. Its own option `limits` takes precedence.
+ * Overrides the default limits. It is for a caller that has only a store's Layer, such as that of a tenant, and can't
+ * pass options. A store reads this when it opens. Its own option `limits` takes precedence.
  */
 export const DefaultLimits = Context.Reference<Partial<Limits>>("@weft/domain/DefaultLimits", {
   defaultValue: () => ({})

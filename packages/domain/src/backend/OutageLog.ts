@@ -2,10 +2,10 @@
  * Logs once when an outage begins, and once when it has ended, however many calls fail.
  *
  * A store on a network retries a call for half a minute before the call fails. To warn sooner, such a store owns the
- * log, tells it of each failed attempt, and shares it with its engines. One failed attempt is no outage: the log first
- * sends a *probe*, a cheap call of its own.
+ * log, reports each failed attempt to it, and shares it with its engines. One failed attempt is not an outage: the log
+ * first sends a *probe*, a cheap call of its own.
  *
- * Some calls may fail for ever while the store serves others. The log then continues probing, so that it sees the next
+ * Some calls may fail forever while the store serves others. The log then continues probing, so that it sees the next
  * outage.
  *
  * A probe only reads, and a store that is full or read-only still serves reads. So if a write has failed or has no
@@ -26,11 +26,11 @@ const probeMillis = 1_500
  */
 const stepsPerProbe = 6
 
-/** If the store responds to so many probes in a row while failures continue, these concern only some calls. */
+/** If the store responds to this many probes in a row while failures continue, the failures concern only some calls. */
 const steadyProbes = 3
 
 export interface Options {
-  /** What is away, in messages: "the store". */
+  /** What messages call the unreachable party: "the store". */
   readonly label: string
   /**
    * A cheap call that shows whether the store responds. The mere absence of failures does not show that, because a
@@ -42,12 +42,12 @@ export interface Options {
 }
 
 /**
- * - `calm`: nothing fails, and nothing is asked.
+ * - `calm`: nothing fails, and no probes run.
  * - `suspect`: probes run, and nothing is logged yet.
  * - `failing`: the warning is logged.
  * - `down`: a probe has failed, too.
  * - `partial`: the store has responded to `steadyProbes` probes, and some calls still fail.
- * - `unwritten`: the warning is logged, and only a successful write is missing. Nothing is asked.
+ * - `unwritten`: the warning is logged, and only a successful write is missing. No probes run.
  */
 type State = "calm" | "suspect" | "failing" | "down" | "partial" | "unwritten"
 
@@ -73,7 +73,7 @@ export class OutageLog {
     this.fork = options.fork
   }
 
-  /** The store may be away. That is logged if it does not respond to a probe. */
+  /** The store may be down. That is logged if it does not respond to a probe. */
   suspect(why: string): void {
     if (this.state !== "calm" && this.state !== "unwritten") return
     this.state = this.state === "calm" ? "suspect" : "failing"
@@ -125,7 +125,7 @@ export class OutageLog {
           this.noteLateProbe()
         )
         this.isDown = false
-        // A response from another store ends no outage.
+        // A response from a different store does not end the outage.
         if (hasCode(error, "OtherStore")) continue
         const lacksWrite = this.state !== "suspect" && (this.isWriting || this.hasWriteFailed)
         if (isOutage(error)) yield* this.moveTo("down")

@@ -1,6 +1,6 @@
 /**
- * The one retry by which workers, waits and streams outlive an outage. Each open store and each client has one `Outages`.
- * It reports each failure to an `OutageLog`.
+ * The retry loop, with exponential backoff, by which all workers, waits and streams survive an outage. Each open store
+ * and each client has one `Outages`. It reports each failure to an `OutageLog`.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */

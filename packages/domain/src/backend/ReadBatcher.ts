@@ -34,7 +34,7 @@ export interface Options {
   readonly maxQueueMillis?: number | undefined
 }
 
-/** A call takes no further read once it has so many reads, keys and ranges together. */
+/** A call takes no further read once it has this many reads, keys and ranges together. */
 const maxCallSize = 1024
 
 /**
@@ -91,7 +91,7 @@ class Batcher {
       const { queue, throttle } = this
       const result = this.isClosed ? Exit.fail(closedError()) : resultWithoutCall(this.options.cache, request)
       if (result !== undefined) return resume(result)
-      // The reads of one iteration of the event loop share one look at the clock.
+      // The reads of one iteration of the event loop share one reading of the clock.
       if (!this.isScheduled && throttle !== undefined) this.sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
       const read: QueuedRead = { request, sinceMillis: this.sinceMillis, resume }

@@ -2,11 +2,11 @@
  * Caches what a process has read from or written to a remote store, all as of one version. Transactions can then read
  * without a round trip.
  *
- * Each call to the store names the version of the cache, and some channels, which the cache is then said to *hear*. The
- * response lists the keys of these channels that commits have changed since that version. So a commit of another
- * process removes or replaces only the cells that it has changed. What the cache has of other channels is unusable
- * after any such commit. Hearing costs traffic, so `CacheInterest.ts` keeps a *credit* for each channel, which reads
- * earn. Responses may arrive in any order.
+ * Each call to the store names the version of the cache, and the channels that it subscribes to (hears, in
+ * `CacheInterest.ts`). The response lists the keys of these channels that commits have changed since that version. So a
+ * commit of another process removes or replaces only the cells that it has changed. What the cache has of other
+ * channels is unusable after any such commit. A subscription costs traffic, so `CacheInterest.ts` keeps a *credit* for
+ * each channel, which reads earn. Responses may arrive in any order.
  *
  * The cache sends nothing by itself: it falls behind while the process is idle, and the engine validates what it reads here.
  */
@@ -191,7 +191,7 @@ export class ReadCache implements Backend.ReadCache {
   /** Adds the response to a read, which was sent with `asked`. */
   addRead({ keys, ranges }: ReadRequest, reply: ReadReply & CacheUpdate, asked: CacheRequest): void {
     const { version } = reply
-    // The store has gone back, so it is another one, or has lost commits.
+    // The store's version has decreased, so it is a different store, or has lost commits.
     if (version < asked.since) this.clear()
     if (version > this.log.version) this.advance(reply, asked)
     // The response to a later call may have arrived first.
@@ -203,7 +203,7 @@ export class ReadCache implements Backend.ReadCache {
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
       const entries = reply.ranges[i]!
-      // Ranges of the inbox are not cached. SQL adds rows there without a commit, so the cache would not hear of them.
+      // Ranges of the inbox are not cached. SQL adds rows there without a commit, so the cache would not learn of them.
       if (bytesOf(entries) <= this.maxRangeBytes && !InboxCells.overlaps(ranges[i]!))
         this.putRange(rangeName(ranges[i]!), cachedRange(ranges[i]!, entries, version))
     }
@@ -368,7 +368,7 @@ export class ReadCache implements Backend.ReadCache {
 
   /**
    * Like `currentCell`, but does not count as a read, and earns the channel no credit. Otherwise a process that only
-   * adds to a counter would continue hearing the changes of that counter for ever.
+   * adds to a counter would stay subscribed to the changes of that counter forever.
    */
   private peekCell(key: Key): Cell {
     const cached = this.cells.peek(key)
@@ -383,7 +383,7 @@ export class ReadCache implements Backend.ReadCache {
     if (cached === undefined || this.dropIfChanged(this.lastRange.name, cached)) return undefined
     const { channel, version } = cached
     // A range that spans several collections has the channel `everything`, as when a search for the next key runs past
-    // the end of its collection. That must not earn credit, or the cache would hear all collections.
+    // the end of its collection. That must not earn credit, or the cache would subscribe to all collections.
     const isKnown =
       channel === everything ? this.interest.hasAllSince(version) : this.interest.hasSince(channel, version)
     cached.isUsed ||= isKnown

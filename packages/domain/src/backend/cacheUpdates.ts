@@ -4,7 +4,7 @@ import type { Version } from "../core/commits/Version.ts"
 import { type Channel, everything, prefixesOf } from "../core/keys/Channels.ts"
 import type { Key } from "../core/keys/Key.ts"
 
-/** A response brings at most so many changed values, each of at most so many bytes. */
+/** The maximum number of changed values in a response, and the maximum size of each. */
 export const maxSentValues = 512
 export const maxSentValueBytes = 2048
 

@@ -25,7 +25,7 @@ import { Stamp } from "../core/keys/Key.ts"
  */
 export type Mode = "exact" | "asStored"
 
-/** Returns the name and the value of each field, in turns. The stack of an error only says where it was made. */
+/** Returns the name and the value of each field, alternating. The stack of an error only says where it was made. */
 const fieldsOf = (value: object, mode: Mode): ReadonlyArray<unknown> => {
   const names = Reflect.ownKeys(value).filter((name) => name !== "stack" || !(value instanceof Error))
   if (mode === "asStored") names.sort((a, b) => (String(a) < String(b) ? -1 : 1))

@@ -1,7 +1,7 @@
 /**
  * One constructor for each reason of `StoreError`. Each takes the message, and then the other fields of its reason.
  *
- * The tests at the end are for decisions that several parts make, so that all decide alike.
+ * The predicates at the end classify errors, so that all modules classify them alike.
  *
  * A message says what happened and to which key, what that means for the data, and what to do next.
  */
@@ -36,7 +36,7 @@ export const closedError = (): Reasons.StoreError =>
     "The store was closed while this process was still using it. Nothing was written. Keep its Layer open until all fibers have ended."
   )
 
-/** The error if Effect has changed something that it does not promise. `what` is what Weft then can't do. */
+/** The error if Effect has changed an internal that Weft depends on. `what` is what Weft then can't do. */
 export const unknownEffect = (what: string): Reasons.StoreError =>
   unsupportedEffect(
     `With the installed version of Effect, Weft can't ${what}. Nothing was written. Install the version that Weft's README names, or a newer Weft.`
@@ -54,16 +54,17 @@ export const hasCode = (error: unknown, code: Code): boolean =>
 /** Whether a value is the final error for a tenant that was removed, or never created. */
 export const isNoSuchTenant = (error: unknown): boolean => hasCode(error, "NoSuchTenant")
 
-/** Whether a value is a `StoreError` that can pass by itself. */
+/** Whether a value is a `StoreError` that may be temporary. */
 export const isOutage = (error: unknown): boolean => Reasons.StoreError.is(error) && error.isOutage
 
-/** Whether a call was refused because so many others wait that this limit is reached. */
+/** Whether a call was refused as `Overloaded` by this limit. */
 export const isRefusedBy = (error: unknown, limit: "maxCalls" | "maxSubscriptions" | "maxWaiters"): boolean =>
   Reasons.StoreError.is(error) && error.reason._tag === "Overloaded" && error.reason.limit === limit
 
 /**
  * Whether a wait continues after this error. It does if the error is retryable, unless that would hide a defect of a
- * server, or make a bound void. A lost lease never comes back, so a transaction with its `done` would run forever.
+ * server, or defeat a limit on attempts or waiters. A lost lease never comes back, so a transaction with its `done`
+ * would run forever.
  */
 export const isTransient = (error: unknown): boolean =>
   Reasons.StoreError.is(error) &&

@@ -1,9 +1,9 @@
 /**
- * Removes series from Effect's registry of metrics, which never drops one by itself.
+ * Bounds the cardinality of Weft's metrics. It removes series from Effect's registry, which never drops one by itself.
  *
- * Some labels of Weft's metrics have names that an application may make up without end. For each such label, a registry
- * keeps the names that were used last. The limits count names, and not series. So a thousand tenants with the same five
- * queues count as five.
+ * Some labels of Weft's metrics take names that the application chooses, and there may be any number of them. For each
+ * such label, a registry keeps the names that were used last. The limits count names, and not series. So a thousand
+ * tenants with the same five queues count as five.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -11,7 +11,7 @@ import * as Metric from "effect/Metric"
 import { sharedByCopies } from "./copies.ts"
 import { StoreError } from "./StoreError.ts"
 
-/** The most names of each label. */
+/** The maximum number of names of each label. */
 export const maxLabelNames = { key: 256, collection: 1_000, queue: 1_000, workflow: 1_000 } as const
 
 type Label = keyof typeof maxLabelNames
@@ -30,7 +30,9 @@ const remove = (registry: Metric.MetricRegistry, matches: (labels: Metric.Metric
     if (attributes !== undefined && matches(attributes) && id.startsWith("weft_")) registry.delete(series)
 }
 
-/** Call this with each update of a series that has `label`. Beyond the limit, the least recently used names go. */
+/**
+ * Call this with each update of a series that has `label`. Beyond the limit, the least recently used names are evicted.
+ */
 export const useLabel = (context: Context.Context<never>, label: Label, name: string): void => {
   const registry = Context.get(context, Metric.MetricRegistry)
   let all = namesIn.get(registry)
@@ -69,8 +71,9 @@ export const removeSeriesOf = (context: Context.Context<never>, name: string): v
 }
 
 /**
- * A process learns of another one's drop only from an error. If `self` fails with it, this removes the series. A worker
- * does that once more at its end, because the handlers that it stops still update their metrics.
+ * Removes the series of a collection if `self` fails because it was dropped. That error is the only way to learn of a
+ * drop by another process. A worker does that once more at its end, because the handlers that it stops still update
+ * their metrics.
  */
 export const removeSeriesIfDropped = <A, E, R>(
   self: Effect.Effect<A, E, R>,

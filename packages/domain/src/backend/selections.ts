@@ -1,6 +1,7 @@
 /**
- * Checks what selects the data that a call removes or changes. A condition that is `undefined` usually comes from a failed
- * lookup. If it counted as no condition, the call would hit more than its caller means. Remote handles use this, too.
+ * Validates the filters and bounds of calls that remove or change data. A condition that is `undefined` usually comes
+ * from a failed lookup. If it counted as no condition, the call would hit more than its caller means. Remote handles
+ * use this, too.
  */
 import * as Effect from "effect/Effect"
 import { invalidInput } from "./errors.ts"

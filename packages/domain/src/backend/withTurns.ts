@@ -1,6 +1,6 @@
 /**
- * Gives the clients of a store turns on keys, from a queue in this process's memory. A server uses it for all kinds of
- * stores. The store below learns nothing of these turns.
+ * Grants turns, which are short exclusive leases on hot keys, to the clients of a store. The wait queue is in this
+ * process's memory. A server uses it for all kinds of stores. The store below learns nothing of these turns.
  *
  * A client asks for a turn with a read (`ReadRequest.turn`), and the reply waits until the turn has come. The turn ends
  * with the client's last commit, or after `turnLeaseMillis`. Meanwhile, other clients' commits that obey turns are

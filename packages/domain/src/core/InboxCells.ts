@@ -2,12 +2,13 @@
  * The keys and values of the *inbox*: jobs that SQL has added to a PostgreSQL store, and that no worker has relayed yet.
  *
  * Each such *row* is a cell, `(null, "inbox", queue, state, position)`. The *position* orders the rows of a queue. So a
- * commit deletes a row and adds its job atomically, and backups, permissions and servers need nothing of their own. But
- * a row is the only cell that appears without a commit: it is in no change stream, and raises no version. So no cache
- * may remember that a range of these keys is empty. A key is never used twice, and a row is removed only by a commit.
+ * commit deletes a row and adds its job atomically, and backups, permissions and servers need no special code for rows.
+ * But a row is the only cell that appears without a commit: it is in no change stream, and raises no version. So no
+ * cache may remember that a range of these keys is empty. A key is never used twice, and a row is removed only by a
+ * commit.
  *
- * A row comes and goes with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller who has the id of a job
- * finds its row by one read, however many rows wait.
+ * A row is created and deleted together with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller
+ * who has the id of a job finds its row by one read, however many rows wait.
  */
 import { type Key, type KeySpan, keysWithin, prefixEnd } from "./keys/Key.ts"
 import { encodePart } from "./keys/KeyCodec.ts"
@@ -61,19 +62,19 @@ export const rowValue = (json: string): Value => new Value(encodeString(json, 0,
 /** The value of each id cell. */
 export const idValue = (): Value => rowValue("0")
 
-/** Most bytes of the JSON of a row. A relay reads many rows together. */
+/** The maximum size of the JSON of a row, in bytes. A relay reads many rows together. */
 export const maxInboxRowBytes = 1024 * 1024
 
 /** Returns the JSON of a row: `error` if it was refused, `id`, `addedMillis`, `options` and `value`. Throws `RangeError`. */
 export const textOf = ({ bytes }: Value): string => decodeString(bytes, codecBytes.json)
 
-/** An error may quote the value, which is stored already. */
+/** Errors are truncated, because one may quote the value, which the row has already. */
 const maxErrorCharacters = 1000
 
 /** Sets the field `error`. The rest is copied as text, because JavaScript would round large numbers. */
 export const withError = (row: Value, error: string): Value => {
   const rest = new TextDecoder().decode(row.bytes).replace(/^[^{]*\{(?:"error":"(?:[^"\\]|\\.)*",)?/, "")
-  // PostgreSQL reads no JSON that has a zero or half of a character.
+  // PostgreSQL rejects JSON with a NUL character or a lone surrogate.
   const text = error.slice(0, maxErrorCharacters).replaceAll("\0", " ").toWellFormed()
   return rowValue(`{"error":${JSON.stringify(text)},${rest}`)
 }

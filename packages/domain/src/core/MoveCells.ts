@@ -1,9 +1,9 @@
 /**
  * The cells by which a store moves to another location (docs/internals/MOVES.md). Pure.
  *
- * A *mover* is one run of the program that copies the store to its new location, the *target*. The mover tells the
- * processes that use the store how far the move is by the *fence*, a cell in the old location. `admin/move/` writes the
- * fence, and `store/moves/` obeys it.
+ * A *mover* is one run of the program that copies the store to its new location, the *target*. The *fence*, a cell in
+ * the old location, tells the processes that use the store which state the move is in. `admin/move/` writes the fence,
+ * and `store/moves/` obeys it.
  *
  * | key | value |
  * |---|---|
@@ -14,7 +14,7 @@
  * | `(null, "move", "origin")`, `(null, "move", "loss")` | see `StoreIdentity.ts` |
  * | `(null, "restore")` | in the target, a `Claim` |
  *
- * These cells belong to a location, so a backup leaves them out, and a restore leaves them alone.
+ * These cells belong to a location, so a backup leaves them out, and a restore preserves them.
  */
 import type { Cell, Range } from "./commits/Commit.ts"
 import { type Key, keysWithin } from "./keys/Key.ts"
@@ -43,7 +43,8 @@ export interface Fence extends Ids {
    * - `copying`: they try to open the target.
    * - `fenced`: they don't write.
    * - `moved`: they neither read nor write. No state follows.
-   * - `closed`: their writes fail immediately. This is no step of a move: `copyFrom` closes its source so.
+   * - `closed`: their writes fail immediately. This is not a step of a move: `copyFrom` closes its source with this
+   *   state.
    */
   readonly state: "idle" | "copying" | "fenced" | "moved" | "closed"
   /** What the configuration of the processes calls the target. */
@@ -61,7 +62,7 @@ export interface Claim extends Ids {
   readonly isComplete: boolean
 }
 
-/** Tells the mover that a process could not follow the store yet. */
+/** A veto: it tells the mover that a process can't follow the store yet. */
 export interface Objection {
   readonly process: string
   /** Whether the process has tried to open the target, and failed. The error is not stored, because it may quote a secret. */

@@ -8,10 +8,16 @@ import { encodePart } from "./keys/KeyCodec.ts"
 import { decodePart } from "./keys/KeyDecode.ts"
 import { shared } from "./SystemKeys.ts"
 
-/** A reminder is at least this late, in milliseconds. So a process that has the handle usually comes first. */
+/**
+ * A reminder is due at least this long after the expiry, in milliseconds. So a process that has the collection's handle
+ * usually evicts the values first.
+ */
 export const graceMillis = 60_000
 
-/** A later time counts as this far away, in milliseconds. So the reminder of a dropped collection does not stay for years. */
+/**
+ * A reminder is set for an expiry at most this far ahead, in milliseconds. So the reminder of a dropped collection does
+ * not stay for years.
+ */
 const maxAheadMillis = 30 * 86_400_000
 
 const subjectStart = shared.reminders.length + encodePart(0).length

@@ -1,6 +1,6 @@
 /**
- * Decides whether a store is the one that a process has seen, and whether it still has what the process has seen. Pure.
- * docs/internals/HISTORY.md has the whole picture.
+ * Detects that a store was replaced or rolled back: whether it is the one that a process has seen, and whether it still
+ * has the commits that the process has seen. Pure. docs/internals/HISTORY.md has the whole picture.
  *
  * Each *location* gets a random name when a store is created in it. That name is the store's *identity*. A move, or a
  * restore into an empty store, takes the identity to another location, in the cell `originKey`.
@@ -65,7 +65,7 @@ export interface Origin {
   readonly movedSince?: number | undefined
 }
 
-/** A store whose data and stored outcomes `copyFrom` has taken, as of the version `upTo`. */
+/** A store whose data and stored outcomes `copyFrom` has copied, as of the version `upTo`. */
 export type Predecessor = Pick<Origin, "identity" | "upTo">
 
 /** A store as it is now. */

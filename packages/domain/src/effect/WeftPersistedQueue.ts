@@ -119,7 +119,7 @@ export const layerStore = (options: Options = {}): Layer.Layer<PersistedQueue.Pe
         }),
         take: (options) => {
           // An *item* is an element that a workflow has put into a `DurableQueue`. An attempt at an item fails only
-          // because of an outage or a deploy. If the item were given up, the workflow would wait for it for ever. So
+          // because of an outage or a deploy. If the item were given up, the workflow would wait for it forever. So
           // its attempts have no limit.
           const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
           return run(independently(take(queueOf(options.name), { ...options, maxAttempts }, graceMillis)))

@@ -1,5 +1,6 @@
 /**
- * Keeps the jobs of other partitions from arriving in one partition, while the copies of a backup end (`backUp.ts`).
+ * Pauses the delivery of jobs from other partitions to one partition, while a backup finishes its copies of all
+ * partitions (`backUp.ts`).
  *
  * A pause is a cell with its expiry time, and each backup has its own. The transaction that adds arriving jobs waits
  * for these cells, and deletes those that have expired. So a killed backup holds up jobs only until then. A backup that
@@ -48,7 +49,8 @@ const lapsed = (maxMillis: number): StoreError =>
 export const make = Effect.fnUntraced(function* (backend: Backend["Service"], backup: string, maxMillis: number) {
   const key = arrivalPauses + encodePart(backup)
   const writer = yield* DirectWriter.make(backend)
-  // A commit that names the fence passes it. So the closed source of a copy can be backed up.
+  // A store that `copyFrom` has closed for writes still accepts a commit that has the fence in its read set. So such a
+  // store can be backed up.
   const [cell] = (yield* backend.read({ keys: [fence], ranges: [] })).cells
   const pass = fenceOf(cell)?.state === "closed" ? [{ key: fence, version: cell!.version }] : []
   let written: { readonly version: Version; readonly expiryMillis: number } | undefined

@@ -5,7 +5,8 @@
  * The first process marks partition 0, then the others, and then records in partition 0 that all are marked. From then
  * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
  *
- * `copyFrom` closes partition 0 first and opens it last. So no process starts on a set that has only some of its data.
+ * While `copyFrom` fills a partition, its marker closes it to other processes. Partition 0 is closed first and opened
+ * last. So no process starts on a set that has only some of its data.
  */
 import * as Effect from "effect/Effect"
 import { hasData } from "../admin/backup/Restorer.ts"
@@ -196,7 +197,10 @@ export const fillStep = <A>(partition: Partition, step: (tx: TxView) => A): Effe
     throw refusal(partition, "was taken over by another run of copyFrom", "Wait for that run to finish")
   })
 
-/** Records whose clients may continue in the partitions. The sources may have the same predecessors of their own. */
+/**
+ * Records the predecessors: the source stores, whose clients may continue in the partitions. The sources may have the
+ * same predecessors of their own.
+ */
 export const inherit = (all: ReadonlyArray<Partition>, predecessors: ReadonlyArray<Predecessor>) => {
   const value = jsonValue([...new Map(predecessors.map((each) => [each.identity, each])).values()])
   return Effect.forEach(all, (each) => fillStep(each, (tx) => tx.set(predecessorsKey, value)), unbounded)

@@ -19,15 +19,21 @@ import { backoff, WakeUps } from "./WakeUps.ts"
 /** `refused` is `creating` after a final error. Nothing is unfinished then, and the next call keeps the token. */
 const states = ["refused", "creating", "ready", "removing", "removed"] as const
 
-/** A name is the id of its tenant's wake-up, so it must be short enough for that. */
+/** A name is the id of its tenant's wake-up job (`WakeUps.ts`), so it must be short enough for that. */
 const maxTenantNameCharacters = 255
 
-/** A removal that has not ended after this many milliseconds is continued by a job. Its caller may still run, too. */
+/**
+ * A removal that has not ended after this many milliseconds is continued by a job. The original caller may still be
+ * running then.
+ */
 const removalDelayMillis = 30_000
 
 export const Entry = Schema.Struct({
   state: Schema.Literals(states),
-  /** Random. It tells this tenant from one of the same name in another directory, such as that of a staging system. */
+  /**
+   * Random. It distinguishes this tenant from one of the same name in another directory, such as that of a staging
+   * system.
+   */
   token: Schema.String
 })
 export type Entry = typeof Entry.Type
@@ -112,7 +118,10 @@ export class Directory<D> {
     return Effect.asVoid(this.entries.modify(name, refused))
   }
 
-  /** Brings an entry to a state, unless it is in a later one. The job of a removal comes and goes in that commit. */
+  /**
+   * Brings an entry to a state, unless it is in a later one. The same commit adds or removes the job that finishes a
+   * removal.
+   */
   advance(name: string, state: Entry["state"]): Effect.Effect<void, StoreError, D> {
     const later = (entry: Entry) => (states.indexOf(entry.state) < states.indexOf(state) ? { ...entry, state } : entry)
     const advance = Effect.gen({ self: this }, function* () {

@@ -21,7 +21,7 @@ interface Failure<E> {
 export class FailedOpenings<E> {
   private readonly failures = new Map<string, Failure<E>>()
 
-  /** Runs `open`, unless the tenant's backoff lasts. */
+  /** Runs `open`, unless the tenant is still in its backoff. */
   attempt<A, R>(name: string, open: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Clock.clockWith((clock) => {
       const last = this.failures.get(name)

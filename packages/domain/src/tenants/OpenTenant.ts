@@ -1,4 +1,7 @@
-/** One opening of a tenant. When its last caller or its wake-up leaves, it stays open for as long as it has work. */
+/**
+ * The state of one open tenant in this process. Callers of `get` and wake-up jobs (`WakeUps.ts`) hold references to it.
+ * After they have released these, it stays open for as long as it has work.
+ */
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -8,7 +11,7 @@ import * as Scope from "effect/Scope"
 import { withoutYield } from "../stm/kernel/withoutYield.ts"
 import { LocalWork } from "../work/jobs/worker/LocalWork.ts"
 
-/** Time between two looks at a tenant that has work, in milliseconds. */
+/** The interval at which a tenant with work is polled, in milliseconds. */
 export const lookMillis = 1_000
 
 export class OpenTenant<A, E> {
@@ -23,7 +26,10 @@ export class OpenTenant<A, E> {
   keeper: Fiber.Fiber<void> | undefined
   private isInvalid = false
 
-  /** Gives the tenant's services to callers until the scope closes. It can't close meanwhile, so it stops draining. */
+  /**
+   * Gives the tenant's services to callers until the scope closes. The tenant can't close meanwhile, so it stops
+   * draining, and takes new jobs again.
+   */
   readonly use = Effect.gen({ self: this }, function* () {
     yield* Effect.addFinalizer(() => Effect.sync(() => this.uses--))
     this.uses++

@@ -74,7 +74,7 @@ export class TenantStores<E, R, D> {
     })
   }
 
-  /** A store that is not the tenant's stops it before any change. */
+  /** Removes a tenant. Fails before any change if the store is not the tenant's. */
   remove(name: string): Effect.Effect<void, E | StoreError, R | D> {
     return Effect.gen({ self: this }, function* () {
       yield* onlyOutside("Removing a tenant")
@@ -98,7 +98,10 @@ export class TenantStores<E, R, D> {
     })
   }
 
-  /** Finishes the removals whose callers have stopped. A restore of the directory may have left a job without one. */
+  /**
+   * Finishes the removals whose callers have stopped. A restore of the directory may have left a job whose tenant is
+   * not being removed.
+   */
   get finishRemovals(): Effect.Effect<never, StoreError, R | D> {
     const finish = (name: string) =>
       Effect.flatMap(this.directory.entryOf(name), (entry) => (isRemoved(entry) ? this.remove(name) : Effect.void))

@@ -21,7 +21,7 @@ import type { TenantStores } from "./TenantStores.ts"
 
 type Stores<R, D> = TenantStores<StoreError, R, D>
 
-/** A file in the folder. The checksum tells it from that of another backup. */
+/** A file in the folder. The checksum distinguishes it from a file of another backup. */
 const Copy = Schema.Struct({ file: Schema.String, checksum: Schema.String })
 type Copy = typeof Copy.Type
 
@@ -39,7 +39,7 @@ const halfRestored = "some tenants have their old data, or refuse all processes.
 
 const notEmpty = "Its store is not empty. Nothing was changed. To replace the stores' contents, add --replace"
 
-/** The error of a store does not say whose it is. */
+/** Adds the owner's name to an error, because the error of a store does not name its tenant. */
 const naming =
   (owner: string) =>
   <E>(cause: E): E | StoreError => {
@@ -104,9 +104,9 @@ export const verify = Effect.fnUntraced(function* (folder: string) {
 })
 
 /**
- * Restores the tenants, and then the directory. That forgets no tenant that was created since the backup, and revives
- * none that was removed. Returns the summaries of the restored files, the names of the tenants that stay removed, and
- * whether a directory was there to ask. `onBegin` runs before the first change.
+ * Restores the tenants, and then the directory. Tenants that were created since the backup are preserved, and removed
+ * ones are not revived. Returns the summaries of the restored files, the names of the tenants that stay removed, and
+ * whether the directory had any readable entries before. `onBegin` runs before the first change.
  */
 export const restore = Effect.fnUntraced(function* <R, D>(
   stores: Stores<R, D>,
@@ -155,8 +155,8 @@ export const restore = Effect.fnUntraced(function* <R, D>(
       if (isRemoved(entries.get(tenant)) || (copy === undefined && entries.has(tenant))) continue
       entries.set(tenant, removed.has(tenant) ? { ...entry, state: "removing" } : entry)
     }
-    // The wake-ups are of another moment than the tenants' jobs, so each tenant wakes once. `advance` gives an
-    // unfinished removal its job.
+    // The wake-ups were backed up at another moment than the tenants' jobs, so each tenant wakes once. `advance` gives
+    // an unfinished removal its job.
     yield* Effect.forEach(
       entries,
       ([tenant, entry]) =>

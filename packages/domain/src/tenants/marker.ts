@@ -1,6 +1,6 @@
 /**
- * Writes and checks the marker that says whose store this is. With a wrong address, a tenant would see no data, or
- * that of another tenant. So it is refused.
+ * Writes and checks the marker: a cell that says which tenant owns a store. With a wrong URL, a tenant would see no
+ * data, or that of another tenant. So a store without the right marker is refused.
  */
 import * as Effect from "effect/Effect"
 import { raiseEpoch } from "../admin/backup/Backup.ts"
@@ -21,7 +21,7 @@ import { Store } from "../stm/store/Store.ts"
 import type { Identity } from "./Directory.ts"
 
 interface Marker extends Identity {
-  /** Set while the processes of the tenant that had the store may not know that they have lost it. */
+  /** Set during a takeover, while the processes of the previous tenant may not know that they have lost the store. */
   readonly isTaken?: boolean
 }
 
@@ -101,7 +101,10 @@ export const awaitRefusal = (store: StoreShape, tenant: Identity): Effect.Effect
   return Effect.flip(after(engine.epoch))
 }
 
-/** Fails if the store is shared, or has another name. A store that is half restored may have no marker yet. */
+/**
+ * Fails if the store is a directory or a partition, or its marker names another tenant. A store that is half restored
+ * may have no marker yet.
+ */
 export const refuseIfOthers = (store: StoreShape, tenant: Identity): Effect.Effect<void, StoreError> =>
   run(store, (tx) => {
     const marker = storedMarker(tx)

@@ -3,8 +3,8 @@
  * of workflows, and those that this process has no worker for.
  *
  * Due jobs are *stuck* if the workers don't run them: their queue has no worker, or no process can read them. So a cell
- * of the queue notes when to try these jobs again, and until then they are not due. The note holds only while the same
- * jobs are first, and the queue's controls stay the same.
+ * of the queue notes when to try these jobs again, and until then they are not due. That note is valid only while the
+ * same jobs are first, and the queue's controls stay the same.
  */
 import * as Effect from "effect/Effect"
 import { kinds } from "../admin/inspect/collections.ts"
@@ -31,16 +31,22 @@ import { rateLimitEnd } from "../work/jobs/worker/rateLimitEnd.ts"
 /** Stuck jobs are tried again after the time for which they have been stuck, but at least this many milliseconds. */
 const minStuckMillis = 60_000
 
-/** Jobs that were stuck for 40 days at a try get no further one. */
+/** Jobs that have been stuck for 40 days are not tried again. */
 const maxStuckMillis = 40 * 86_400_000
 
-/** A workflow that waits for a signal is a job that is delayed for ever. Any time beyond 100 years counts as that. */
+/** A workflow that waits for a signal is a job that is delayed forever. Any time beyond 100 years counts as that. */
 const neverMillis = 100 * 365 * 86_400_000
 
-/** Most unreadable jobs that are skipped to find the next delayed one. A job behind more waits for their next try. */
+/**
+ * The maximum number of unreadable jobs that are skipped to find the next delayed one. A job behind more than this
+ * waits until they are tried again.
+ */
 const maxSkippedJobs = 1_000
 
-/** Most schedules of a paused or held queue that wake its tenant. The others miss times, as during an outage. */
+/**
+ * The maximum number of schedules of a paused or held queue that wake its tenant. The others miss times, as during an
+ * outage.
+ */
 const maxPausedSchedules = 100
 
 /** The next work of a queue. */
@@ -65,7 +71,7 @@ const stuckKey = (queue: string): Key => encode([queue, null, "stuck"])
 
 const stuckIn = (tx: TxView, queue: string, state: number): Stuck | undefined => {
   const stored = tx.get(stuckKey(queue))
-  // The cast is right, because only `putOff` writes this cell.
+  // The cast is right, because only `markStuck` writes this cell.
   const stuck = stored && (jsonOf(stored) as Stuck)
   return stuck?.state === state && stuck.sinceMillis <= tx.nowMillis() + maxSkewMillis ? stuck : undefined
 }
@@ -103,7 +109,7 @@ const scheduledTimes = (tx: TxView, cells: JobStates): ReadonlyArray<Entry> =>
 
 /**
  * The process that runs a job sets a wake-up when it closes the tenant, or dies. But its worker may run without `get`,
- * so the tenant also looks after the job, less and less often.
+ * so the tenant also wakes to check on the job, less and less often.
  */
 const nextLookAt = (tx: TxView, { session, started }: JobMetadata): number => {
   recoverAbandoned(tx, Store)
@@ -148,7 +154,7 @@ export const nextWork: Effect.Effect<ReadonlyArray<Work>, StoreError, Store> = E
 export const putOff = ({ queue, state }: Work): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "tenant.putOff", (tx) => {
     const [before, now] = [stuckIn(tx, queue, state), tx.nowMillis()]
-    // A worker that rests has no role.
+    // A parked worker does not hold the scheduler's role, so this also checks the local workers.
     const hasWorker =
       localWork.get(tx.store)?.limits.has(queue) === true || new JobStates(queue).schedulerOf(tx) !== undefined
     const isUnserved = before === undefined && !hasWorker

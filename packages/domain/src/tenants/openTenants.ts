@@ -47,7 +47,9 @@ export interface OpenTenants<K, A, E> {
   readonly map: LayerMap.LayerMap<K, Store | A, E>
   /** In the order in which they have begun to open. */
   readonly byName: MutableHashMap.MutableHashMap<K, OpenTenant<Store | A, E>>
-  /** Opens whenever a tenant stays open for its work. Its reader closes it. */
+  /**
+   * A latch that opens whenever a tenant stays open for its work. The fiber that waits for the latch closes it again.
+   */
   readonly isAnyKept: Latch.Latch
   /** Keeps a tenant open until the scope closes, without an idle time. */
   readonly acquire: (name: K) => Effect.Effect<OpenTenant<Store | A, E>, never, Scope.Scope>
@@ -76,8 +78,8 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
       if (current(name) === tenant) MutableHashMap.remove(byName, name)
     })
     const onClose = ({ engine }: StoreShape) => Effect.map(beginClosing, () => engine.fork(tenant.work.unblockClose))
-    // A map keeps a failure for as long as callers keep asking. To invalidate an entry may interrupt this fiber, so
-    // another one does it.
+    // An `RcMap` keeps a failure for as long as callers keep asking. Invalidating the entry may interrupt this fiber,
+    // so another fiber does it.
     const forget = Effect.forkDetach(invalidate(name), { startImmediately: true })
     MutableHashMap.set(byName, name, tenant)
     yield* open(name, scope, memoMap).pipe(
@@ -90,8 +92,8 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     )
     return yield* Effect.as(Scope.addFinalizer(entry, beginClosing), tenant)
   }, Effect.uninterruptible)
-  // All namespaces have the same queues and functions, so only the annotation tells their logs apart. And a map would
-  // add the services of a caller, such as its request, its locks or its transaction.
+  // All namespaces have the same queues and functions, so only the annotation tells their logs apart. The context is
+  // replaced, because an `RcMap` would add the services of a caller, such as its request, its locks or its transaction.
   const forTenant = <B, E2>(name: K, self: Effect.Effect<B, E2, R>) =>
     Effect.setContext(Effect.annotateLogs(self, "namespace", name), context)
   const lookup = (name: K) => Effect.flatMap(Effect.scope, (entry) => forTenant(name, openEntry(name, entry)))
@@ -114,7 +116,8 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
     if ((yield* OwnWork) === undefined) yield* Effect.interruptible(closed)
   }, Effect.uninterruptible)
   const contextEffectOption = (name: K) => Effect.when(used.contextEffect(name), RcMap.has(tenants, name))
-  // A map closes one entry after the other, and each may wait for its running jobs. This scope closes earlier.
+  // An `RcMap` closes one entry after the other, and each may wait for its running jobs. This scope closes all tenants
+  // before that, in parallel.
   const all: Scope.Scope = yield* Scope.fork(yield* Effect.scope, "parallel")
   return { map: { ...used, invalidate, contextEffectOption }, byName, isAnyKept, acquire }
 })

@@ -39,7 +39,8 @@ export const withDirectory = Effect.fnUntraced(function* <E, R, D, S, E2, R2>(
   const failures = new FailedOpenings<E | E2 | StoreError>()
   const endBackoff = (name: string) => Effect.sync(() => failures.forget(name))
   const open = Effect.fnUntraced(function* (name: string, scope: Scope.Closeable) {
-    // A name that the directory lacks gets no backoff. Visitors choose such names, and `create` must count immediately.
+    // A name that the directory lacks gets no backoff. Visitors choose such names, and a `create` must take effect
+    // immediately.
     const tenant = yield* Effect.tapError(untraced(stores.directory.find(name)), () => endBackoff(name))
     const opening = Effect.gen(function* () {
       const { closeWith, store } = yield* untraced(stores.open(tenant, scope))

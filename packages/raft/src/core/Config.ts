@@ -153,7 +153,7 @@ export interface RaftOptions {
   /**
    * Seed for the election timeouts, an integer in [0, 2^32). Use a new random one at every start; tests use a fixed
    * one. It is the core's only randomness: the same options, restored state and inputs give the same outputs. It also
-   * identifies this run of the node in forwarded requests.
+   * identifies this run of the node, from start to stop, in forwarded requests.
    */
   readonly seed: number
   /**

@@ -2,8 +2,7 @@
  * The Raft protocol of one node, without I/O. It takes inputs, such as messages and ticks, and returns the work to do.
  * docs/internals/RAFT.md has the protocol as built.
  *
- * This class passes each input to the module beside this file that implements the rules for it. They all change one
- * `State`.
+ * This class passes each input to the module that implements the rules for it. They all change one `State`.
  */
 import { compactLog, isSnapshotDue, snapshotFailed, snapshotMade, requestSnapshot } from "./snapshots/Compaction.ts"
 import { countOwnLog } from "./replication/Commit.ts"

@@ -136,7 +136,7 @@ const handleFromLeader = (s: State, message: Append | Heartbeat | Commit | Snaps
 
 /**
  * Tells a deposed leader the new term, by a heartbeat reply that confirms no round and no lease. Without this, a node
- * with a higher term could be left out for ever: it ignores the leader's messages, and the others refuse its pre-votes.
+ * with a higher term could be left out forever: it ignores the leader's messages, and the others refuse its pre-votes.
  */
 const informStaleLeader = (s: State, message: Append | Heartbeat | Commit | SnapshotChunk): void => {
   sendOnceVoteDurable(s, {

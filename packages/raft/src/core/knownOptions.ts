@@ -3,7 +3,7 @@
  * package may import the other.
  */
 
-/** Accepts the names `N` if none of `T` is missing, and there is no other. */
+/** Checks at compile time that `N` has exactly the keys of `T`, also in nested objects. */
 type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
   readonly [K in keyof N]: K extends keyof T
     ? N[K] extends object
@@ -12,7 +12,7 @@ type NamesOf<T, N> = { readonly [K in keyof T & string]: unknown } & {
     : never
 }
 
-/** A string from the environment, such as "false", would count as true. */
+/** The options that must be booleans. A string from the environment, such as "false", would otherwise count as true. */
 const switches = [
   "acceptRecomputedState",
   "allowIncomplete",
@@ -37,7 +37,7 @@ const check = (subject: string, options: object | undefined, names: object, path
   }
 }
 
-/** Throws `RangeError` for an option that is not among the keys of `names`, or a switch that is no boolean. */
+/** Throws `RangeError` for an option that is not among the keys of `names`, or a switch that is not a boolean. */
 export const checkOptionNames = <T extends object, N extends object>(
   subject: string,
   options: T | undefined,

@@ -1,7 +1,7 @@
 /** The names of the options that several modules share, for `knownOptions.ts`. */
 import { defaultLimits } from "./Config.ts"
 
-/** What a store on Raft takes, too. */
+/** The options of a node that Weft's Raft store accepts, too. */
 export const memberOptionNames = {
   id: true,
   cluster: true,

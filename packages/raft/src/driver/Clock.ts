@@ -26,9 +26,9 @@ const jitterMillis = 5
  * leader would wake up with a lease that the others no longer respect. The wall clock shows how long it slept.
  *
  * If the wall clock is set forward, this clock jumps, too. A leader's lease then ends early, which is safe. A follower
- * must not vote early, so the core leaves `suspendedTicks` out of the time since it has heard its leader. If the wall
- * clock is set back, nothing happens. A virtual machine whose clocks all stop does not notice its pause: use no leases
- * there.
+ * must not vote early, so the core leaves `suspendedTicks` out of the time since it last heard from its leader. If the
+ * wall clock is set back, nothing happens. A virtual machine whose clocks all stop does not notice its pause: use no
+ * leases there.
  */
 export const systemClock = (
   tickMillis: number,

@@ -2,9 +2,9 @@
  * Writes and reads the disk for the driver of a Raft node: log entries and votes, the snapshots that the node makes,
  * and those that it receives. Combines the operations of a log storage (`LogStorage.ts`) for that.
  *
- * Snapshots may be larger than the memory. They pass in chunks, and the process does all other due work between two of
- * them. The storage keeps the order and combines waiting calls into one sync. A disk failure is final. An incomplete
- * snapshot is not a disk failure: the transfer starts again.
+ * Snapshots may be larger than the memory. They are processed in chunks, and the process does all other due work
+ * between two of them. The storage keeps the order and combines waiting calls into one sync. A disk failure is final.
+ * An incomplete snapshot is not a disk failure: the transfer starts again.
  */
 import * as Result from "effect/Result"
 import type { ArrivedChunk, Index, Install, PersistWork, ChunkRestore, SnapshotMeta } from "../core/Types.ts"
@@ -79,7 +79,7 @@ export const restoreSnapshot = (
 
 /**
  * Joins or cuts chunks into portions of `size` bytes. Only the last one may be shorter. Yields `undefined` where the
- * caller should let others run before it takes the next portion.
+ * caller should yield to the event loop before it takes the next portion.
  */
 function* portions(chunks: Iterable<Uint8Array>, size: number): Generator<Uint8Array | undefined> {
   let parts: Array<Uint8Array> = []

@@ -51,8 +51,8 @@ export interface DriverOptions {
   /** The same limit in bytes. Default 16 MiB. */
   readonly maxResultBytes?: number
   /**
-   * Most iterations in one cycle. A cycle also ends after a tenth of a tick, so that other callbacks can run.
-   * Default 8.
+   * The maximum number of iterations in one cycle. A cycle also ends after a tenth of a tick, so that other callbacks
+   * can run. Default 8.
    */
   readonly maxIterations?: number
 }

@@ -11,7 +11,9 @@ export type OpenRequest =
 /** A power of two, so that positions wrap with a bit mask. */
 const FIRST_CAPACITY = 64
 
-/** A longer ring is dropped as soon as it is empty. Also a power of two. */
+/**
+ * A ring buffer that has grown beyond this size is replaced by a small one as soon as it is empty. Also a power of two.
+ */
 const KEPT_CAPACITY = 4096
 
 export class OpenRequests {

@@ -1,6 +1,6 @@
 /**
- * Checks the options of a Raft node before it starts. A wrong limit would otherwise end it later, or all nodes
- * together.
+ * Checks the options of a Raft node before it starts. A wrong limit would otherwise stop the node later, or even all
+ * nodes together.
  */
 import { defaultLimits, type Limits, type RaftOptions } from "../core/Config.ts"
 import { withDefaults } from "../core/knownOptions.ts"

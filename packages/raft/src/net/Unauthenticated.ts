@@ -9,7 +9,9 @@ import type { Socket } from "node:net"
 export interface Options {
   /** Connections that may be unauthenticated at a time. */
   readonly maxConnections: number
-  /** Time from the start of a connection until it must have authenticated, in milliseconds. Bytes don't prolong it. */
+  /**
+   * Time from the start of a connection until it must have authenticated, in milliseconds. Traffic does not extend it.
+   */
   readonly handshakeMillis: number
   /** Called for each connection that is closed here, with the name of the limit. */
   readonly onClosed: (limit: "maxConnections" | "handshakeTimeout", address: string, message: string) => void
@@ -73,7 +75,10 @@ export class Unauthenticated {
     clearTimeout(this.byAddress.get(socket.remoteAddress ?? "")?.get(nameOf(socket))?.timer)
   }
 
-  /** Lets a connection stay. `socket` may be the TLS socket on top of the one that was added. */
+  /**
+   * Stops tracking a connection that has authenticated. `socket` may be the TLS socket on top of the one that was
+   * added.
+   */
   authenticated(socket: Socket): void {
     this.remove(socket.remoteAddress ?? "", nameOf(socket))
   }

@@ -8,7 +8,7 @@ export interface HostPort {
   readonly port: number
 }
 
-/** Returns `undefined` if the text is no address. */
+/** Returns `undefined` if the text is not an address. */
 export const parseAddress = (address: string): HostPort | undefined => {
   const { 1: bracketed, 2: plain, 3: digits } = /^(?:\[([^\]]+)\]|([^:\s]+)):(\d{1,5})$/.exec(address) ?? []
   const host = bracketed ?? plain

@@ -1,6 +1,6 @@
 /**
  * Reads lists of certificates in PEM format. A process that gets new certificates uses this to find out whether it has
- * stopped trusting an authority, and so must close its connections, and when they expire.
+ * stopped trusting an authority, and so must close its connections. It also finds out when the certificates expire.
  */
 import { X509Certificate } from "node:crypto"
 
@@ -14,7 +14,7 @@ export const dropsAuthority = (before: string, after: string): boolean => {
   return certificatesIn(before).some((certificate) => !kept.has(certificate))
 }
 
-/** Leaves out what is no certificate, as TLS does in a list of authorities. */
+/** Skips entries that are not valid certificates, as TLS does in a list of authorities. */
 const parse = (pem: string): ReadonlyArray<X509Certificate> =>
   certificatesIn(pem).flatMap((base64) => {
     try {

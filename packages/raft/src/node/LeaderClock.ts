@@ -21,7 +21,7 @@ const intervalMillis = 5_000
 
 export class LeaderClock {
   private readonly observer: ClockObserver | undefined
-  /** The oldest request without a reply. The reply to any later one was sent after its `sentMillis`, too. */
+  /** The oldest request without a reply. Its `sentMillis` is also a lower bound for the reply to any later request. */
   private asked: { readonly batch: number; readonly runId: number; readonly sentMillis: number } | undefined
   private lastLeader: NodeId | undefined
   private askedMillis = -Infinity

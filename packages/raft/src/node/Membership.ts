@@ -116,13 +116,13 @@ export const requestFromLeader = (
     reply._tag === "Done" ? Effect.succeed(reply) : Effect.fail(new Refused({ because: reply.because }))
   )
 
-/** Time between two questions of a node without a leader, in milliseconds. */
+/** How often a node without a leader asks whether it was removed, in milliseconds. */
 const removalIntervalMillis = 1000
 
 /**
- * Waits until this node has been removed from the cluster. Its own log may never tell: if the node could not be reached
- * when it was removed, nobody sends it that entry later. So whenever the node has no leader, it asks the others for the
- * members.
+ * Waits until this node has been removed from the cluster. Its own log may never show that: if the node could not be
+ * reached when it was removed, nobody sends it that entry later. So whenever the node has no leader, it asks the others
+ * for the members.
  */
 export const awaitRemoval = (
   driver: Driver,
@@ -132,8 +132,8 @@ export const awaitRemoval = (
   let asked = 0
   const isRemoved = Effect.gen(function* () {
     const { id, leader, lineage, recoverTo } = driver.raft
-    // A node that is still joining has `recoverTo` set. It may be no member yet, which is no removal. The same holds for
-    // a founder without data, which has no lineage: a recovered cluster lacks it until it has joined again.
+    // A node that is still joining has `recoverTo` set. It may not be a member yet, which is not a removal. The same
+    // holds for a founder without data, which has no lineage: a recovered cluster lacks it until it has joined again.
     if (leader !== undefined || recoverTo > 0 || lineage === undefined) return false
     const others = [addressesOf(driver), given].flatMap((book) => Object.entries(book))
     const addresses = [...new Set(others.flatMap(([other, address]) => (other === id ? [] : [address])))]

@@ -63,7 +63,7 @@ export class NodeRequests {
   private readonly driver: Driver
   private readonly connections: Connections
   private readonly options: RequestOptions
-  /** Ends the backoffs of the requests that wait for a leader. */
+  /** For each request that waits for a leader, the function that ends its backoff. */
   private readonly waiting = new Set<() => void>()
   private isRemoved = false
 
@@ -136,7 +136,7 @@ export class NodeRequests {
     return this.retryUntilLeader(operation, requestFromLeader(this.driver, this.connections, request))
   }
 
-  /** If there is no leader, retries the request until `leaderWaitTimeout` are over. */
+  /** If there is no leader, retries the request until `leaderWaitTimeout` is over. */
   private retryUntilLeader<A>(operation: RaftError["operation"], attempt: Outcome<A>): Effect.Effect<A, RaftError> {
     const fail = (reason: RaftErrorReason): Effect.Effect<never, RaftError> =>
       Effect.fail(new RaftError({ node: this.driver.raft.id, operation, reason }))

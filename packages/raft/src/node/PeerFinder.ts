@@ -28,7 +28,7 @@ export interface FinderOptions {
   readonly refuse: (why: string) => void
 }
 
-/** Time between two rounds of questions, in milliseconds. */
+/** Time between two rounds of `Identify` requests, in milliseconds. */
 const intervalMillis = 1000
 
 /** How long a round waits for silent addresses before it decides, in milliseconds. Later responses still count. */
@@ -70,7 +70,7 @@ export class PeerFinder {
   /** Whether this node has decided to cast no vote. The core learns that only in its next cycle. */
   private hasAbstained = false
   private rounds = 0
-  /** The last warning about the founding. */
+  /** The last warning about why the cluster can't be bootstrapped. */
   private reported: string | undefined
 
   constructor(driver: Driver, connections: Connections, options: FinderOptions) {
@@ -102,7 +102,7 @@ export class PeerFinder {
     }
   }
 
-  /** What is wrong with other nodes, in words. */
+  /** Messages that say what is wrong with other nodes. */
   get problems(): ReadonlyArray<string> {
     const ofOthers = this.seenWithin(problemMillis).map(({ problem }) => problem)
     return [...ofOthers, this.foundingProblem].filter((problem) => problem !== undefined)
@@ -178,7 +178,7 @@ export class PeerFinder {
   }
 
   /**
-   * Records the profile of another node, which has come with that node's question or with its response, and acts on it.
+   * Records the profile of another node, which has come with that node's request or with its response, and acts on it.
    */
   note(other: Sighting): void {
     const self = this.profile

@@ -30,7 +30,7 @@ export class Stepper {
 
   /** Does all work that waits, and then for a short time the work that follows from it. */
   step(): void {
-    // A fiber that the work has resumed may call it.
+    // The work may resume a fiber that calls `step` again.
     if (this.isStepping) return
     this.isStepping = true
     try {

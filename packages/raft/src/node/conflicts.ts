@@ -1,7 +1,8 @@
 /**
- * Decides from what other Raft nodes have said about themselves whether this one may run, and says what the operator must
- * do if not. The protocol core ignores nodes of other clusters (`Identity.ts`). These rules explain why, and stop the node
- * that is misplaced before it serves its data. Pure.
+ * Detects a Raft node that has the log of the wrong cluster, or a cluster that has lost its majority. It compares this
+ * node's profile with those of the others, and says what the operator must do. The protocol core ignores nodes of other
+ * clusters (`Identity.ts`). These rules explain why, and stop the node that is misplaced before it serves its data.
+ * Pure.
  *
  * `PeerFinder.ts` asks the other nodes, and calls `refusalOf` with their responses. A node's `lineage` has the identity
  * of its cluster, and the identities from before each recovery. An empty node has none. A node *abstains* if it casts
@@ -21,7 +22,7 @@ export interface Sighting extends Profile {
   readonly via?: "members" | "join" | undefined
 }
 
-/** All that the rules look at. */
+/** The input of these rules. */
 export interface View {
   readonly self: Profile
   readonly others: ReadonlyArray<Sighting>
@@ -120,7 +121,7 @@ const notAMember = ({ others, self }: View): string | undefined => {
 
 /**
  * Refuses to continue if a cluster can never elect a leader again. Nodes that have lost their disks vote only after a
- * leader has sent them the log. If the other voters are no majority, that never happens.
+ * leader has sent them the log. If the other voters are not a majority, that never happens.
  */
 const lostMajority = ({ others, self }: View): string | undefined => {
   const isSurvivor = ({ abstains, lineage }: Profile): boolean => lineage !== undefined && !abstains

@@ -5,7 +5,10 @@ import { isObjectOrArray } from "effect/Predicate"
 
 const units = ["weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds", "nanoseconds"]
 
-/** Effect reads NaN as 0, and also what it doesn't know in an object: `{ seconds: NaN }`, `{ day: 1 }` or a `Date`. */
+/**
+ * Whether Effect would silently read this input as 0. It does so for NaN, and for parts of an object that it doesn't
+ * know: `{ seconds: NaN }`, `{ day: 1 }` or a `Date`.
+ */
 const isMisread = (input: unknown): boolean => {
   if (typeof input !== "object" || input === null || Duration.isDuration(input)) return Number.isNaN(input)
   if (Object.values(input).some(Number.isNaN)) return true

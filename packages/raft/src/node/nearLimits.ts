@@ -1,8 +1,8 @@
 /**
- * Warns before a Raft node reaches a limit that stops it: that of the heap, that of its container's memory, or the end
- * of its certificate. All nodes have the same data, and often certificates of the same age, so the others are close
- * behind. A node logs its own warnings and has a gauge for each limit. It also responds to the other nodes, so that an
- * operator needs to ask only one.
+ * Warns before a Raft node reaches a limit that stops it: the heap size, its container's memory, or the expiry of its
+ * certificate. All nodes have the same data, and often certificates of the same age, so the others are close behind. A
+ * node logs its own warnings and has a gauge for each limit. It also responds to the other nodes, so that an operator
+ * needs to ask only one.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -14,13 +14,13 @@ import type { Connections } from "../Transport.ts"
 import type { NearLimit } from "./AdminRequest.ts"
 import { measureMemory, type ProcessMemory, type Usage } from "./processMemory.ts"
 
-/** A node warns from this share of a limit of memory. */
+/** A node warns when it uses this fraction of a memory limit. */
 const maxUsedShare = 0.8
 
 /** A node warns this long before its certificate expires, in milliseconds: two weeks. */
 const noticeMillis = 14 * 86_400_000
 
-/** Least time between two lines in the log about one limit, in milliseconds: an hour. */
+/** The minimum time between two lines in the log about one limit, in milliseconds: an hour. */
 const repeatMillis = 3_600_000
 
 /** How long another node may take to respond, in milliseconds. */
@@ -97,7 +97,10 @@ export const watchLimits = Effect.fnUntraced(function* (id: NodeId, connections:
 
 const gaugeOf = (node: NodeId, limit: string) => Metric.withAttributes(nearLimit, { node, limit })
 
-/** Returns the warnings of this node, and of each member that it is connected to. The others are reported as missing. */
+/**
+ * Returns the warnings of this node, and of each member that it is connected to. Members without a connection are
+ * skipped here.
+ */
 export const nearLimitsOfCluster = (
   { raft }: Driver,
   connections: Connections,

@@ -44,7 +44,7 @@ const isSnapshotCorrupted = Effect.fnUntraced(function* (driver: Driver, storage
     const chunk = yield* read<Uint8Array | undefined>((done) => storage.readChunk({ index, offset, length }, done))
     if (chunk !== undefined) continue
     yield* nextIteration
-    // A chunk is also missing if a newer snapshot has replaced this one. That is no corruption.
+    // A chunk is also missing if a newer snapshot has replaced this one. This is not corruption.
     return driver.raft.snapshotIndex === index && driver.raft.snapshot().installing === 0
   }
   return false

@@ -1,4 +1,4 @@
-/** The steps by which a Raft node stops in order: it catches up, transfers leadership, and saves a snapshot. */
+/** The steps of a Raft node's graceful shutdown: it catches up, transfers leadership, and saves a snapshot. */
 import * as Effect from "effect/Effect"
 import { errorText } from "../core/clients/Replica.ts"
 import { majority } from "../core/election/Quorum.ts"

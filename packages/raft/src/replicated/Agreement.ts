@@ -6,8 +6,8 @@
  * (`Declaration.ts`). A *notice* is a log entry that Weft itself writes. Each node announces its declaration in a
  * notice when it starts. The cluster has adopted one declaration, and no node sends a command that needs more.
  *
- * The cluster adopts a wider declaration only when a command needs it, and only if it suits every member. Until then, a
- * node may return to its old release.
+ * The cluster adopts a wider declaration only when a command needs it, and only if every member is compatible with it.
+ * Until then, a node may return to its old release.
  *
  * A node needs only the objects that have had commands. If it announces that it lacks an unused object, that object is
  * removed from the cluster's declaration. So the log can't get a command for it, which would stop that node.
@@ -20,7 +20,7 @@ import { conflicts, type Declaration, successor } from "./Declaration.ts"
 import type { Notice } from "./Notice.ts"
 import { isSame } from "./Shape.ts"
 
-/** An error names at most so many conflicts. */
+/** An error lists at most this many conflicts. */
 const MAX_NAMED_CONFLICTS = 5
 
 /** What a snapshot keeps. */

@@ -70,7 +70,10 @@ const retryUntilKnown = <A>(request: Effect.Effect<A, RaftError>): Effect.Effect
 export interface SenderOptions {
   /** Sends an entry, and returns its response when that is certain enough for the caller. */
   readonly propose: RaftNode["propose"]
-  /** Most entries from the oldest one without a response to the newest. Must not exceed `maxSessionResults`. */
+  /**
+   * The maximum number of entries from the oldest one without a response to the newest. Must not exceed
+   * `maxSessionResults`.
+   */
   readonly maxOpenEntries: number
   readonly maxOpenCommands: number
   /** Longer entries are refused by the cluster. */
@@ -210,7 +213,7 @@ export class CommandSender {
     }
     const sequence = session.nextSequence++
     session.openSequences.add(sequence)
-    // Once a response was lost, the entry may have taken effect. A later refusal speaks only of its own attempt, so
+    // Once a response was lost, the entry may have taken effect. A later refusal applies only to its own attempt, so
     // from then on each error becomes `OutcomeUnknown`.
     let isLost = false
     const attempt = Effect.suspend(() => {

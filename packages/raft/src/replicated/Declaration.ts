@@ -104,7 +104,8 @@ const covers = (next: Declaration | undefined, old: Declaration): boolean =>
 
 /**
  * Chooses the next declaration of a cluster among those of its members. `undefined` in `members`: that member has
- * announced none yet. The first declaration is the one that suits most members. A later one must suit all of them.
+ * announced none yet. The first declaration is the one with which most members are compatible. A later one must be
+ * compatible with all of them.
  */
 export const successor = (
   agreed: Declaration | undefined,

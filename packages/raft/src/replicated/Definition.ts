@@ -166,7 +166,7 @@ export interface ByteCodec<A> {
   readonly decode: (bytes: Uint8Array) => A
 }
 
-/** Makes a conversion throw its failure. A node applies commands and takes snapshots without a wait. */
+/** Makes a conversion throw its failure. It must be synchronous, because applying commands and taking snapshots are. */
 export const orThrow =
   <Args extends ReadonlyArray<unknown>, A>(convert: (...args: Args) => Exit.Exit<A, unknown>) =>
   (...args: Args): A => {
@@ -213,7 +213,7 @@ const noValueCodec: ByteCodec<unknown> = { encode: () => new Uint8Array(0), deco
 
 /**
  * Returns the Schema by which the errors of a command are encoded. A lone type has other bytes than a member of a
- * union, so a later release could not add a second error. With `Null` beside it, each error is a member of a union.
+ * union, so a later release could not add a second error. With `Null` added, each error is a member of a union.
  */
 export const errorSchemaOf = ({ error }: Command): Codec =>
   error === undefined ? Schema.Never : Schema.Union([withoutChecks(error), Schema.Null])

@@ -119,11 +119,11 @@ export class DigestChecks {
   }
 
   /**
-   * Called at the start, after the log was applied again. Stops the node if that has given another state than it
+   * Called at the start, after the log was applied again. Stops the node if that has produced a different state than it
    * reported before the restart, unless the new state is that of the majority.
    *
-   * `unapplied` has the entries of Weft's own at the end of the log that are not applied yet. The reports among them
-   * count, too: a report tells truly what state the node had, even if it is never committed.
+   * `unapplied` has the notices (`Notice.ts`) at the end of the log that are not applied yet. The reports among them
+   * count, too: a report correctly says what state the node had, even if it is never committed.
    */
   verify({ driver }: RaftNode, unapplied: ReadonlyArray<Notice>, acceptsOtherState: boolean): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {

@@ -21,7 +21,7 @@ export interface Report {
 export type Notice =
   /** A node has started with this declaration. `run` is a random name of that start. */
   | { readonly _tag: "Announce"; readonly node: NodeId; readonly run: string; readonly declaration: Declaration }
-  /** From now on, commands may use all of this declaration. No effect if the machine's `revision` is another one. */
+  /** From now on, commands may use all of this declaration. No effect if the machine's `revision` differs. */
   | {
       readonly _tag: "Adopt"
       readonly revision: number

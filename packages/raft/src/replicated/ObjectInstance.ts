@@ -5,7 +5,7 @@
  * command has returned. The old state is frozen, so a command that modifies it throws. If a part can't be frozen, such
  * as a byte array, the state is kept as bytes, and each command and each reader gets a copy of its own.
  *
- * Payloads and results cross as bytes, so no object is shared with the caller.
+ * Payloads and results are passed as bytes, so no object is shared with the caller.
  */
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

@@ -218,7 +218,7 @@ export class ObjectsMachine implements StateMachine {
 
   /**
    * Whether the node may make a snapshot. A snapshot replaces the log. If the state is wrong, that would destroy the
-   * only source from which mended code can compute the right state. So the state must be verified first.
+   * only source from which fixed code can compute the right state. So the state must be verified first.
    */
   wantsSnapshot(occasion: "due" | "stop"): boolean {
     return this.checks.isVerified && (occasion === "due" || this.checks.problem === undefined)

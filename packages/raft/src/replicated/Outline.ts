@@ -3,12 +3,13 @@
  * Schema. But a command can see details that the Schema does not keep:
  * - The order of keys. `SchemaBinary` sorts those of a record, and has an order of its own for a struct.
  * - A field that the Schema does not declare, if it is JSON.
- * - That an object has no prototype, as those of `Object.groupBy`. With one, a record would have the key `constructor`.
+ * - That an object has no prototype, as those of `Object.groupBy`. With a prototype, a record would have the key
+ *   `constructor`.
  * - Half of a surrogate pair in a string, as `slice` leaves it.
  *
- * A node that has restored a snapshot could then compute other results than the rest. So the writer of a snapshot
- * decodes each chunk, and compares the copy with the state. It stores these details beside the chunk, as an *outline*.
- * If no outline can make the two equal, it refuses the state.
+ * A node that has restored a snapshot could then compute different results than the other nodes. So the writer of a
+ * snapshot decodes each chunk, and compares the copy with the state. It stores these details with the chunk, as an
+ * *outline*. If no outline can make the two equal, it refuses the state.
  */
 import * as Chunk from "effect/Chunk"
 import * as Option from "effect/Option"
@@ -30,7 +31,7 @@ type Node =
 /** JSON. Equal nodes are stored once, and the last one is the root. */
 export type Outline = ReadonlyArray<Node>
 
-/** The part needs no change. */
+/** Marks a part that the decoded copy has unchanged. */
 const AS_READ = -1
 
 type Fields = Record<string, unknown>

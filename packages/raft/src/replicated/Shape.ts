@@ -51,7 +51,7 @@ const MAX_ROW_FIELDS = 30
 /** The annotation of a check by which `SchemaBinary` gives a number a fixed width. */
 export const FIXED_WIDTH = "~effect/encoding/SchemaBinary/fixedWidth"
 
-/** The declared types whose elements can be looked at. */
+/** The declared types whose elements can be inspected. */
 export const containers = /^effect\/schema\/(Option|Chunk|HashMap|HashSet|ReadonlyMap|ReadonlySet)$/
 
 /** Effect's name for a declared type or a check, with its parameters. */
@@ -118,7 +118,7 @@ const nodeOf = (ast: SchemaAST.AST, below: (ast: SchemaAST.AST) => Shape): Shape
 
 type LinkMaker = (parameters: ReadonlyArray<Schema.Constraint>) => SchemaAST.Link | undefined
 
-/** What a type that the application has declared is encoded as. */
+/** Returns the encoded form of a type that the application has declared. */
 const linkOf = (ast: SchemaAST.Declaration): ReadonlyArray<SchemaAST.AST> => {
   if (representationOf(ast).startsWith("effect/")) return []
   const parameters = ast.typeParameters.map((type) => Schema.make<Schema.Constraint>(type))
@@ -166,7 +166,7 @@ export const conflict = (old: Shape, next: Shape, at: string): string | undefine
   return inFields ?? old.of.map(inPart).find(Predicate.isString)
 }
 
-/** The end of the conflict of a new field that old values lack. */
+/** The end of the conflict message for a new field that old values lack. */
 export const REQUIRED_FIELD = "is new, and is required or has a default"
 
 const fieldConflict = (old: Compound, next: Compound, at: string): string | undefined => {

@@ -15,7 +15,7 @@ import { encodeNotice, type Notice, noticeIn } from "./Notice.ts"
 /** The longest wait for an announcement. */
 const MAX_WAIT_MILLIS = 2000
 
-/** How often such a wait looks at the state. */
+/** How often such a wait polls the state. */
 const POLL_MILLIS = 5
 
 /** Backoff before a notice is sent again. */
@@ -67,7 +67,7 @@ const unappliedNotices = ({ raft, replica }: RaftNode["driver"]): ReadonlyArray<
  * Announces the declaration of a node, after `replay`. Fails if the node has stopped.
  *
  * If the node has another release than at its last start, this waits briefly until the announcement is in the log.
- * Until then, the cluster goes by the node's previous announcement. After a rollback, it could adopt a newer
+ * Until then, the cluster relies on the node's previous announcement. After a rollback, it could adopt a newer
  * declaration that this node can no longer apply.
  */
 export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, leaderWaitMillis: number) {
@@ -87,7 +87,10 @@ export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: A
   if (driver.ended) yield* Effect.ensuring(node.stopped, node.stop)
 })
 
-/** Asks the cluster to adopt a wider declaration, unless `isEnough`. The caller checks afterwards whether it has. */
+/**
+ * Asks the cluster to adopt a wider declaration, unless `isEnough`. The caller checks afterwards whether it was
+ * adopted.
+ */
 export const widen = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, isEnough: () => boolean) {
   yield* node.read()
   if (!agreement.isAnnounced(node.id)) yield* node.propose(encodeNotice(announcementOf(node, agreement)))

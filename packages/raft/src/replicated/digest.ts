@@ -27,7 +27,7 @@ import { guardOf, isPlain, representationOf, structOf } from "./Shape.ts"
 /** Values in one step, which then takes about a millisecond. */
 const STEP_VALUES = 2048
 
-/** So many bytes of a string or a byte array count as one value of a step. */
+/** This many bytes of a string or a byte array count as one value of a step. */
 const BYTES_PER_VALUE = 512
 
 /** The steps of a computation, and then the digest. */

@@ -1,6 +1,6 @@
 /**
  * Finds the part of a payload or a state that would not read back as it was written. Such a value is refused, because
- * the nodes that decode it would have other data than its writer. Most Schemas keep all their values. These don't:
+ * the nodes that decode it would have different data than its writer. Most Schemas keep all their values. These don't:
  *
  * - A record drops the keys that its Schema rejects.
  * - `Unknown` and `Any` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.

@@ -16,7 +16,7 @@ import { withoutChecks } from "./withoutChecks.ts"
 const MAX_CHUNK_BYTES = 100 * 1024
 const MAX_CHUNK_ELEMENTS = 1024
 
-/** A chunk has an outline, and then the bytes of its Schema. */
+/** A chunk has an outline (`Outline.ts`), and then the bytes of its Schema. */
 const partsOf = (chunk: Uint8Array) => {
   const reader = new Reader(chunk)
   return { outline: reader.text(), bytes: reader.blob() }

@@ -47,7 +47,10 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
 /** Says at which point a command returns. The fields of `Replicated` with these names describe each mode. */
 export type Mode = "objects" | "all" | "bestEffort"
 
-/** The most log entries of the mode `all` that wait at the same time. Each opens a connection to every voter. */
+/**
+ * The maximum number of log entries of the mode `all` that wait at the same time. Each opens a connection to every
+ * voter.
+ */
 const MAX_ENTRIES_TO_ALL = 8
 
 const noBytes = new Uint8Array(0)

@@ -35,7 +35,7 @@ export interface Results {
 /** `number` identifies a request, and comes back with its result or its error. */
 export type ToThread =
   | { readonly number: number; readonly request: Request }
-  /** The caller of this request has left. The request gets no reply, unless that is already on its way. */
+  /** The caller of this request was interrupted. The request gets no reply, unless that is already on its way. */
   | { readonly interrupt: number }
   | "stop"
 

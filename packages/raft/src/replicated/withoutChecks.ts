@@ -80,8 +80,8 @@ const decides = (union: SchemaAST.Union, at: number): boolean =>
     const own = alternativesOf(union.types[at]!, side)
     return union.types.some((type, other) => {
       // An earlier member of the union is tried first, so this member can't take its values. There is one exception. If
-      // both members contain the very same AST node, `SchemaBinary` must still see one node there. Removing the checks
-      // would make a copy, so this member is left as it is.
+      // both members share an AST node, `SchemaBinary` must still see one node there. Removing the checks would make a
+      // copy, so this member is left as it is.
       const isAhead = other < at && union.options?.mode !== "oneOf"
       const meets = (b: AST) => own.some((a) => (isAhead ? a === b : !areDisjoint(a, b, side)))
       return other !== at && alternativesOf(type, side).some(meets)

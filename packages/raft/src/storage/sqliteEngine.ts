@@ -18,7 +18,10 @@ import { currentStage, Failure, failureOf, type AckFile } from "./sqliteFile.ts"
 import { type OpenedLog, openLog } from "./sqliteOpen.ts"
 import type { DatabasePort, FilePorts, StatementPort } from "./sqlitePorts.ts"
 
-/** Most obsolete rows of each kind that one write deletes. The numbers are small, so that no write waits long. */
+/**
+ * The maximum number of obsolete rows of each kind that one write deletes. The numbers are small, so that no write
+ * waits long.
+ */
 const maxDeletedBatches = 64
 const maxDeletedChunks = 4
 /** Size of the write-ahead log in bytes at which it is copied into the file. Each copy takes some milliseconds. */

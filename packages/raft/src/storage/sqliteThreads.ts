@@ -45,9 +45,9 @@ export class CommandRunner {
   }
 
   /**
-   * Runs a command. If it meets a page that SQLite cannot read, opens the log again and repeats the command. Opening
+   * Runs a command. If it hits a page that SQLite cannot read, opens the log again and retries the command. Opening
    * copies everything readable into a new file. In the old file, the node could not even replace the corrupted entries,
-   * because SQLite must read a page to change it. Repeating is safe, because each write is a transaction, and a failed
+   * because SQLite must read a page to change it. Retrying is safe, because each write is a transaction, and a failed
    * one has changed nothing.
    */
   private runOpen(command: Exclude<Command, { op: "close" }>): CommandResult {

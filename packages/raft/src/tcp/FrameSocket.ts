@@ -58,8 +58,8 @@ export class FrameSocket {
   }
 
   private read(chunk: Buffer): void {
-    // Before the handshake is complete, arriving bytes don't reset the timer. Otherwise a stranger could keep a
-    // connection open by sending one byte at a time.
+    // Before the handshake is complete, arriving bytes don't reset the timer. Otherwise an unauthenticated client could
+    // keep a connection open by sending one byte at a time.
     if (this.isTrusted) this.silence = 0
     try {
       this.reader.push(chunk)

@@ -1,6 +1,6 @@
 /**
  * The two TCP connections from a Raft node to one other node: for short messages, and for those with data. The
- * responses come through the connections that the other node opens. If one is lost, it is opened again after a backoff,
+ * responses come through the connections that the other node opens. A lost connection is opened again after a backoff,
  * which grows up to `maxBackoffMillis`.
  */
 import type { Message } from "../core/Types.ts"
@@ -29,7 +29,7 @@ type Connect = (attempt: number, listener: ConnectionListener) => FrameSocket
 /** One connection, which is opened again when it is lost. */
 class ReconnectingSocket {
   private readonly connect: Connect
-  /** `failures`: attempts since there was a connection. Returns false if no more are needed. */
+  /** `failures`: attempts since there was a connection. Returns false to stop reconnecting. */
   private readonly onLost: (why: string, failures: number, wasSilent: boolean) => boolean
   private socket: FrameSocket | undefined
   private backoff: NodeJS.Timeout | undefined

@@ -46,8 +46,8 @@ export class TcpConnections implements Connections {
     const { id } = this.options.endpoint
     for (const [peerId, peerAddresses] of Object.entries(addresses)) {
       const known = this.peers.get(peerId)
-      // Keep a `Peer` only if it is still a member at the same addresses. That of a removed node no longer reconnects,
-      // so a node that returns needs a new one.
+      // Keep a `Peer` only if it is still a member at the same addresses. The `Peer` of a removed node no longer
+      // reconnects, so a node that returns needs a new one.
       if (peerId === id || (known?.isMember === true && known.addresses.join() === peerAddresses.join())) continue
       known?.end()
       this.peers.set(peerId, this.makePeer(peerId, peerAddresses))

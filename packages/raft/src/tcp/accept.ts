@@ -31,13 +31,13 @@ export interface Acceptor {
      */
     readonly replyThrough: (connection: FrameSocket, hello: Hello) => void
   }
-  /** Counts a connection whose handshake is right, or returns why there is no capacity for it. */
+  /** Counts a connection whose handshake is valid, or returns why there is no capacity for it. */
   readonly admit: (socket: Socket) => string | undefined
   readonly reportRefusal: (why: string) => void
   readonly run: (effect: Effect.Effect<void>) => void
 }
 
-/** Takes a message that has arrived on a connection with the node `from`. */
+/** Decodes a message from the connection with the node `from`, and passes it to the endpoint. */
 export const deliver = (payload: Uint8Array, from: NodeId, endpoint: Endpoint): void => {
   const message = decodeMessage(payload)
   if (message.from !== from || message.to !== endpoint.id) {

@@ -1,4 +1,4 @@
-/** Finds addresses at which Raft nodes may listen: behind names in DNS, and by multicast. */
+/** Finds addresses at which Raft nodes may listen, by DNS and by multicast. */
 import { lookup } from "node:dns/promises"
 import { isIP } from "node:net"
 import * as Effect from "effect/Effect"
@@ -11,7 +11,7 @@ const lookupMillis = 1000
 
 const lookupAll = (host: string): Promise<ReadonlyArray<{ readonly address: string }>> => lookup(host, { all: true })
 
-/** Returns the address, and all that its name stands for now. */
+/** Returns the IP addresses that the host name resolves to now, followed by the address itself. */
 export const resolve = (address: string, lookUp = lookupAll): Effect.Effect<ReadonlyArray<string>> => {
   const target = parseAddress(address)
   if (target === undefined || isIP(target.host) !== 0) return Effect.succeed([address])

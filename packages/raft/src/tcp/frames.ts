@@ -5,7 +5,7 @@
  */
 import { crc32 } from "node:zlib"
 
-/** Length of the head of a frame. */
+/** Length of the header of a frame. */
 export const headBytes = 8
 
 /** The bytes do not follow the protocol: corruption, or another program. The connection must be closed. */
@@ -17,7 +17,7 @@ const writeUint32 = (bytes: Uint8Array, value: number, at: number): void => {
   for (let i = 0; i < 4; i++) bytes[at + i] = value >>> (24 - 8 * i)
 }
 
-/** Returns a payload with free bytes for the head. */
+/** Returns a payload with free bytes for the header. */
 export const withHead = (payload: Uint8Array): ReadonlyArray<Uint8Array> => {
   const bytes = new Uint8Array(headBytes + payload.length)
   bytes.set(payload, headBytes)
@@ -25,7 +25,7 @@ export const withHead = (payload: Uint8Array): ReadonlyArray<Uint8Array> => {
 }
 
 /**
- * Makes a frame of a payload in any number of arrays, whose first `headBytes` bytes are free. Writes the head there.
+ * Makes a frame of a payload in any number of arrays, whose first `headBytes` bytes are free. Writes the header there.
  * Returns the length of the frame.
  */
 export const closeFrame = (chunks: ReadonlyArray<Uint8Array>): number => {
@@ -50,7 +50,7 @@ export class FrameReader {
   /** The beginning of an incomplete frame. */
   private chunks: Array<Buffer> = []
   private stored = 0
-  /** Bytes of the current frame, or of its head as long as that is incomplete. */
+  /** Bytes of the current frame, or of its header as long as that is incomplete. */
   private wanted = headBytes
 
   constructor(maxBytes: number, onFrame: (payload: Uint8Array) => void) {

@@ -222,7 +222,7 @@ export const securityOf = ({ certificates, password }: Secrets): Security => {
   return certificates === undefined ? unprotected : certified(certificates)
 }
 
-/** Takes each update until the scope ends, and logs what came of it. */
+/** Applies each update of the secrets until the scope ends, and logs the outcome. */
 export const followSecrets = (
   security: Security,
   updates: Stream.Stream<Secrets>,

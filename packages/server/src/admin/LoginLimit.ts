@@ -5,7 +5,10 @@ export const maxWrongTokens = 10
 
 const windowMillis = 60_000
 
-/** Addresses that have a count of their own. All further ones share one, so many addresses gain an attacker little. */
+/**
+ * The maximum number of addresses that have a count of their own. All further ones share one, so many addresses gain an
+ * attacker little.
+ */
 const maxAddresses = 1_000
 
 export class LoginLimit {
@@ -14,7 +17,7 @@ export class LoginLimit {
 
   /**
    * Counts a login before its token is checked, so concurrent ones can't slip past. Call `undo` if the token is right.
-   * Otherwise returns how long the address must wait. `address` is `undefined` if the server is not told it.
+   * If the address has reached its limit, returns how long it must wait instead. `address` is `undefined` if unknown.
    */
   count(
     address: string | undefined,

@@ -45,7 +45,7 @@ export const requireAccess = Effect.fnUntraced(function* (viewer: Viewer, name: 
   if (need.isWrite && viewer.isReadOnly) return yield* denied("This dashboard is read-only. Nothing was changed")
 })
 
-/** Opens a collection. The permissions come first, so the error does not tell a user whether it exists. */
+/** Opens a collection. Permissions are checked first, so the error does not reveal whether the collection exists. */
 export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
   yield* requireAccess(viewer, name, access)
   const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))

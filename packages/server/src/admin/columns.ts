@@ -13,15 +13,16 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Row } from "../protocol/operators/AdminResponses.ts"
 
-/** Characters of a value that a table gets. */
+/** The maximum number of characters of a value in a table. */
 const maxCellLength = 200
 
 /**
- * Most fields of a value that get a column each. A value with more is probably a dictionary, and gets a single column.
+ * The maximum number of fields of a value that get a column each. A value with more is probably a dictionary, and gets
+ * a single column.
  */
 const maxColumns = 24
 
-/** Returns a time as a string. Times without an end, such as those of `Duration.infinity`, are no dates. */
+/** Returns a time as a string. A time beyond the range of `Date`, as from `Duration.infinity`, is "never". */
 export const dateOf = (millis: number): string =>
   Math.abs(millis) <= 8.64e15 ? new Date(Math.floor(millis)).toISOString() : "never"
 
@@ -55,7 +56,10 @@ export const timeFieldsOf = (entry: Catalog.Entry): ReadonlyArray<string> => tim
 const cellOf = (json: Schema.Json, isOfTime: boolean): Schema.Json =>
   isOfTime && typeof json === "number" ? dateOf(json) : cut(json)
 
-/** Returns the JSON of a key or a value with its times as strings, as tables show them. Looks into tuples, and the top fields. */
+/**
+ * Returns the JSON of a key or a value with its times as strings, as tables show them. Converts the elements of tuples,
+ * and top-level fields.
+ */
 export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.Json => {
   if (typeof json === "number") return isTime(shape) ? dateOf(json) : json
   if (Array.isArray(json))

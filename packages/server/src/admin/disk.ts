@@ -13,7 +13,7 @@ export const diskProblem = (file: string, freeBytes: number, totalBytes: number)
     ? `The disk of ${file} has only ${Math.floor(freeBytes / 1024 ** 2)} MB free. When it is full, the store refuses commits`
     : undefined
 
-/** What is wrong with the disk of a store's file. Nothing if there is no file, or the system does not tell. */
+/** Returns the problems of the disk of a store's file. Empty if there is no file, or if `statfs` fails. */
 export const diskProblems = (file: string | undefined): Effect.Effect<ReadonlyArray<string>> =>
   file === undefined
     ? Effect.succeed([])

@@ -39,10 +39,13 @@ import { changeExecution, executionDetail, pageOf, shortened } from "./workflows
 import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
-/** Makes what all users share. The context has the server's own store. `file` is where it keeps its data. */
+/**
+ * Makes the state that the handlers of all users share. The context has the server's own store. `file` is where it
+ * keeps its data.
+ */
 export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
   const store = yield* Store
-  // `Object.assign` keeps the type's name `Insight`. After a spread, the build would have to write the types of its
+  // `Object.assign` keeps the type's name `AdminReads`. After a spread, the build would have to write the types of its
   // fields into the declaration file, which it can't.
   return Object.assign(yield* makeInsight, {
     storeName: (yield* Backend).capabilities.name,

@@ -18,7 +18,7 @@ import { OfferedNames } from "../auth/rawStore.ts"
 /** Time in which the store must respond for all queues, in milliseconds. Prometheus waits 10 seconds. */
 const timeoutMillis = 4_000
 
-/** How long a measurement serves, in milliseconds. The port needs no token, so anybody may ask at any rate. */
+/** How long a measurement is cached, in milliseconds. The port needs no token, so anybody may ask at any rate. */
 const reuseMillis = 1_000
 
 /** Makes an effect that returns a recent measurement, or `undefined` if the store has failed or is too slow. */
@@ -35,7 +35,7 @@ const isMeasured = Metric.gauge("weft_jobs_measured", { description: "1 if all j
 
 const executions = Metric.gauge("weft_workflows", { description: "Executions of a workflow in a state" })
 
-/** Gives an effect that sets the gauges, in the registry of whoever runs it. */
+/** Makes an effect that sets the gauges, in the metric registry of the fiber that runs it. */
 export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Effect.gen(function* () {
   const store = Store.layer(Layer.succeed(Backend, yield* Backend), { reportInterval: 0 })
   const offered = yield* OfferedNames

@@ -131,7 +131,7 @@ export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameO
     .toReversed()
     .map(({ error: _, session, worker, ...attempt }) => ({ ...attempt, worker: worker ?? nameOf(session) }))
 
-/** Returns a job with its failed attempts and its flow, all of one moment. */
+/** Returns a job with its failed attempts and its flow, all from one snapshot. */
 export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, nameOf: NameOf) {
   const { handle } = queue
   const [found, failures, children] = yield* Tx.transact(

@@ -35,7 +35,7 @@ export const loadOf: Effect.Effect<Effect.Effect<Load>> = Effect.sync(() => {
   })
 })
 
-/** How many commits took at most so many milliseconds. */
+/** A cumulative histogram: for each bound in milliseconds, the number of commits that took at most that long. */
 type Buckets = ReadonlyMap<number, number>
 
 const commitBuckets = (metrics: ReadonlyArray<Snapshot>): Buckets => {

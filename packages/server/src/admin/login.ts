@@ -72,8 +72,9 @@ const isFromAnotherMachine = ({ peerAddress, remoteAddress }: HttpServerRequest)
   [peerAddress, remoteAddress].some(Option.exists((address) => !isLoopback(address.replace(/^::ffff:/i, ""))))
 
 /**
- * Whether the request comes from this page. Another site's script can send requests here, and can even let its own name
- * point to this address. But a browser always tells the site in `Origin`, and the name in `Host`.
+ * Whether the request comes from the dashboard's own page. Another site's script can send requests here (CSRF), and can
+ * even point its own name to this address (DNS rebinding). But a browser always sends the site in `Origin`, and the
+ * name in `Host`.
  */
 const isFromThisDashboard = ({ headers }: HttpServerRequest, names: ReadonlyArray<string> = []): boolean => {
   const host = headers["host"] ?? ""

@@ -3,7 +3,7 @@
  *
  * Only a process with a session requeues the jobs of a dead worker. So when the last such process has died, its jobs
  * stay active. They look like jobs that take long, except that the heartbeat of their session has stopped. So this file
- * compares the heartbeats of several *looks* at the store.
+ * polls the heartbeats, and compares them between polls.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -31,13 +31,13 @@ const maxWaitMillis = 30_000
 interface Sighting {
   readonly heartbeat: number | undefined
   readonly sinceMillis: number
-  /** Whether a heartbeat has arrived since the first look. */
+  /** Whether a heartbeat has arrived since the first poll. */
   readonly hasMoved: boolean
 }
 
 export interface LostWorkers {
   readonly queues: ReadonlySet<string>
-  /** Whether further looks within `maxWaitMillis` would tell nothing new. */
+  /** Whether further polls within `maxWaitMillis` could not change the result. */
   readonly isDecided: boolean
 }
 
@@ -65,7 +65,10 @@ export const watchWorkers: Effect.Effect<Read<LostWorkers>> = Effect.sync(() => 
   })
 })
 
-/** For a command, which has no earlier look. Waits for a heartbeat of each process: a quarter of a lease if all live. */
+/**
+ * For the command line, which has no earlier poll to compare with. Waits for a heartbeat of each process, which takes a
+ * quarter of a lease if all are alive.
+ */
 export const awaitWorkers: Read<LostWorkers> = Effect.flatMap(watchWorkers, (look) =>
   Effect.repeat(look, {
     until: ({ isDecided }) => isDecided,

@@ -46,7 +46,7 @@ const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Boun
   if (SchemaAST.isArrays(ast)) {
     const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
     const given = parse(text)
-    // Each key would begin with an empty tuple.
+    // An empty array is not used as the prefix, because it would match every key.
     const parts = Option.all(
       Array.isArray(given) && given.length > 0 ? given.map((part, i) => decode(partAt(i), part)) : [typed(partAt(0))]
     )
@@ -140,7 +140,7 @@ const readStoredIndex = (
     return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next, warning }
   })
 
-/** For the application's handle, whose `toJson` takes encoded values (`ownOf`). */
+/** Wraps an order so that it returns encoded values. With the application's handle, `toJson` needs those (`ownOf`). */
 const withEncodedValues = (order: Order, encode: (value: unknown) => Effect.Effect<Schema.Json>): Order => ({
   ...order,
   read: Effect.fnUntraced(function* (bounds, position) {

@@ -39,7 +39,7 @@ const maxPerStep = { entries: 1_000, characters: 4_000_000, matches: pageRows }
  */
 const longPageRows = 320
 
-/** The most unreadable entries that the result of one step lists. */
+/** The maximum number of unreadable entries that the result of one step lists. */
 const maxNamed = 10
 
 /**
@@ -66,7 +66,7 @@ const textOf = (position: Position): string => JSON.stringify(position)
  */
 const isOfIndex = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
 
-/** Whether an error says that no key can be the text, which may be too long, or NaN. A value may still have it. */
+/** Whether an error says that the text is not a valid key, being too long or NaN. A value may still contain it. */
 const isNoKey = ({ reason }: StoreError) =>
   reason._tag === "InvalidInput" ||
   (reason._tag === "LimitExceeded" && ["keyBytes", "bigintBytes"].includes(reason.limit))
@@ -107,7 +107,7 @@ const warningOfOlderSchemas = Effect.fnUntraced(function* ({ entry, hasMigration
   return `${JSON.stringify(entry.name)} may have entries in an older Schema. The search compares them as they are stored, so it may miss a field that was renamed or converted. \`Migrations.migrate\` rewrites them.`
 })
 
-/** About the length of the text of some JSON. Making that text would cost more than the comparison. */
+/** Estimates the serialized length of some JSON. Serializing it would cost more than the comparison. */
 const charactersOf = (json: Schema.Json): number => {
   if (typeof json !== "object" || json === null) return typeof json === "string" ? json.length + 2 : 8
   let sum = 2

@@ -29,7 +29,10 @@ export const OwnHandles = Context.Reference<ReadonlyMap<string, object>>("@weft/
   defaultValue: () => new Map()
 })
 
-/** Encodes values as JSON. The fast, synchronous way throws for a Schema that waits. */
+/**
+ * Encodes values as JSON. The fast, synchronous way throws for an asynchronous Schema, which is then encoded as an
+ * effect.
+ */
 const encoderOf = (schema: AnySchema, context: SchemaContext) => {
   const toJson = toJsonIn(context, schema)
   return (value: unknown): Effect.Effect<Schema.Json> =>
@@ -40,8 +43,8 @@ const encoderOf = (schema: AnySchema, context: SchemaContext) => {
 }
 
 /**
- * Returns the map as its application has made it, if that is known. Its Schema may wait, so pass each value through
- * `encode` before `entry.toJson`.
+ * Returns the map as its application has made it, if that is known. Its Schema may be asynchronous, so pass each value
+ * through `encode` before `entry.toJson`.
  */
 export const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
   const handle = (yield* OwnHandles).get(stored.name)

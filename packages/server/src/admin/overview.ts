@@ -19,7 +19,7 @@ import { untraced } from "@weft/domain/internal/client"
 import { problemsOf } from "../monitoring/problems.ts"
 import type { Cluster, Load, Member, Overview } from "../protocol/operators/AdminRpcs.ts"
 
-/** Seconds of which a server remembers the state, for pages that are opened later. */
+/** The number of samples (one per second) that a server keeps, for dashboards that are opened later. */
 const maxPast = 300
 
 /** Reads the state each second, until the scope ends. */

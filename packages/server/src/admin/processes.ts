@@ -38,7 +38,7 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
         session: viewer.user === undefined ? session : undefined,
         state,
         stamp,
-        // A user may have stored anything.
+        // A user of the raw store may have stored any value here.
         sinceMillis: Number.isFinite(since) ? since : undefined
       }))
       .sort((a, b) => compare(`${a.tree}/${a.path.join("/")}`, `${b.tree}/${b.path.join("/")}`) || a.stamp - b.stamp)

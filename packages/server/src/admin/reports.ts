@@ -127,7 +127,7 @@ const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
 const maxHotKeys = 24
 
 /**
- * Returns the keys with most conflicts. Each key is described for people by `keyInWords`. Keys with the same
+ * Returns the keys with the most conflicts. Each key is described for people by `keyInWords`. Keys with the same
  * description count as one, such as all cells of an index. `kinds` has the kind of each collection.
  */
 export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Responses.HotKey> => {

@@ -14,7 +14,10 @@ export const revealIf = (reveal = false) => Effect.provideService(Reveal, reveal
 export const asShown = <E extends Pick<Catalog.Entry, "redact" | "toJson">>(entry: E): Effect.Effect<E> =>
   Reveal.useSync((reveal) => (reveal ? entry : { ...entry, toJson: (value) => entry.redact(entry.toJson(value)) }))
 
-/** Returns a function that shows JSON which is stored without its Schema: the results of jobs, and all of workflows. */
+/**
+ * Returns a function that shows JSON which is stored without its Schema: the results of jobs, and all values of
+ * workflows.
+ */
 export const showStored: Effect.Effect<(json: unknown) => Schema.Json | undefined> = Reveal.useSync(
   (reveal) => (stored) => {
     // The cast is right, because a tool that lacks the Schema gets the JSON itself.

@@ -5,7 +5,10 @@ import { isMask } from "@weft/domain/core/values/Secrets"
 
 const isNested = (json: unknown): json is Readonly<Record<string, unknown>> => Predicate.isObjectOrArray(json)
 
-/** A hidden secret contains nothing. Otherwise a search for "act" would select every value that has one. */
+/**
+ * Returns a test of whether some JSON contains the text. The mask of a hidden secret never matches, or a search for
+ * "act" would find every value with a secret.
+ */
 const containing = (text: string) => {
   // Making the text of a number is slow, and most searches have a letter that no number has.
   const mayBeInNumber = /^[\d.e+-]*$/.test(text)
@@ -33,8 +36,8 @@ const hasField = (json: unknown, path: ReadonlyArray<string>, text: string): boo
 }
 
 /**
- * Returns a test of values. `17` finds every value of which a string or a number contains that. `order.id=17` finds those
- * whose field is exactly that, and `=17` those that are.
+ * Returns a test of values. `17` finds every value with a string or a number that contains "17". `order.id=17` finds
+ * the values whose field `order.id` equals 17, and `=17` those that equal 17 as a whole.
  */
 export const valueTest = <A>(toJson: (value: A) => Schema.Json, text: string) => {
   const [, path, wanted] = /^([^=\s]*)=(.*)$/s.exec(text) ?? []

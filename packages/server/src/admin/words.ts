@@ -1,4 +1,4 @@
-/** Writes counts and durations for the messages of problems. */
+/** Formats counts and durations for the messages of problems. */
 import * as Duration from "effect/Duration"
 
 /** `1 job`, `1,200 jobs`. */

@@ -33,7 +33,7 @@ export interface Work extends Pick<Catalog.Entry, "toJson"> {
   readonly handle: Pick<TupleSpace<any, {}, Store>, "deadLetters" | "retryDeadLetters" | "removeDeadLetters">
   /** The first items or tuples in flight, or the next ones `after` a key. Each has the key of its cell. */
   readonly inFlight: (limit: number, after?: Key) => Read<ReadonlyArray<InFlight>>
-  /** The first that wait for their next delivery, earliest first. */
+  /** The first items or tuples that wait for their next delivery, earliest first. */
   readonly delayed: (limit: number) => Read<ReadonlyArray<Listed>>
 }
 

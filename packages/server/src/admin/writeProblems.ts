@@ -9,19 +9,22 @@ import { makeWriteProbe, monotonicMillis } from "@weft/domain/internal"
 /** Has one line if the store refuses writes. */
 export type WriteProblems = Effect.Effect<ReadonlyArray<string>>
 
-/** How long a server uses the result of a probe again, in milliseconds. */
+/** How long a server caches the result of a probe (a trial write), in milliseconds. */
 const reuseMillis = { taken: 30_000, refused: 5_000 }
 
 /** How long a request waits for a probe before it takes the last result, in milliseconds. */
 const waitMillis = 500
 
-/** Gives an effect that tries a write, and waits for the result. */
+/** Makes an effect that tries a write, and waits for the result. */
 export const writeProblemsOf = (backend: Backend["Service"]): Effect.Effect<WriteProblems> =>
   Effect.map(makeWriteProbe(backend), (probe) =>
     Effect.map(probe, (why) => (why === undefined ? [] : [`The store refuses writes: ${why}`]))
   )
 
-/** Gives an effect for a server, which is asked often and must respond soon. It writes nothing while nobody asks. */
+/**
+ * Like `writeProblemsOf`, but with a cache, for a server that is asked often and must respond quickly. It probes only
+ * on demand.
+ */
 export const watchWrites: Effect.Effect<WriteProblems, never, Backend | Scope.Scope> = Effect.gen(function* () {
   const [probe, clock, scope] = [yield* writeProblemsOf(yield* Backend), yield* Clock.Clock, yield* Effect.scope]
   const runFork = Effect.runForkWith(yield* Effect.context<never>())

@@ -41,7 +41,7 @@ const newCallsIn = memoize((registry: AtomRegistry) => {
   return calls
 })
 
-/** Call it at the end of a write. A listener that subscribes in this tick also hears the outcome of that call. */
+/** Call it at the end of a write. A listener that subscribes in this tick also gets the outcome of that call. */
 export const offerOutcome = (registry: AtomRegistry, atom: Atom<unknown>, call: Call): void => {
   const calls = newCallsIn(registry).set(atom, call)
   queueMicrotask(() => calls.delete(atom))

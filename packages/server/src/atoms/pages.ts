@@ -99,7 +99,7 @@ class Pager<A> {
       }
     }
     // Without the result of a blocked page, the list would end before that page, and the browser would scroll. So the
-    // old list stays until no page is blocked.
+    // old list is kept until no page is blocked.
     if (!isBlocked) this.list = Paging.update(this.list, (span) => results.get(span))
     // The update has asked for other pages. Read again, because the snapshot has their results already if another list
     // shows the same pages.

@@ -108,7 +108,7 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
       const [result, pending] = [get(real), get(changedCalls)]
       const [before, earlier] = Option.getOrElse(get.self<Lacking<A>>(), (): Lacking<A> => [result, []])
       // A call leaves `pending` even if this query is slow or blocked, and so still has its old result. Keep the
-      // updates of such calls until the result changes. Otherwise the page would jump back to the state before the
+      // updates of such calls until the result changes. Otherwise the UI would jump back to the state before the
       // call.
       const ended = real.equals(AsyncResult.waiting(before), result)
         ? earlier.filter(({ hasFailed }) => !hasFailed)

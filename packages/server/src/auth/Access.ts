@@ -176,9 +176,10 @@ export class Access {
         if (write.key === SystemKeys.droppedNames) return this.mayDrop && write.delta === 1
         return isCovered(this.latches, onlyKey(write.key)) && isNames(write.key, 2)
       case "Delete":
-        // A relay deletes a backup's pause when that has expired. Deleting it earlier only makes the backup fail.
+        // A backup pauses the arrival of jobs from other partitions. The process that relays such jobs deletes the
+        // pause once it has expired. Deleting it earlier only makes the backup fail.
         if (write.key.startsWith(SystemKeys.arrivalPauses)) return this.mayOpenSessions
-        // A user may give up what it holds, even without the permission to take it again.
+        // A user may release what it holds, even without the permission to take it again.
         return isTicket(write.key) || isCovered([...this.sessions, ...this.latches], onlyKey(write.key))
       default:
         return false

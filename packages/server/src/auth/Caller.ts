@@ -1,6 +1,6 @@
 /**
- * For whom a server runs a call. Each connection provides its caller. There is no default: a fiber that has lost its
- * context dies at the first check of a permission, instead of passing it.
+ * Defines the caller: the principal for whom a server runs a call. Each connection provides its caller. There is no
+ * default: a fiber that has lost its context dies at the first check of a permission, instead of passing it.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -21,16 +21,16 @@ interface User {
   readonly user: string
 }
 
-/** Has come by the application's login. */
+/** Has connected through the application's login. */
 interface EndUser {
   readonly _tag: "EndUser"
   readonly user: string
   readonly login: Implementation<unknown>
   /** `undefined` for nobody: a caller who has not logged in. */
   readonly identity: Identity | undefined
-  /** What the login gives it. Its entry in the store may add more. */
+  /** The permissions that the login grants. The user's entry in the store may add more. */
   readonly permissions: Permissions
-  /** Tells whether its login still holds, if `login.disconnect` could end it (`confirmation.ts`). */
+  /** Checks whether the login is still valid. Set if `login.disconnect` could end it (`confirmation.ts`). */
   readonly confirm?: Effect.Effect<boolean> | undefined
 }
 

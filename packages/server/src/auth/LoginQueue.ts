@@ -1,10 +1,10 @@
 /**
  * Limits how many checks of logins run concurrently. After a server restarts, all browser clients connect together.
  * Without a limit, their lookups would queue in the application's database until their clients have given up, and each
- * retry would add another lookup. Here they wait instead, and the clients' addresses are served one after the other.
+ * retry would add another lookup. Here they wait instead, and the clients' addresses are served round-robin.
  *
- * A `Lane` is not suitable: it would refuse calls that wait for long, and take a lookup for ended when its client has
- * left.
+ * A `Lane` is not suitable: it would refuse calls that wait for long, and would count a lookup as ended when its client
+ * has disconnected.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -25,7 +25,10 @@ export class LoginQueue {
   /** The queue of each address, in the order in which they are served. None is empty. */
   private readonly queues = new Map<string, Set<Start>>()
   private running = 0
-  /** A lookup that has timed out may still load the database, and make the next ones late. So these get more time. */
+  /**
+   * A lookup that has timed out may still load the database, and make the next ones late. So each timeout doubles the
+   * time limit of the next ones.
+   */
   private timeoutFactor = 1
 
   /** The end of `scope` interrupts all checks. */
@@ -37,7 +40,8 @@ export class LoginQueue {
 
   /**
    * Runs a check when its address is next. Returns `None` if it has run for too long. A check that has begun
-   * keeps its permit if the caller is interrupted, because a Promise would continue, too.
+   * keeps its permit if the caller is interrupted, because the application's lookup may be a Promise, which can't be
+   * interrupted.
    */
   run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {
     const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.untilLate(), Effect.succeedNone))

@@ -2,9 +2,9 @@
  * The type of a store that a server hands from one wrapper to the next, such as those for permissions and for the audit
  * log.
  *
- * A wrapper must not pass on the backend's `sync` or `readCache`, because a caller would get around the wrapper through
- * them. But clients need one thing from these two for their own caches: the keys of recent commits. So a wrapper passes
- * on `recentKeys` alone.
+ * A wrapper must not expose the backend's `sync` or `readCache`, because a caller would get around the wrapper through
+ * them. But clients need one thing from these two for their own caches: the keys of recent commits. So a wrapper
+ * exposes only `recentKeys`.
  */
 import type { Backend, ReadCache } from "@weft/domain/Backend"
 import type { Wrapper } from "@weft/domain/internal"

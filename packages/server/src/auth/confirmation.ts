@@ -1,7 +1,7 @@
 /**
- * Asks `authenticate` again before an end user's call, while the server has lost its store. Other servers may still
- * commit a `login.disconnect` (`disconnects.ts`), which this one would miss. Asking is enough, because a disconnect
- * only makes `authenticate` decide anew.
+ * Revalidates an end user's login before a call, while the server can't reach its store. Other servers may still commit
+ * a `login.disconnect` (`disconnects.ts`), which this server would miss. Running `authenticate` again is enough,
+ * because that is all that a disconnect enforces.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -10,10 +10,13 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { monotonicMillis } from "@weft/domain/internal"
 
-/** How long calls wait for a result, and how long that result then holds. */
+/** How long calls wait for a result, and how long that result is then cached. */
 const confirmationMillis = 1000
 
-/** Returns an effect that tells whether a login still holds. Its callers share a run of `check`, which gets `context`. */
+/**
+ * Returns an effect that tells whether a login is still valid. Concurrent callers share one run of `check`
+ * (single-flight), which runs in `context`.
+ */
 export const confirmation = (
   check: Effect.Effect<boolean>,
   context: Context.Context<never>

@@ -19,7 +19,7 @@ import { onlyOnOwnStore } from "./ownStore.ts"
 
 const log = DMap.make(`${reserved}disconnects`, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 
-/** Entries that the log keeps. */
+/** The number of entries that the log keeps. */
 export const logLength = 1000
 
 /** Backoff after a failure of the store, in milliseconds. */
@@ -27,7 +27,7 @@ const retryMillis = 250
 
 type Entry = readonly [number: number, user: string]
 
-/** Joins a transaction. */
+/** Appends the user to the log. Joins the caller's transaction, if there is one. */
 export const disconnect = (user: string): Effect.Effect<void, StoreError, Store> =>
   Tx.transact(
     Effect.gen(function* () {
@@ -40,7 +40,7 @@ export const disconnect = (user: string): Effect.Effect<void, StoreError, Store>
 
 type IsEnded = (user: string) => boolean
 
-/** Waits until the log ends with another entry than `seen`. */
+/** Waits until the last entry of the log differs from `seen`, and returns which users were disconnected since. */
 const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
   const [last] = yield* log.entries({ reverse: true, limit: 1 })
   yield* Tx.check(!Equal.equals(last, seen))
@@ -59,7 +59,10 @@ const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
  */
 export type WatchSocket = (socket: Duplex) => (user: string | undefined) => void
 
-/** Follows the log until the scope ends. Its first read counts as news, which can cost an early client one more login. */
+/**
+ * Follows the log until the scope ends. All entries of its first read count as new, so a client that has connected
+ * before that read may have to log in again.
+ */
 export const followDisconnects: Effect.Effect<WatchSocket, never, Store | Scope.Scope> = Effect.gen(function* () {
   const listeners = new Map<Duplex, (isEnded: IsEnded) => void>()
   let seen: Entry | undefined

@@ -13,7 +13,7 @@ import { covers, type Need, type Permissions } from "./needs.ts"
 
 const { barriers, modeLocks } = SystemKeys.shared
 
-/** One of the needs is enough. None: the cell is only bookkeeping. */
+/** Returns the permissions of which one is required to hold these cells. Empty if they are only bookkeeping. */
 const needsOfCell = (prefix: string): ReadonlyArray<Need> => {
   const { part: first } = decodePart(prefix, 0)
   if (typeof first === "string") return [{ kind: "collection", name: first, isWrite: true }]
@@ -27,7 +27,7 @@ const needsOfNode = (tree: string, node: string): ReadonlyArray<Need> => {
   return [{ kind: "lock", tree, path }, ...(isTool ? [{ kind: "coordination", name: String(path[0]) } as const] : [])]
 }
 
-/** Whether the permissions cover what an action gives back. A server must have written the action. */
+/** Whether the permissions cover what a cleanup action releases or requeues. A server must have written the action. */
 export const mayHold = (permissions: Permissions, value: Value): boolean => {
   const checked = checkAction(value)
   if (checked === undefined) return true
@@ -35,7 +35,7 @@ export const mayHold = (permissions: Permissions, value: Value): boolean => {
   const held =
     action.kind === "unlock"
       ? action.nodes.flatMap(({ mode, node }) =>
-          // A node in the mode SIX is read itself.
+          // Intention locks (`IS`, `IX`) need no permission. `SIX` does, because it includes a read lock on the node.
           mode < S ? [] : [needsOfNode(String(decode(action.tree)[2]), node)]
         )
       : prefixes.map(needsOfCell)

@@ -1,4 +1,4 @@
-/** Asks the application's login who has opened a WebSocket. */
+/** Authenticates the end user who has opened a WebSocket, by running `authenticate` of the application's login. */
 import type { IncomingMessage } from "node:http"
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"

@@ -1,6 +1,7 @@
 /**
  * Defines the permissions of a user, and the *needs* of a call: the permissions that it requires. Decides whether
- * permissions cover a need, and words the error if not. Pure: `permitted.ts` reads the permissions from the store.
+ * permissions cover a need, and builds the error message if not. Pure: `permitted.ts` reads the permissions from the
+ * store.
  */
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
@@ -50,7 +51,7 @@ export type Need =
 
 export const noPermissions: Permissions = {}
 
-/** Returns the sum of some permissions. */
+/** Returns the union of some permissions. */
 export const allOf = (permissions: ReadonlyArray<Permissions | undefined>): Permissions => ({
   read: permissions.flatMap((each) => each?.read ?? []),
   write: permissions.flatMap((each) => each?.write ?? []),
@@ -59,7 +60,7 @@ export const allOf = (permissions: ReadonlyArray<Permissions | undefined>): Perm
   functions: permissions.flatMap((each) => each?.functions ?? [])
 })
 
-/** The names of users who come by the application's login begin with this. */
+/** The names of end users begin with this. */
 const endUserPrefix = "login:"
 
 export const nameOfEndUser = (user: string): string => endUserPrefix + user
@@ -95,7 +96,7 @@ export const covers = (permissions: Permissions, need: Need): boolean => {
 }
 
 /**
- * Words a need for an error: what the user may not do, and which field of `Permissions` would allow it. It does not
+ * Describes a need for an error: what the user may not do, and which field of `Permissions` would allow it. It does not
  * reveal the name of a collection, unless the client has sent that name itself.
  */
 const describe = (need: Need): readonly [what: string, field: keyof Permissions] => {

@@ -104,8 +104,8 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
         (actions.has(key) && (after !== undefined || version !== versionOf(key))) ||
         (key.startsWith(exists) && after !== undefined && written.has(heartbeat + key.slice(exists.length)))
     )
-    // The client's transaction must run again. To get that, the server sends a commit that is sure to conflict: it has
-    // no writes, and claims to have read a version that no cell has.
+    // The client's transaction must run again. To force that, the server sends a commit that is sure to conflict: it
+    // has no writes, and claims to have read a version that no cell has.
     if (stale !== undefined) {
       const reads = [{ key: stale.key, version: Number.MAX_SAFE_INTEGER }]
       return { _tag: "Allowed", request: { ...request, reads, writes: [] } }

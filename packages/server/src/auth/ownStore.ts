@@ -1,4 +1,7 @@
-/** Guards what exists only in the server's own `Store`, while a function runs on the `Store` of a partition. */
+/**
+ * Keeps a server function that runs in a partition from using what exists only in the server's own `Store`, such as the
+ * permissions.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { StoreShape } from "@weft/domain/Store"
@@ -12,7 +15,10 @@ export const OwnStore = Context.Reference<StoreShape | undefined>("@weft/server/
   defaultValue: () => undefined
 })
 
-/** Fails in every partition, also in one that is the server's `Store`. Otherwise the call would work for some keys only. */
+/**
+ * Fails if the function runs in a partition, even in one that is also the server's `Store`. Otherwise the call would
+ * work for some keys only.
+ */
 export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
   Effect.flatMap(OwnStore, (own) =>
     own !== undefined
@@ -26,8 +32,8 @@ export const onlyOnOwnStore = (what: string): Effect.Effect<void, StoreError> =>
 const { items } = Description.of(permissions)!.base
 
 /**
- * Ends the body of a function in a partition. Servers read no permissions there, so a change of them would have no
- * effect.
+ * Runs last in the body of a function in a partition, and fails if the body has used the map `permissions`. Servers
+ * read no permissions there, so a change would have no effect.
  */
 export const refusePermissions: Effect.Effect<void, StoreError> = Effect.withFiber((fiber) =>
   attemptOf(fiber)!.journal.entries.some(({ key }) => key.startsWith(items))

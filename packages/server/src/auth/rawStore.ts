@@ -1,6 +1,6 @@
 /**
  * Keeps the callers of a server that offers collections away from the rest of its store, the raw store. Only an
- * administrator who has proved it gets more than the API, unless the owner has set `rawStore`.
+ * authenticated administrator gets more than the API, unless the owner has set `rawStore`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

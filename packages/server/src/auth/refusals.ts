@@ -1,5 +1,5 @@
 /**
- * Tells operators of the clients, calls and logins that a server refuses. Each refusal counts in a metric, some are
+ * Reports to operators the clients, calls and logins that a server refuses. Each refusal counts in a metric, some are
  * logged, and refused calls also go into the reports in the store.
  */
 import * as Context from "effect/Context"

@@ -42,7 +42,7 @@ export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Pr
   return duplicateProblem(identities)
 }
 
-/** Returns a problem if two entries have the same token. Empty tokens are ignored, because they let nobody in. */
+/** Returns a problem if a token is listed twice. Empty tokens are ignored, because they let nobody in. */
 export const duplicateProblem = (identities: Identities): Problem | undefined => {
   const hashes = new Set<string>()
   for (const [identity, token] of tokensOf(identities)) {
@@ -82,7 +82,10 @@ const problemOf = (options: Options): Problem | undefined => {
   }
 }
 
-/** Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. */
+/**
+ * Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. Also if
+ * no client could connect, or `admin` would have no effect.
+ */
 export const checkSafety = (options: Options): Effect.Effect<void, StoreError> => refuseFor(problemOf(options))
 
 /** Fails with `Denied` if there is a problem. */

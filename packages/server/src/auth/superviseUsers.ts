@@ -1,10 +1,12 @@
 /**
- * Does for the users of a server what their own processes can't, because these see only their own sessions:
+ * Runs a server's background tasks for its users. Their own processes can't do these, because they see only their own
+ * sessions:
  *
- * - The server is on call (`SessionWatch.ts`). So it notices the death of every process, and releases what that held.
+ * - The server watches the heartbeats of all sessions (`SessionWatch.ts`). So it notices the death of every process,
+ *   and releases what that process held.
  * - It sets the origin of fencing tokens in each epoch.
- * - It ends each session that holds something to which its user has lost the permission. So a user keeps no lock, and
- *   no cleanup action of its runs at a later time of its choice.
+ * - It ends each session that holds something to which its user has lost the permission. So the user can't keep a lock,
+ *   or have a stored cleanup action run at a later time of its choice.
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
@@ -23,20 +25,20 @@ import { mayHold } from "./heldNeeds.ts"
 import { isEndUser, noPermissions, type Permissions } from "./needs.ts"
 import { permissions } from "./Permissions.ts"
 
-/** Cleanup actions to read in one batch. */
+/** The number of cleanup actions to read in one batch. */
 const pageSize = 256
 
 /** Backoff after a failure of the store, in milliseconds. */
 const retryMillis = 250
 
-/** Opening a session sets the origin of the fencing tokens. This does so, and waits for the next epoch. */
+/** Opens a session, which as a side effect sets the origin of the fencing tokens. Then waits for the next epoch. */
 const setTokenOrigin = Effect.gen(function* () {
   const { engine } = yield* Store
   const session = yield* Effect.scoped(Sessions.make())
   if (!session.isOutdated()) yield* engine.awaitEpochAfter(engine.epoch)
 })
 
-/** Ends the sessions with an action that their user could not store now. */
+/** Ends each session that has a cleanup action for which its user no longer has the permission. */
 const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permissions>) {
   const { cleanup } = Cells.prefixes
   const known = new Map<string, Access>()
@@ -52,7 +54,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Permi
       if (!known.has(user)) known.set(user, new Access(user, entry))
       // A user of the raw store writes its actions itself. For a client of typed calls, the server has written them.
       if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
-      // The user may have got the permission since `all` was read. Then `enforcePermissions` starts over.
+      // The user may have been granted the permission since `all` was read. Then `enforcePermissions` starts over.
       if (!Equal.equals(yield* permissionsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
         Effect.logWarning(`User ${JSON.stringify(user)} lost a permission, but what it held can't be released`, cause)

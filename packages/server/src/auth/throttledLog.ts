@@ -10,8 +10,8 @@ import { monotonicMillis } from "@weft/domain/internal"
 const intervalMillis = 10_000
 
 /**
- * Returns a function that logs some of its warnings. `textOf` gets how many there were since the last one. Up to
- * `maxSubjects` warnings pass in one interval, if each has another `subject`.
+ * Returns a rate-limited function that logs warnings. `textOf` gets the number of calls since the last logged one. Up
+ * to `maxSubjects` warnings are logged in one interval, if each has a different `subject`.
  */
 export const occasionally = (maxSubjects = 1) => {
   let quietUntil = 0

@@ -13,7 +13,10 @@ export interface TokenLine {
 /** Whether a line can begin with this name. */
 export const isName = (name: string): boolean => name === name.trim() && /^[^#:\p{Cc}][^:\p{Cc}]*$/u.test(name)
 
-/** Fails with what is wrong. That names a line only by its number, because it may contain a token. */
+/**
+ * Fails with a message for the first invalid line. The message has only the line's number, because the line may contain
+ * a token.
+ */
 export const parseTokenFile = (path: string, text: string): Result.Result<ReadonlyArray<TokenLine>, string> =>
   Result.all(
     text.split("\n").flatMap((line, index): ReadonlyArray<Result.Result<TokenLine, string>> => {

@@ -1,11 +1,14 @@
-/** How the functions and queries of an application learn of their caller. */
+/** Gives the functions and queries of an application access to their caller, and tracks whether they have read it. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { unauthenticated } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller } from "./Caller.ts"
 
-/** The application calls its own function, with no server. This is no `Caller`, so no permission check accepts it. */
+/**
+ * Stands for the caller when the application calls its own function, with no server. This is not a `Caller`, so no
+ * permission check accepts it.
+ */
 const local = { _tag: "Local", user: undefined } as const
 
 const OnIdentityRead = Context.Reference<Effect.Effect<void>>("@weft/server/OnIdentityRead", {
@@ -13,7 +16,7 @@ const OnIdentityRead = Context.Reference<Effect.Effect<void>>("@weft/server/OnId
 })
 
 /**
- * The only way by which the application's code learns of its caller. Several callers may share one run of a live query,
+ * The only way for the application's code to read its caller. Several callers may share one run of a live query,
  * and a result that depends on one caller must reach no other. So this first runs `OnIdentityRead`, which aborts a
  * shared run.
  */

@@ -1,8 +1,8 @@
 /**
- * Keeps the ids of a user's commits apart from those of others.
+ * Gives each user its own namespace of commit ids.
  *
  * Streams of changes show the ids of all commits. If a user could commit with the next id of another client, the store
- * would take that client's next commit for a copy, and acknowledge it without effect.
+ * would treat that client's next commit as a duplicate, and acknowledge it without effect.
  */
 import { createHash } from "node:crypto"
 import * as Stream from "effect/Stream"
@@ -10,7 +10,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
 import { recentKeysOf, type ServedWrapper } from "./ServedStore.ts"
 
-/** Returns the store with client ids of its own for `user`. The user does not notice it. */
+/** Wraps the store so that the client ids of `user` get a prefix. The user never sees the prefix. */
 export const withOwnIds = (backend: Backend["Service"], user: string): ServedWrapper => {
   // All servers of a store must compute the same prefix, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)

@@ -2,8 +2,8 @@
  * Restricts a store to what one user may read and write. A server wraps the raw store in this for each user.
  * `Access.ts` decides on single keys. This file keeps those decisions right while the user's permissions change.
  *
- * - **A commit** also checks that the user's permissions are unchanged since the server looked. So a permission that
- *   was taken away ends with the next commit, whatever runs at the same time.
+ * - **A commit** also checks that the user's permissions are unchanged since the server read them. So a revocation
+ *   takes effect with the next commit, whatever runs concurrently.
  * - **A read** succeeds only if the user had the permission at the version that it shows.
  * - **A turn** is only for a user who may write all its keys.
  * - **The keys of recent commits** are only those that the user may read, and none if the permissions have changed. The
@@ -119,8 +119,8 @@ export const withPermissions = (backend: Backend["Service"], store: Store.Shape,
    */
   const replyFor = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
     if (verdict._tag !== "Allowed") {
-      // The store got a seal in place of this request (`withoutEffect`). If its reply is no conflict, an earlier copy
-      // of the commit may have taken effect while the user still had the permission. So the user gets that reply.
+      // The store got a seal in place of this request (`withoutEffect`). If its reply is not a conflict, an earlier
+      // copy of the commit may have taken effect while the user still had the permission. So the user gets that reply.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
       if (verdict._tag === "TooManySessions") return beyondLimit(tooManySessions(user))
       const { key } = verdict
@@ -279,8 +279,8 @@ const withoutKey = (change: Change, cell: Key): Change => {
 }
 
 /**
- * Words the error for a denied write. A read of an index that is not built, or is far behind, writes to that index. A
- * user who only meant to read would not understand a denied write, so this case has its own message.
+ * Builds the message for a denied write. A read of an index that is not built, or is far behind, writes to that index.
+ * A user who only meant to read would not understand a denied write, so this case has its own message.
  */
 const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
   const [, map] =

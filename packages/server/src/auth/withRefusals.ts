@@ -15,7 +15,7 @@ type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
 /**
  * Whether a commit was denied, and is worth a report. Each process writes its statistics to the store, and does not
- * know if its user may only read. That is no attempt to get past the permissions, so it is left out.
+ * know if its user may only read. That is not an attempt to bypass the permissions, so it is left out.
  */
 const isDeniedCommit = (reply: Reply): reply is Denial =>
   reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true
@@ -28,7 +28,7 @@ export const reportDenial =
       ? refused({ what: "call", reason: error.reason._tag, message: error.reason.message })
       : Effect.void
 
-/** Returns the same store. The messages of denials name the user. */
+/** Wraps the store without changing its behavior. It needs no user name, because the messages of denials have it. */
 export const withRefusals = (backend: Backend["Service"], refused: Refused): Backend["Service"] => {
   const report = ({ message }: { readonly message: string }) => refused({ what: "call", reason: "Denied", message })
   const reportError = reportDenial(refused)

@@ -142,7 +142,10 @@ export const refuseUnusedTls = (stores: ReadonlyArray<string>, { tlsCa, tlsCert,
         "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their URL."
       )
 
-/** Only a single store may be made like this. A tenant's or a partition's needs its marker. */
+/**
+ * This advice is only for a standalone store. The store of a tenant or a partition needs a marker cell, which
+ * `--create` does not write.
+ */
 const howToCreate = "`weft set --create` creates a new store."
 
 const withHowToCreate = (error: StoreError): StoreError =>
@@ -195,8 +198,8 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
 export const onlyInNamedLocation = refuseIfMoved(Store)
 
 /**
- * Words a store's error for the command line. The usual message of `CommitUnknown` advises `Store.outcome`, which only
- * a program can call.
+ * Returns the message of a store's error for the command line. The usual message of `CommitUnknown` advises
+ * `Store.outcome`, which only a program can call.
  */
 const messageOf = ({ reason }: StoreError): string =>
   reason._tag === "CommitUnknown"

@@ -43,6 +43,6 @@ export const noteLimit = (limit: number, count: number): Effect.Effect<void> =>
     ? Console.error(`Stopped after ${limit}. If there are more, add --limit.`)
     : Effect.void
 
-/** Prints the rows that `--limit` has cut. */
+/** Prints rows, and notes if the default `--limit` may have left some out. */
 export const printPage = (isJson: boolean, rows: ReadonlyArray<Row>, limit: number): Effect.Effect<void> =>
   Effect.andThen(printRows(isJson, rows), noteLimit(limit, rows.length))

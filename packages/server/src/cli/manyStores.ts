@@ -15,7 +15,7 @@ import { optional } from "./flags.ts"
 /** The command line can't know the errors of a module's backends. Those of Weft's own are `StoreError`. */
 export type Partitions = WholeSet<StoreError, never>
 
-/** The module's `layer` provides all that these require. */
+/** The tenants' stores need no services here, because the module's `layer` provides them. */
 export type Tenants = TenantStores<StoreError, never, never>
 
 type Exports = Readonly<Record<string, unknown>>

@@ -11,11 +11,14 @@ const invisible = /[\p{Cc}\u061c\u200e\u200f\u2028\u2029\u202a-\u202e\u2066-\u20
 
 const escape = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`
 
-/** A value in a line for people. Whoever has written it must not control the terminal of the reader. */
+/**
+ * Formats a value as one line for people. Escapes control characters, so that stored data can't control the reader's
+ * terminal.
+ */
 export const textOf = (value: unknown): string =>
   (value === undefined ? "" : typeof value === "string" ? value : JSON.stringify(value)).replace(invisible, escape)
 
-/** The same for several lines. JSON keeps its meaning. */
+/** Escapes like `textOf`, but keeps line breaks and tabs. Escaped JSON still parses to the same value. */
 export const escaped = (text: string): string =>
   text.replace(invisible, (character) => (character === "\n" || character === "\t" ? character : escape(character)))
 

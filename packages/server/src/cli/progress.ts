@@ -1,6 +1,4 @@
-/**
- * Shows how far a long `weft` command is, in a line of stderr that changes. Shows nothing if stderr is no terminal.
- */
+/** Shows a progress bar for a long `weft` command on stderr. Shows nothing if stderr is not a terminal. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
@@ -16,7 +14,7 @@ const lineOf = (done: number, unit: string, total: number | undefined): string =
   return `${"█".repeat(Math.round(share * widthOfBar)).padEnd(widthOfBar, "░")} ${Math.floor(share * 100)}%  ${figures}`
 }
 
-/** Returns how to count what is done. The line goes away when the scope closes. */
+/** Returns a function that adds to the count of finished work. The line is erased when the scope closes. */
 export const progress = (
   unit: string,
   total?: number

@@ -1,4 +1,4 @@
-/** Writes a long output of a `weft` command to stdout, no faster than its reader takes it. */
+/** Writes a long output of a `weft` command to stdout, with backpressure. */
 import * as Effect from "effect/Effect"
 import * as Sink from "effect/Sink"
 import * as Stdio from "effect/Stdio"

@@ -1,6 +1,7 @@
 /**
- * The session of a client that has no store. It is in the store like any other, and the client renews it by calls to
- * whichever server it talks to. So it ends with the client, and not with a server or a connection.
+ * The session of a client that has no store of its own. The session is kept in the server's store like any other, and
+ * the client renews it by calls to whichever server it talks to. So it ends with the client, and not with a server or a
+ * connection.
  *
  * The client counts its lease from the moment at which it sent the last renewal that got a response. Other processes
  * count from the moment at which they saw that renewal, which is later. So the client interrupts its work before
@@ -52,7 +53,7 @@ export class ClientSession extends SessionEnd {
   readonly name: SessionName
   /** Ids for the requests that wait in the store under this session. */
   readonly requests: CallIds
-  /** In milliseconds. The server tells it when the session opens. */
+  /** In milliseconds. The server sends it when the session opens. */
   leaseMillis = timeoutsOf().leaseMillis
   /** Whether a server has confirmed the session. */
   isOpen = false
@@ -81,7 +82,9 @@ export class ClientSession extends SessionEnd {
 
   readonly isOutdated = (): boolean => this.#isOutdated
 
-  /** All that a client holds or waits for has the id of a request. */
+  /**
+   * Each thing that a client holds or waits for has a request id, so the session is in use while any id is unreleased.
+   */
   override isInUse(): boolean {
     return super.isInUse() || this.requests.unreleased > 0
   }

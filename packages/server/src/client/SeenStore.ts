@@ -12,14 +12,14 @@ import { lossWarning } from "@weft/domain/internal/client"
 import { headerOf, type Identified } from "../protocol/store/storeIdentity.ts"
 
 export class SeenStore {
-  /** `undefined` until a server has said what it has. */
+  /** `undefined` until a server has identified its store. */
   seen: Seen | undefined
 
   get header(): string | undefined {
     return this.seen && headerOf(this.seen)
   }
 
-  /** Whether the client must ask what the server has, because a version is of a later epoch. */
+  /** Whether a version is from a later epoch, so that the client must ask the server to identify its store again. */
   isOutdatedBy(version: Version): boolean {
     return this.seen !== undefined && epochOf(version) > epochOf(this.seen.version)
   }
@@ -33,7 +33,7 @@ export class SeenStore {
 
   /**
    * Accepts a server's response that says which store it has. Logs a warning if that store has lost commits. The
-   * caller must have only one such question in flight.
+   * caller must have only one such request in flight.
    */
   accept({ seen, verdict }: Identified): Effect.Effect<void> {
     const before = this.seen

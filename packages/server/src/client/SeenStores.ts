@@ -15,7 +15,7 @@ import type { Sent } from "./calls/connection.ts"
 import { SeenStore } from "./SeenStore.ts"
 
 interface Options {
-  /** Sends the question for the identity of a store, once. */
+  /** Sends the request for the identity of a store, without retries. */
   readonly send: (store: string, sent: Sent) => Effect.Effect<Identified, unknown>
   readonly fork: (effect: Effect.Effect<void>) => unknown
 }
@@ -23,7 +23,7 @@ interface Options {
 export class SeenStores {
   private readonly options: Options
   private readonly stores = new Map<string, SeenStore>()
-  /** The stores that the present server has identified, and those for which a question is in flight. */
+  /** The stores that the present server has identified, and those for which a request is in flight. */
   private readonly identified = new Set<string>()
   private readonly asked = new Set<string>()
   /** The last version of `Store` that the present server has sent. */
@@ -33,13 +33,16 @@ export class SeenStores {
     this.options = options
   }
 
-  /** Returns the header of a call. The question travels ahead of the first call on a connection, and costs no round trip. */
+  /**
+   * Returns the header of a call. The identity request is pipelined ahead of the first call on a connection, so it adds
+   * no round trip.
+   */
   headerFor(store: string): string | undefined {
     if (!this.identified.has(store)) this.ask(store)
     return this.stores.get(store)!.header
   }
 
-  /** Returns a protocol that tells this object of versions and of lost connections. */
+  /** Wraps a protocol so that it notifies this object of the server's version notices and of lost connections. */
   watching(protocol: RpcClient.Protocol["Service"]): RpcClient.Protocol["Service"] {
     return {
       ...protocol,

@@ -9,7 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { ServerState } from "../protocol/connection/introduction.ts"
 
 export interface Servers {
-  /** Replaces the present connection, if another server reaches its store. `undefined` if there is only one server. */
+  /** Fails over to another server, if one can reach its store. `undefined` if there is only one server. */
   readonly leave: Effect.Effect<void> | undefined
   /** The failover time in milliseconds, if the client or its present server has set one. */
   readonly failoverMillis: () => number | undefined
@@ -24,7 +24,7 @@ export interface Servers {
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
   /**
-   * Why there is no connection, if the cause is no fault of the network. An error: a server has refused the client.
+   * Why there is no connection, if the cause is not a network fault. An error: a server has refused the client.
    * `"moving"`: the client is changing to another connection, which is ready.
    */
   readonly interruption: () => StoreError | "moving" | undefined

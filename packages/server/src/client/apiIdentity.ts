@@ -38,7 +38,7 @@ const isSame = (a: object, b: object): boolean =>
 const isSubset = (a: ApiIdentity, b: ApiIdentity): boolean =>
   [...a.handles].every(([tag, handle]) => b.handles.has(tag) && isSame(handle, b.handles.get(tag)!))
 
-/** The ways in which the API of a connection can be that of a handle, the closest first. */
+/** The rules by which the API of a connection matches the API of a handle, the strictest first. */
 export const matches: ReadonlyArray<(origin: Origin, other: ApiIdentity) => boolean> = [
   ({ api }, other) => api === other,
   // A module may name only the members that it uses: `Collections.remote({ users })`.

@@ -1,6 +1,6 @@
 /**
- * Ends RPC calls that a server leaves without a response although the connection works. One fiber watches all calls of
- * a connection, because a time limit for each would cost as much as the call itself.
+ * Times out RPC calls that get no response although the connection works. One fiber watches all calls of
+ * a connection, because a timer for each would cost as much as the call itself.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -17,7 +17,7 @@ interface OpenCall {
   readonly sinceMillis: number
 }
 
-/** How often in a time limit calls are checked. */
+/** The number of checks for overdue calls within one time limit. */
 const checksPerLimit = 8
 
 /** A time in milliseconds that does not change if somebody sets the clock. */

@@ -1,4 +1,4 @@
-/** The names of the options of clients, which refuse all others. */
+/** The valid option names of clients. A client refuses any other option. */
 
 export const remoteOptionNames = { retry: true, timeout: true, maxCalls: true, maxPendingMutations: true }
 

@@ -1,5 +1,5 @@
 /**
- * Lets the waits of remote handles, such as a `take`, outlive an outage: their calls are repeated until a server
+ * Lets the waits of remote handles, such as a `take`, outlive an outage: their calls are retried until a server
  * responds. `stm/context/retryingInOutages.ts` of `@weft/domain` does the same in a process that has opened the store
  * itself.
  */
@@ -9,14 +9,16 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { OwnConnection } from "./ownConnection.ts"
 import { type Remote, unlessTooMany } from "./Remote.ts"
 
-/** Begins a wait. Repeats its call after each transient error, unless `maxCalls` refuses the first one. */
+/**
+ * Makes the first call of a wait. Retries it after each transient error, unless `maxCalls` refuses its first attempt.
+ */
 export const beginWait = <A, E, R>(
   connection: OwnConnection,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R | Remote> =>
   Effect.flatMap(connection, ({ outages }) => outages.retry(withOutageRetries(call), unlessTooMany))
 
-/** Makes a later call of a wait or of a handler. Repeats it after each transient error. */
+/** Makes a later call of a wait or of a handler. Retries it after each transient error. */
 export const retryingInOutages = <A, E, R>(
   connection: OwnConnection,
   call: Effect.Effect<A, E, R>

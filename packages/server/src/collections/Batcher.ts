@@ -8,8 +8,8 @@
  * 1. A batch reserves a number in its pipeline for each of its calls.
  * 2. The server refuses the calls behind a refused batch, and the client retries them (`serve/calls/Pipelines.ts`).
  * 3. At the moment when the batch leaves the send queue, its calls enter it with their numbers.
- * 4. The batches behind it may be refused, too, and one by one that could exceed their timeout. So the client cancels
- *    them together: their next copy has no calls, and the server refuses that regardless of its order.
+ * 4. The later batches may be refused, too. Waiting for each refusal in turn could exceed their timeout. So the client
+ *    cancels them together: their next copy has no calls, and the server refuses that regardless of its order.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -45,19 +45,22 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 const minInFlight = 4
 
 /**
- * How many calls of an operation go alone after a batch did not pay. After a refusal, the number doubles each time,
- * because a refusal delays the later writes.
+ * How many calls of an operation are sent alone after a batch was not worth it. After a refusal, the number doubles
+ * each time, because a refusal delays the later writes.
  */
 const pauses = { afterOne: 64, afterRefusal: 256, max: 16_384 }
 
-/** The most bytes of a request beside the payloads of its calls. */
+/** The maximum size of a request without the payloads of its calls, in bytes. */
 const overheadBytes = 2048
 
 /** One operation whose calls may travel in batches. */
 class Batched {
   readonly tag: string
   readonly operation: Call<any, any, any>
-  /** It has one open batch at most. All writes of a member share one, so that they leave in order. */
+  /**
+   * The key of its open batch, of which there is one at most. All writes of an API member share a key, so that they are
+   * sent in order.
+   */
   readonly lane: string
   inFlight = 0
   /** How many more calls go alone. */
@@ -98,13 +101,16 @@ const codecsOf = ({ payload, success }: Call<any, any, any>) => {
 
 interface Batch {
   readonly of: Batched
-  /** The context in which its first call began. That fiber may have been interrupted since, and have another. */
+  /**
+   * The context in which its first call began. That call's fiber may have been interrupted since, and have another
+   * context.
+   */
   readonly context: Context.Context<never>
   /** `of.refusals` when it began. */
   readonly refusals: number
-  /** The payloads. Each copy of the batch has those that are present at its time. */
+  /** The payloads. Each copy of the batch carries those that are still here when it is sent. */
   readonly calls: Array<string>
-  /** Continues the caller of each call, or is `undefined` if that does not wait for a result any more. */
+  /** Resumes the caller of each call. `undefined` if that caller no longer waits for a result. */
   readonly callers: Array<((reply: Reply) => void) | undefined>
   readonly keys: Set<unknown>
   length: number
@@ -112,7 +118,9 @@ interface Batch {
   fiber: AnyFiber | undefined
 }
 
-/** Whether a call takes nothing from its fiber: no span, session, lock or header, and it is no mutation or step. */
+/**
+ * Whether a call may join a batch: its fiber has no span, session, lock or header, and is not in a mutation or step.
+ */
 const mayShare = (fiber: AnyFiber): boolean =>
   !isTraced(fiber) &&
   tracedSpanOf(fiber) === undefined &&
@@ -157,7 +165,7 @@ class Batcher {
     return of.inFlight >= minInFlight || this.open.get(of.lane)?.of === of
   }
 
-  /** Whether the present server takes a batch whose payloads have so many characters. Each takes up to 3 bytes. */
+  /** Whether the current server accepts a batch whose payloads have this many characters. Each takes up to 3 bytes. */
   private fits({ isRead }: Batched, length: number): boolean {
     const { batches, login } = this.sender.servers.state?.() ?? {}
     const maxLength = Math.min(maxBatchLength, ((login?.maxRequestBytes ?? Infinity) - overheadBytes) / 3)
@@ -262,7 +270,7 @@ class Batcher {
         if (followsRefusal() && (of.isRead || !batch.wasSent)) return Effect.fail(batchRefused)
         // Only a stored refusal keeps an earlier copy, or a duplicate of it, from taking effect.
         if (followsRefusal()) payload.calls = []
-        // A server that only takes no writes can still tell the outcome of an earlier copy.
+        // A server that accepts only batches of reads can still report the outcome of an earlier copy.
         const mayAsk = batch.wasSent && this.sender.servers.state?.()?.batches === "reads"
         isUnwelcome = !mayAsk && !this.fits(of, length)
         if (!isUnwelcome) return void (batch.wasSent = true)
@@ -317,8 +325,8 @@ class Batcher {
   }
 
   /**
-   * Takes an interrupted call out of all later copies of its batch. A write that was sent first waits for its outcome,
-   * as it would alone.
+   * Takes an interrupted call out of all later copies of its batch. If it is a write that was already sent, waits for
+   * its outcome first, as an unbatched call would.
    */
   private interrupt(batch: Batch, index: number): Effect.Effect<void> {
     const { callers, calls, fiber, of, wasSent } = batch

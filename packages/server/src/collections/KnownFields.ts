@@ -40,7 +40,7 @@ export type Known = typeof Known.Type
 /** The field `known` in the payload of an update. If a client leaves it out, its update is not checked. */
 export const knownField = { known: Schema.optionalKey(Known) }
 
-/** Returns a node and its encodings, in the order in which a value passes them. */
+/** Returns a node and its encodings, in the order in which they are applied. */
 const stagesOf = (ast: AST): ReadonlyArray<AST> => [ast, ...(ast.encoding ?? []).flatMap(({ to }) => stagesOf(to))]
 
 /** Returns the nodes that describe the JSON of a node, one for each member of a union. */

@@ -1,4 +1,7 @@
-/** The state of a client's handle that leases work which it may be unable to decode (`readers.ts` of `@weft/domain`). */
+/**
+ * Remembers that a client has recently failed to decode an item, tuple or job that it leased. Its next takes then send
+ * the digest of its Schema, so that the server skips such work (`readers.ts` of `@weft/domain`).
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"

@@ -13,12 +13,12 @@ import { JsonCodec } from "@weft/domain/internal"
 import { checkedPayload } from "./sentFields.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 
-/** The tags of members have a dot, so none is like this. */
+/** The RPC tags of an API's members contain a dot, so none collides with this one. */
 export const batchTag = "batch"
 
 export const maxBatchCalls = 64
 
-/** The most characters of the payloads of a batch, and of the results of a batch of reads. */
+/** The maximum number of characters in the payloads of a batch, and in the results of a batch of reads. */
 export const maxBatchLength = 64 * 1024
 
 /** Stands for the payload of a call that was interrupted, and for the result of a read that must be sent alone. */

@@ -23,7 +23,10 @@ export const positionField = { from: Schema.optional(Position) }
 
 const Start = Schema.TaggedStruct("Start", { from: Position })
 
-/** Begins a stream at a position, or else at the present version, and emits that first. Later positions follow. */
+/**
+ * Begins a stream at a position, or else at the current version, and emits that position first. With `hasPositions`, it
+ * also emits later positions as progress markers.
+ */
 export const afterStart = <S, A>(
   given: Position | undefined,
   server: ServerCall,
@@ -50,7 +53,7 @@ const positionAfter = (last: typeof Start.Type | Change): Position => {
   return last._tag === "Gap" ? last.to : last.from
 }
 
-/** The operation `changes` of a collection. `fields` are further ones of its payload. */
+/** The operation `changes` of a collection. `fields` are added to its payload. */
 export const changesFeed = <C extends Change, const F extends Schema.Struct.Fields = {}>(
   change: Wire<C>,
   changes: (options: Options & Schema.Struct.Type<F>) => Stream.Stream<C, StoreError, any>,

@@ -1,6 +1,6 @@
 /**
  * Leases over RPC, for the tables and handles of queues, job queues and tuple spaces. Here a *lease* is one item, job
- * or tuple that a client holds under its session while it handles it. If the session ends, the item goes back.
+ * or tuple that a client holds under its session while it handles it. If the session ends, the item is requeued.
  *
  * The client names each lease by an id, asks for it until a server responds, and tells a server how it has ended. The
  * file begins with these calls, and continues with the client's side: `acquire`, and `remoteHandlers`, which runs the
@@ -88,10 +88,16 @@ export const Dropped = Schema.Null.pipe(
  */
 export const leasing = { runs: "standalone", permission: "write" } as const
 
-/** In the call that waits for a lease: skips what this reader has failed to decode. */
+/**
+ * In the call that waits for a lease: the digest of the client's Schema. The server skips the items that this Schema
+ * has failed to decode (`Reader.ts`).
+ */
 export const readerField = { reader: omittable(Schema.Int) }
 
-/** The payload of that call for a queue or a job queue. Without an `id`, the client only rests. */
+/**
+ * The payload of that call for a queue or a job queue. Without an `id`, the client only parks: it waits until there may
+ * be an item, and takes none.
+ */
 export const leaseFields = { id: omittable(RequestId), ...readerField }
 
 /**
@@ -135,9 +141,9 @@ export const acknowledgeCall = <B>(
 })
 
 /**
- * How a client sends the error of a handler. The server needs it for the queue's retry schedule. That gets the error
- * itself if the queue has a Schema for it. Otherwise it gets an `Error` with this `name`, `tag` and `message`, or only
- * the message. `told` is the description of the failure that the store keeps.
+ * How a client sends the error of a handler. The server needs it for the queue's retry schedule. The schedule gets the
+ * error itself if the queue has a Schema for it. Otherwise it gets an `Error` with this `name`, `tag` and `message`, or
+ * only the message. `told` is the description of the failure that the store keeps.
  */
 const failureFields = {
   name: omittable(Schema.String),
@@ -160,7 +166,7 @@ const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, 
 
 type End<B> = ReturnType<typeof endOf<Schema.Codec<B>>>["Type"]
 
-/** Most characters of a handler's error that a client sends. The store keeps even fewer. */
+/** The maximum number of characters of a handler's error that a client sends. The store keeps even fewer. */
 const maxMessageLength = 1_000
 
 const toEnd = <B>(
@@ -205,7 +211,7 @@ export interface LeaseCalls<A, B> {
    * A tuple space lacks it, because its takers would lose their positions.
    */
   readonly park?: ((reader: number | undefined) => Calling<unknown>) | undefined
-  /** With it, a take skips the items that this client can't decode. Otherwise it fails there. */
+  /** With it, a take skips the items that this client can't decode. Without it, the take fails at such an item. */
   readonly reader?: Reader | undefined
   /** Returns whether the item still belonged to the lease. Idempotent. */
   readonly end: (id: CallId, end: End<B>) => Calling<boolean>
@@ -243,8 +249,8 @@ const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 
 /**
  * Whether a request for a lease is sure to hold nothing, although its cancellation has failed with `error`. That is so
- * if the server has refused the request itself (`refusal`) for the same lasting reason, for example because it does not
- * have this collection. The client then need not end its session to release the item.
+ * if the server has refused the request itself (`refusal`) for the same permanent reason, for example because it does
+ * not have this collection. The client then need not end its session to release the item.
  */
 const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
   StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
@@ -252,7 +258,7 @@ const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean 
 /** The backoff after an item that this client can't read, if the store could not note that. In milliseconds. */
 const unreadableMillis = 1_000
 
-/** A take that has waited for so many leases rests (`LeaseCalls.rest`). */
+/** A take parks after it has waited this many lease durations (`LeaseCalls.park`). */
 const leasesUntilParking = 3
 
 /** Ends a wait that skips the work of a `reader` when it is time to try that work again. */
@@ -330,7 +336,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           orIfLost(session.run(over(remote, retryingInOutages(calls.connection, call))), ifLost)
         return { item: taken.value.value, id, session, remote, call, end, release }
       }
-      // There is no item. Cancel the request, in case a server still has it. Then pass on its failure, or try again.
+      // There is no item. Cancel the request, in case a server still has it. Then rethrow its failure, or try again.
       const refusal = Option.getOrUndefined(Exit.findErrorOption(taken))
       if (refusal?.reason._tag === "Undecodable" && calls.reader !== undefined) {
         const isNoted = yield* end({ _tag: "Cancelled", reader: yield* calls.reader.noteFailure(refusal) }, refusal)
@@ -442,7 +448,7 @@ const finish = <A, B>(
 
 /**
  * Acknowledges an item, and returns `false` if the lease was lost. If the wait for the outcome fails or is interrupted,
- * it falls back to `lease.end`, so that the item is not held for ever.
+ * it falls back to `lease.end`, so that the item is not held forever.
  */
 const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, result: B, restore: Restore) =>
   restore(confirm(calls, lease, result)).pipe(
@@ -455,10 +461,10 @@ const acknowledge = <A, B>(calls: HandlerCalls<A, B>, lease: HeldLease<A, B>, re
     Effect.map((outcome) => outcome !== "lost")
   )
 
-/** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does where the store is. */
+/** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does in a process that has the store. */
 export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>) => {
   const take = (restore: Restore) => acquire(calls, restore)
-  // A worker rests as a whole (`runWorker.ts`).
+  // A worker parks as a whole (`runWorker.ts`), so its single takes don't.
   const takeForWorker = (restore: Restore) => acquire({ ...calls, park: undefined }, restore)
 
   /**

@@ -1,6 +1,7 @@
 /**
- * Gives each operation that reads a list a twin that sends the list in chunks. A client calls the twin if the list is too
- * long for one message. The twin runs the operation once, so all chunks have one version.
+ * For each read operation that returns an array, adds a streaming variant, its twin, that sends the array in chunks. A
+ * client calls the twin if the array is too long for one message. The twin runs the operation once, so all chunks have
+ * one version.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

@@ -16,7 +16,7 @@ const liveTable = () => ({
   change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), keepAlive)
 })
 
-/** Returns a member without a handle for each store of some queries. */
+/** Returns a built-in member, which has no handle, for each store that has queries among `members`. */
 export const liveMembers = (members: Members): Members => {
   const stores = new Map(
     members.flatMap(([, { query, store }]) => (query && store ? [[store.key, store] as const] : []))

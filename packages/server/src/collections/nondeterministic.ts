@@ -17,8 +17,8 @@ export const nondeterministic = (subject: string, purpose: string): StoreError =
   )
 
 /**
- * Returns whether a value of the collection `name` is as a client has read it `before`. If `encode` gives another JSON
- * each time, the decoded values decide.
+ * Returns whether a value of the collection `name` still equals `before`, which a client has read. If `encode` gives
+ * different JSON each time, it compares the decoded values.
  */
 export const isStill = Effect.fnUntraced(function* <J>(
   name: string,

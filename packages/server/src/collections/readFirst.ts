@@ -2,10 +2,11 @@
  * Keeps a client from removing or replacing a value that it can't read, as during a deploy that widens a Schema. The
  * client decodes a result only after the commit, when the value would be gone.
  *
- * So a write that returns stored values names the client's Schema. If that may reject what the server's accepts, the
- * server does not commit. It refuses the copy with `Unconfirmed`, which has the result. The client decodes that result,
- * and sends it back in the next copy, which commits only if its result is the same (`serve/calls/ifConfirmed.ts`). The
- * call keeps its id and its position in the pipeline, so later writes don't overtake it.
+ * So a write that returns stored values names the client's Schema. If that Schema may reject a value that the server's
+ * Schema accepts, the server does not commit. It refuses the copy with `Unconfirmed`, which has the result. The client
+ * decodes that result, and sends it back in the next copy, which commits only if its result is the same
+ * (`serve/calls/ifConfirmed.ts`). The call keeps its id and its position in the pipeline, so later writes don't
+ * overtake it.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -43,7 +44,7 @@ export const readFirst = <P, A>(call: Call<P, A, never>, limitTo?: (seen: A) => 
       next: Effect.fnUntraced(function* (name, { result }, count) {
         differs = true
         const seen = yield* Effect.mapError(decode(result), (why) => unreadableValue(name, why))
-        // A result is outdated after a backoff. So every second copy follows immediately, with a fresh one.
+        // A result is outdated after a backoff. So every second copy is sent immediately, while its result is fresh.
         if (count % 2 === 0) yield* beforeAttempt(name, count)
         return { ...limitTo?.(seen), reader: signature().text, confirmed: result }
       })

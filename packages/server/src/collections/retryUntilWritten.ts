@@ -21,7 +21,7 @@ import type { Stub } from "./Kind.ts"
 /** Maximum number of attempts of one operation. */
 const maxSwapAttempts = 1_000
 
-/** So many attempts follow each other immediately. Later ones wait for a random time, up to `maxBackoffMillis`. */
+/** This many attempts follow each other immediately. Later ones wait for a random time, up to `maxBackoffMillis`. */
 const attemptsWithoutBackoff = 3
 const maxBackoffMillis = 64
 
@@ -55,7 +55,7 @@ const oneAtATime = <A>(connection: OwnConnection, key: unknown, update: Effect.E
       })
   )
 
-/** Backs off after so many attempts have conflicted with other clients. Fails after `maxSwapAttempts`. */
+/** Backs off after this many attempts have conflicted with other clients. Fails after `maxSwapAttempts`. */
 export const beforeAttempt = (name: string, lost: number): Effect.Effect<void, StoreError> => {
   if (lost < attemptsWithoutBackoff) return Effect.void
   if (lost < maxSwapAttempts)
@@ -67,8 +67,8 @@ export const beforeAttempt = (name: string, lost: number): Effect.Effect<void, S
 }
 
 /**
- * Reads and writes until `write` finds unchanged what was read, and returns that. `key` says which part of the collection
- * it updates.
+ * Repeats `read` and `write` until `write` finds the value unchanged, and returns the last value read. `key` says which
+ * part of the collection it updates.
  */
 export const retryUntilWritten = <A>(
   { connection, name }: Pick<Stub<never>, "connection" | "name">,

@@ -31,7 +31,7 @@ const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
   return undefined
 }
 
-/** Like any defect on the server, that of a decoder goes only to the log. It may tell of keys or of decrypted data. */
+/** Like any defect on the server, a decoder's defect goes only to the log. It may reveal keys or decrypted data. */
 const refuseAfterDefect = (defect: unknown) => {
   const message =
     "the server's decoder has thrown, perhaps because it lacks the client's key. The server's log has the details"
@@ -104,8 +104,9 @@ export const checkedPayload = (declared: Payload, areArguments: boolean): Schema
     isEncoded(payload)
       ? Effect.succeed(payload.json)
       : Effect.mapErrorEager(Schema.encodeEffect(codec())(payload), ({ issue }) => issue)
-  // `effect/rpc` dies alike of a wrong payload and of an unreadable response. A client tells them apart by encoding the
-  // payload again, but can't wait for that. So the failure of a Schema with effects says itself what it is.
+  // `effect/rpc` reports an invalid payload and an unreadable response as the same defect. A client tells them apart by
+  // encoding the payload again, but only synchronously. So a Schema with effects marks its failure as
+  // `UnencodablePayload`.
   const encodeToSend = (payload: object) => {
     const encoded = encode(payload)
     if (Exit.isExit(encoded as unknown)) return encoded

@@ -145,7 +145,7 @@ const functionHandle =
     const idempotencyKey = options?.idempotencyKey
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
     // The call is retried under overload. Otherwise the handler would fail, and its work would be done
-    // again. The retries can't continue for ever, because the handler ends with its lease.
+    // again. The retries can't continue forever, because the handler ends with its lease.
     const sent = hasLease ? retryingInOutages(connection, call) : call
     return options === undefined
       ? sent

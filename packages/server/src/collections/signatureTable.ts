@@ -20,7 +20,10 @@ export const compareCall = () =>
     Effect.sync(() => server.compatibilityOf(text))
   )
 
-/** Returns a member without a handle, if there is a function or a query. Its call names those with another digest. */
+/**
+ * Returns a member without a handle, if there is a function or a query. Its call lists the functions and queries whose
+ * digest differs from the client's.
+ */
 export const signatureMembers = (members: Members): Members => {
   if (members.every(([, { signature }]) => signature === undefined)) return []
   const byTag = new Map(members)

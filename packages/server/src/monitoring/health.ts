@@ -45,7 +45,9 @@ interface Node {
   readonly codeVersion: number
 }
 
-/** Returns an effect that checks the store of the context. `writeProblems` tries a write, and words what has failed. */
+/**
+ * Returns an effect that checks the store of the context. `writeProblems` tries a write, and describes what has failed.
+ */
 export const healthOf = Effect.fnUntraced(function* (
   writeProblems: Effect.Effect<ReadonlyArray<string>>
 ): Effect.fn.Return<Effect.Effect<Health>, never, Backend> {

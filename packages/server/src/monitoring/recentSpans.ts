@@ -5,7 +5,7 @@
 import * as Option from "effect/Option"
 import type * as Tracer from "effect/Tracer"
 
-/** Spans that are kept. */
+/** The maximum number of spans that are kept. */
 const maxSpans = 2_000
 
 /** A span that has ended, as JSON. */

@@ -12,7 +12,7 @@ const hasKey = ({ attributes, id }: Pick<Metric.Metric.Snapshot, "attributes" | 
 
 /**
  * Returns the text for Prometheus. What `measure` reports is only in this text, so the gauges of a dropped collection
- * don't stay.
+ * disappear.
  */
 export const metricsWithoutKeys = (measure: Effect.Effect<void>): Effect.Effect<string> =>
   Effect.gen(function* () {

@@ -109,8 +109,8 @@ export const rangeOf = <K>(key: Typed<K>): Wire<Range<K>> => {
 
 /**
  * A field that may be absent or `undefined`, and is sent as absent in both cases. So it has the binary form of
- * `Schema.optionalKey`. `Schema.optional` has another one, and a peer that expects `optionalKey` would read each of its
- * values as absent.
+ * `Schema.optionalKey`. `Schema.optional` has another binary form, and a peer that expects `optionalKey` would read
+ * each of its values as absent.
  */
 export const omittable = <S extends Schema.Constraint>(schema: S) =>
   Schema.optionalKey(schema).pipe(

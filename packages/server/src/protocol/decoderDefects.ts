@@ -10,7 +10,7 @@ import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as Schema from "effect/Schema"
 import * as SchemaIssue from "effect/SchemaIssue"
 
-/** Like `Effect.catchDefect`, but a success that is known stays an `Exit`, which nobody needs to run. */
+/** Like `Effect.catchDefect`, but returns a successful `Exit` as it is, so that the caller need not run it. */
 export const catchDecoderDefect = <A, E, R, E2>(
   decoding: Effect.Effect<A, E, R>,
   onDefect: (defect: unknown) => Effect.Effect<never, E2>

@@ -18,7 +18,7 @@ import { StoreError } from "@weft/domain/StoreError"
 /** Longest message in bytes. A batch of commits is one message. */
 export const maxFrameBytes = 128 * 1024 * 1024
 
-/** Most bytes of a cell or a commit beside its keys and values: lengths, versions and names. */
+/** The maximum size of a cell or a commit without its keys and values: lengths, versions and names. */
 const overheadBytes = 512
 
 /** An upper bound of the bytes that a key and its cells take in a message. A character of a key takes one or two. */
@@ -36,7 +36,7 @@ export const bytesOfCommit = ({ ranges, reads, writes }: CommitRequest): number 
   return writes.reduce((sum, write) => sum + bytesOfWrite(write), bytes)
 }
 
-/** The most bytes that a sum takes in a message. */
+/** The maximum size of a counter's sum in a message. */
 const sumBytes = 18
 
 /**

@@ -27,8 +27,8 @@ export class ClockSkew extends Schema.TaggedError<ClockSkew>()("@weft/ClockSkew"
 export class FenceLost extends Schema.TaggedError<FenceLost>()("@weft/FenceLost", { index: Schema.Int }) {}
 
 /**
- * A copy of a mutation did nothing, because the one before it was not tried yet (`mutations.ts`). `isPast`: because the
- * queue is past it, and the server can't tell the outcome.
+ * A copy of a mutation did nothing, because the one before it was not tried yet (`mutations.ts`). With `isPast`, the
+ * reason is instead that the pipeline is already past this mutation, and the server can't tell its outcome.
  */
 export class OutOfOrder extends Schema.TaggedError<OutOfOrder>()("@weft/OutOfOrder", { isPast: Schema.Boolean }) {}
 

@@ -18,7 +18,7 @@ export interface Entry<T> {
   readonly tuple: T
   /** Smaller is older. */
   readonly stamp: number
-  /** What its earlier leases have left. */
+  /** The deliveries, interruptions and last error of its earlier leases. */
   readonly history: DeliveryHistory
   /** It matches nothing from this time on. `Infinity` means never. */
   readonly expiresAtMillis: number
@@ -70,7 +70,7 @@ interface ArityGroup<T> {
 
 const noHistory: DeliveryHistory = { deliveries: 0, interruptions: 0, error: undefined }
 
-/** Removed items are dropped when there are at least so many, and they outnumber the items that are not removed. */
+/** Removed items are dropped when there are at least this many, and they outnumber the items that are not removed. */
 const minRemovedToDrop = 1024
 /**
  * The empty buckets of an index are dropped too, once they are at least a quarter (1 in this many) of all its buckets.

@@ -126,7 +126,7 @@ const unknownPredicate = (name: string, known: ReadonlyArray<string>) =>
 
 /**
  * Returns an error message if a field is a Schema without `is`, or a function. Such a field would be treated as a value
- * that equals nothing, and a take would wait for ever.
+ * that equals nothing, and a take would wait forever.
  */
 const whyBare = (field: unknown, i: number): string | undefined => {
   if (Schema.isSchema(field)) return `field ${i} is a Schema. Write is(schema)`

@@ -18,7 +18,7 @@ export interface SpaceReader<Ticket extends Stamped, Tuple extends Stamped> {
   readonly first: (tuple: Tuple, except: ReadonlySet<string>) => Ticket | undefined
 }
 
-/** A ticket, and the tuple that its taker is due. */
+/** A ticket, and the tuple that its taker should get. */
 export interface Pair<Ticket, Tuple> {
   readonly ticket: Ticket
   readonly tuple: Tuple

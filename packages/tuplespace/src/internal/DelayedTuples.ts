@@ -21,7 +21,7 @@ import { type Collection, inSmallSteps, type Item, retry, type TxView } from "@w
 import type { Compiled } from "../core/Template.ts"
 import { maskPrefix, type SpaceKeys, stampOf, templateClass } from "./SpaceKeys.ts"
 
-/** Most due tuples that one transaction promotes, that one read fetches, and that a take searches. */
+/** The maximum number of due tuples that one transaction promotes, that one read fetches, and that a take searches. */
 const maxDue = 256
 
 const none: ReadonlyArray<never> = []
@@ -134,7 +134,7 @@ export class DelayedTuples {
   }
 
   /**
-   * Any writer of the space can make up such a cell, and a process with more permissions may promote it. So the keys
+   * Any writer of the space can forge such a cell, and a process with more permissions may promote it. So the keys
    * are forced into this space.
    */
   private entriesIn({ value }: Item): TupleEntries {

@@ -1,8 +1,10 @@
 /**
- * What a process knows of a space from its change feed: all tickets, and the new tuples that these match. From that the
- * process tells without a read which taker is due which tuple (step 11 in docs/internals/TUPLES.md).
+ * A process's in-memory view of a tuple space, built from its change feed: the tickets of all waiting takers, and the
+ * new tuples that match them. From it, the process can tell without a read which taker should get which tuple (step 11
+ * in docs/internals/TUPLES.md).
  *
- * A *pair* is a ticket with the tuple that it is due. `WaitingTakes.ts` feeds this class, and asks it for the pairs.
+ * A *pair* is a ticket with the tuple that its taker should get. `WaitingTakes.ts` feeds this class, and asks it for
+ * the pairs.
  *
  * The class does not know the tuples that were added before the process began to follow. If a ticket gets such an old
  * tuple, it is served earlier than `pairs` assumes, and never later. So a pair can be trusted on two conditions: no
@@ -95,7 +97,7 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     this.tuples.set(tuple.key, tuple)
   }
 
-  /** Forgets a ticket or a tuple. */
+  /** Removes a ticket or a tuple. */
   remove(key: Key): void {
     this.tuples.delete(key)
     this.privateTickets.delete(key)
@@ -119,8 +121,8 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Gives each tuple, oldest first, to the first ticket that it matches and that has none yet. Forgets the tuples that
-   * no ticket gets, unless a take of this process matches them.
+   * Gives each tuple, oldest first, to the first ticket that it matches and that has none yet. Drops the tuples that no
+   * ticket gets, unless a take of this process matches them.
    */
   pairs(): ReadonlyArray<FollowedPair<T>> {
     const cursors = new Map<WaitQueue, Cursor>()

@@ -23,7 +23,8 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
 
   constructor(cells: SpaceCells<T>) {
     this.cells = cells
-    // A tuple came back that was taken before the mask was registered. The next one who needs the index builds it again.
+    // An index becomes incomplete if a tuple that was taken before its mask was registered is requeued. The next caller
+    // that needs the index then rebuilds it.
     cells.onIncomplete = (engine, compiled) => {
       const known = this.known.get(engine)
       if (known?.get(nameOf(compiled)) === true) known.delete(nameOf(compiled))

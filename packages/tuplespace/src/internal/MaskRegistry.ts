@@ -13,7 +13,7 @@ import { type Item, type TxView } from "@weft/domain/unstable"
 import { readyValue, StableRange } from "@weft/domain/internal"
 import { classesOf, rangeOf, type SpaceKeys } from "./SpaceKeys.ts"
 
-/** Arities to cache. Another one clears the cache. */
+/** The maximum number of cached arities. Exceeding it clears the cache. */
 const maxArities = 64
 /** Masks of one arity that can have an index, besides mask 0. */
 export const maxMasks = 16

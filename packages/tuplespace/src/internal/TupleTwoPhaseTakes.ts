@@ -21,15 +21,15 @@ import type { Found } from "./SpaceTypes.ts"
 import { ticketContent, type Templates } from "./TakerTickets.ts"
 
 /**
- * After so many two-phase takes in a row without another taker ahead, takes go back to the normal way, which is
+ * After this many two-phase takes in a row without another taker ahead, takes go back to the normal way, which is
  * cheaper.
  */
 const maxUncontendedTakes = 16
 /** How often a two-phase take reads its position before it gives up. */
 const maxReads = 8
-/** Least number of index entries that a two-phase take reads. */
+/** The minimum number of index entries that a two-phase take reads. */
 const minEntries = 32
-/** Most templates to remember as contended. */
+/** The maximum number of templates to remember as contended. */
 const maxTemplates = 256
 
 type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
@@ -44,7 +44,7 @@ interface ReservationTicket {
 export interface TakeRequest<T, A> {
   readonly label: string
   readonly compiled: Compiled
-  /** The most tuples to take. Each attempt asks again. */
+  /** The maximum number of tuples to take. Each attempt asks again. */
   readonly wanted: (tx: TxView) => number
   /** Takes up to `max` tuples in one commit. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>

@@ -1,15 +1,15 @@
 /**
- * The takes of one process that wait in one space. Decides when a take is offered a tuple, and when it must look at the
- * store (steps 11 and 12 in docs/internals/TUPLES.md). Does no I/O: `SpaceWatcher.ts` brings the changes and the looks.
- * The *feed* is the store's stream of changes. A *look* is a read that finds out from the store itself which tuple a
- * ticket is due. A *pair* is a ticket with that tuple.
+ * The takes of one process that wait in one space. Decides when a take is offered a tuple, and when it must read the
+ * store (steps 11 and 12 in docs/internals/TUPLES.md). Does no I/O: `SpaceWatcher.ts` passes in the changes and the
+ * results of lookups. The *feed* is the store's stream of changes. A *lookup* is a read that finds out from the store
+ * itself which tuple a ticket should get. A *pair* is a ticket with that tuple.
  *
  * | state | meaning | what follows |
  * | --- | --- | --- |
  * | `new` | Its ticket is not stored yet. | `due`, when it is |
- * | `due` | The process may not know all its matches. | `looking` |
+ * | `due` | It needs a lookup: the process may not know all its matches. | `looking` |
  * | `looking` | A read of the store is in flight. | `offered`, `following` or `behind` |
- * | `behind` | Earlier takers are due its matches, which the feed has not shown. | `due`, at the next change |
+ * | `behind` | Its matches go to earlier takers, and the feed has not shown them. | `due`, at the next change |
  * | `following` | The feed has shown all its matches. | `offered`, or `due` if its pair is not certain |
  * | `offered` | Its fiber takes a tuple. | its end, or `due` if the tuple has gone |
  */
@@ -22,14 +22,16 @@ import { stampOf } from "./SpaceKeys.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
 import type { Templates } from "./TakerTickets.ts"
 
-/** The tuple that a waiting take is due. If the cells of the tuple and the ticket are known, the take needs no read. */
+/**
+ * The tuple that a waiting take should get. If the cells of the tuple and the ticket are known, the take needs no read.
+ */
 export interface Offer {
   readonly tupleKey: Key
   readonly tupleCell: Cell | undefined
   readonly ticketCell: Cell | undefined
 }
 
-/** A pair that a look has found. */
+/** A pair that a lookup has found. */
 export interface LookedPair<T> extends Pair<T> {
   readonly offer: Offer
 }
@@ -40,13 +42,13 @@ interface Take {
   state: "new" | "due" | "looking" | "behind" | "following" | "offered"
   /** Key of its ticket. Empty while it is `new`. */
   key: Key
-  /** Number of changes when its last look began. */
+  /** The value of `changes` when its last lookup began. */
   lookedAt: number
 }
 
 export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   /**
-   * The tickets that are due a tuple, and whose takes are not of this process. `SpaceWatcher` checks that they still
+   * The tickets of other processes that should get a tuple, and so hold it back. `SpaceWatcher` checks that they still
    * have a session. A ticket stays here until it is removed from the store.
    */
   readonly holders = new Map<Key, FoundTicket>()
@@ -97,7 +99,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     this.lookAgain()
   }
 
-  /** Lets all takes look at the store, because the process may have missed a tuple. */
+  /** Schedules a lookup for all takes, because the process may have missed a tuple. */
   lookAgain(): void {
     for (const take of this.takes.values())
       if (take.state !== "new" && take.state !== "offered") this.enter(take, "due")
@@ -121,7 +123,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     for (const take of this.behind) this.enter(take, "due")
   }
 
-  /** Offers each take the tuple that it is due by the feed. */
+  /** Offers each take the tuple that it should get according to the feed. */
   decide(): void {
     for (const { isCertain, ticket, tuple } of this.followed.pairs()) {
       const take = this.takeOf(ticket)
@@ -132,8 +134,8 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Begins a look for up to `max` takes that are `due`, and returns their nonces by the keys of their tickets. Call
-   * `endLook` before you begin the next one.
+   * Begins a lookup for up to `max` takes that are `due`, and returns their nonces by the keys of their tickets. Call
+   * `endLookup` before you begin the next one.
    */
   beginLook(max: number): ReadonlyMap<Key, string> {
     const look = new Map<Key, string>()
@@ -146,7 +148,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     return look
   }
 
-  /** Applies the pairs that a look has found. `pairs` is `undefined` if the look has failed. */
+  /** Applies the pairs that a lookup has found. `pairs` is `undefined` if the lookup has failed. */
   endLook(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookedPair<T>> | undefined): void {
     for (const { offer, ticket } of pairs ?? []) {
       const take = this.takeOf(ticket)
@@ -161,9 +163,9 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Whether `followed` knows all tuples that match a take which has got nothing in a look. If so, the take can rely on
-   * the feed from now on. Its matches are all due to earlier takers, so they are all in `pairs`. `followed` must also
-   * have the take's ticket already, because otherwise it may drop these tuples.
+   * Whether `followed` knows all tuples that match a take for which a lookup has found nothing. If so, the take can
+   * rely on the feed from now on. Its matches all go to earlier takers, so they are all in `pairs`. `followed`
+   * must also have the take's ticket already, because otherwise it may drop these tuples.
    */
   private knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
     const hasTicket = this.followed.has(key)
@@ -173,7 +175,8 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
   }
 
   /**
-   * Returns the take of a ticket that is due a tuple. If this process has no such take, adds the ticket to `holders`.
+   * Returns the take of a ticket that should get a tuple. If this process has no such take, adds the ticket to
+   * `holders`.
    */
   private takeOf(ticket: FoundTicket): Take | undefined {
     const take = this.takes.get(ticket.content.nonce)

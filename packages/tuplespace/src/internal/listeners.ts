@@ -10,7 +10,7 @@ import type { Notice } from "../TupleSpace.ts"
 
 export interface Listener<T> {
   readonly template: Compiled
-  /** Its last element is for the number of missed tuples. */
+  /** Its last slot is reserved for the `Missed` notice. */
   readonly queue: Queue.Queue<Notice<T>>
   /** The last notice in a full queue. Its `count` rises with each missed tuple, until the listener gets it. */
   missed: { readonly _tag: "Missed"; count: number } | undefined

@@ -1,6 +1,6 @@
 /**
- * Reads from a store which waiting taker is due which tuple, by the rules of `matchTakers`. Each taker then takes its
- * own tuple.
+ * Reads from a store which waiting taker should get which tuple, by the rules of `matchTakers`. Each taker then takes
+ * its own tuple.
  */
 import type { TxView } from "@weft/domain/unstable"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -82,8 +82,8 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
 
 /**
  * [16] Removes those of these tickets that have no cleanup action. No end of a session would remove them, so each would
- * hold back a tuple for ever. Such a ticket can exist because the salvage of a damaged store has lost its session, or
- * because a writer of the space has made it up. Returns the keys that are gone.
+ * hold back a tuple forever. Such a ticket can exist because the salvage of a damaged store has lost its session, or
+ * because a writer of the space has forged it. Returns the keys that are gone.
  */
 export const removeOrphans = (tx: TxView, tickets: ReadonlyArray<FoundTicket>): ReadonlyArray<Key> => {
   const cleanupKeyOf = ({ content, stamp }: FoundTicket) => takesPrefix(content.sid) + stamp

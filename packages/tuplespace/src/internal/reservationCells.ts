@@ -16,11 +16,11 @@ import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
 
 /**
- * Most tickets that a two-phase take reads in each of three ranges: those with its own indexed values, and those of the
- * indexes that sort before and after its own.
+ * The maximum number of tickets that a two-phase take reads in each of three ranges: those with its own indexed values,
+ * and those of the indexes that sort before and after its own.
  */
 const maxTickets = 4_096
-/** Most tickets that a take counts to decide on a two-phase take. */
+/** The maximum number of tickets that a take counts to decide on a two-phase take. */
 const maxCompared = 64
 
 /** The takers of one two-phase take, whose template has only values and `any`. */
@@ -104,7 +104,7 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
  * read set. `keys` are fetched in the same round trip, because the caller is about to read them. There are two other
  * results:
  *
- * - "outdated": another taker has got one of the tuples, or an expired tuple was removed here. Read the queue again.
+ * - "outdated": another taker has taken one of the tuples, or an expired tuple was removed here. Read the queue again.
  * - "irregular": the positions don't tell who gets what, because a tuple is unreadable, or also matches one of the
  *   `rivals`.
  */
@@ -143,9 +143,9 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * Like `tuplesFor`, by the general rules, if the positions don't tell. Other takers have skipped the tuples that these
- * tickets are due. If the two-phase take left them, a `takeIfPresent` would have found nothing beside a tuple that
- * stays.
+ * The fallback for an "irregular" result of `tuplesFor`: finds the tuples by the general rules. The take can't just
+ * give up, because other takers have skipped the tuples of these tickets. If it left them, a `takeIfPresent` would have
+ * returned nothing although a match stayed in the space.
  */
 export const dueTuples = <T extends ReadonlyArray<unknown>>(
   tx: TxView,

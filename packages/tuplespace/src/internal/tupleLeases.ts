@@ -34,7 +34,7 @@ export const endLease = (
 /** The step of `done` (`Leasing.remove`). */
 export const removeLeased = (cells: SpaceCells<any>, tx: TxView, cleanupKey: Key): boolean => {
   if (tx.get(cleanupKey) === undefined) return false
-  // If a reset of the space has removed the tuple, only the action is left.
+  // If a reset of the space has removed the tuple, only its cleanup action is left.
   if (!cells.settle(tx, cleanupKey, "done")) tx.delete(cleanupKey)
   return true
 }

@@ -16,7 +16,7 @@
  */
 import type { Unflushed } from "./Unflushed.ts"
 
-/** Most cells that one row of the log changes. A batch that changes more takes several writes. */
+/** The maximum number of cells that one log row changes. A batch that changes more takes several writes. */
 export const maxRowCells = 60_000
 
 /** Size of the rows at which cells are flushed, in bytes. */

@@ -1,6 +1,6 @@
 /**
- * A store on a Ceph cluster, as one process has it open. Creates the parts that read, commit and flush, connects them,
- * and closes them.
+ * A store on a Ceph cluster, as one process has it open. Creates, connects and closes the components that read, commit
+ * and flush.
  *
  * A commit is appended to a log in one object, the *head* (`Head.ts`). A *flush* later copies its cells to the
  * *shards*, each an object with one range of keys. `CephBackend.ts` turns this class into a `Backend`.

@@ -1,13 +1,14 @@
 /**
- * The client that all stores of this process share if they have the same monitors, user, key and `responseTimeout`. A
- * connection of librados has about 12 threads, so one for each store would not do for tenants or partitions.
+ * The librados client that all stores of this process share if they have the same monitors, user, key and
+ * `responseTimeout`. A connection of librados has about 12 threads, so one for each store would not scale to tenants or
+ * partitions.
  *
  * - **One thread.** Connecting, asking a monitor and disconnecting block a thread of libuv's pool, in an outage for
  *   seconds. The application needs that pool for files and DNS. So these *blocking steps* run one after the other, and
  *   stores that need the same step share it. That order also keeps a connection open while a step uses it.
  * - **Reconnecting.** Calls use the old connection until the new one has opened all pools. The old one then ends its
  *   watches, which their stores renew, and closes after its last call.
- * - **Pools.** A name stands for the pool that had it when this client first opened it. A later pool of that name may
+ * - **Pools.** A pool name is pinned to the pool that this client first opened under it. A later pool of that name may
  *   be in the middle of an import, so no connection opens it. Idle tenants close and open again by themselves, so a
  *   client without stores disconnects, but keeps these names.
  */
@@ -31,7 +32,7 @@ interface ListedPool {
   readonly flags_names: string
 }
 
-/** All pools, or the negative code with which the question has failed. */
+/** All pools, or the negative code with which the request has failed. */
 type Listing = ReadonlyArray<ListedPool> | number
 
 const radosClients = new Map<string, Client>()
@@ -48,7 +49,7 @@ export class Client {
   private readonly pools = new Map<string, string>()
   private listing: Promise<Listing> | undefined
   private lastStep: Promise<unknown> = Promise.resolve()
-  /** Resolves when the connections that were given up have closed. */
+  /** Resolves when the replaced connections have closed. */
   private retired: Promise<void> = Promise.resolve()
 
   private constructor(lib: Librados, options: Options) {
@@ -88,7 +89,7 @@ export class Client {
     const connected = this.connection === undefined || this.connection.wasDenied ? await this.connect() : 0
     if (this.connection === undefined) throw refusal(connected)
     const known = this.pools.get(name)
-    // To look up an unknown name, the library waits for a monitor without a time limit. This question has one.
+    // To look up an unknown name, the library waits for a monitor without a time limit. `listPools` has a time limit.
     const listing = await this.listPools()
     if (listing === codes.timedOut) throw refusal(listing)
     const listed = find(name, listing)

@@ -4,10 +4,10 @@
  *
  * Each store has one `Cluster`, with its own limit on calls in flight. So a store whose calls are stuck holds up no
  * other, although they share a connection (`Client.ts`). If the cluster blocklists that connection, or does not respond
- * to this store, the client makes a new one.
+ * to this store, the client reconnects.
  *
- * An *osd* is a storage server of Ceph. An object's *guard* is an attribute with a short text, which a write can
- * compare and replace in one atomic step.
+ * An *osd* is a storage server of Ceph. An object's *guard* is its compare-and-swap token: a short string in an
+ * attribute, which a write compares and replaces atomically.
  */
 import { Client, type PoolState } from "./Client.ts"
 import type { Connection, Location, Options as ClientOptions, StartCall } from "./Connection.ts"
@@ -53,20 +53,23 @@ export interface QueryResult {
 
 /** How a read treats writes that are not complete: a flag of librados. */
 export const locking = {
-  /** Waits for them, so it shows only what is safe. Behind many writers it can wait for seconds. */
+  /** Waits for incomplete writes, so the read shows only durable data. Behind many writers it can wait for seconds. */
   wait: 0,
-  /** Shows them, though a crash may still undo the last one. LIBRADOS_OPERATION_SKIPRWLOCKS. */
+  /** Shows incomplete writes, though a crash may still undo the last one. LIBRADOS_OPERATION_SKIPRWLOCKS. */
   skip: 16
 } as const
 
 export type Locking = (typeof locking)[keyof typeof locking]
 
-/** Calls of one store in flight. Only a commit and a flush write much, and each makes one write at a time. */
+/**
+ * The maximum number of calls of one store in flight. Only a commit and a flush write much, and each makes one write at
+ * a time.
+ */
 const maxInFlight = 64
 
 /**
- * After this many calls of a store in a row without a response, a new connection is made. The library can miss for minutes that an
- * osd was started again, if a monitor was started again shortly before.
+ * After this many calls of a store in a row without a response, a new connection is made. The library can miss the
+ * restart of an osd for minutes, if a monitor was restarted shortly before.
  */
 const maxTimeouts = 2
 
@@ -130,8 +133,8 @@ export class Cluster {
   }
 
   /**
-   * A connection keeps the capabilities that its user had when it was made. This replaces one that is older than the
-   * store, and resolves to whether there are newer capabilities to try.
+   * A connection keeps the capabilities that its user had when it was made. Replaces a connection that is older than
+   * the store, and resolves to whether there are newer capabilities to try.
    */
   async renewCapabilities(): Promise<boolean> {
     const { client, inherited } = this

@@ -1,11 +1,12 @@
 /**
  * Writes commits to Ceph in batches, one write after the other. Batches that arrive during a write share the next one.
  *
- * Requests are first checked against this process's copy of the store. The write takes effect only if that copy was
- * current. If another process was faster, or no response came, the new commits are read and the requests are checked
- * again. A request whose success was not reported is found by its id.
+ * Requests are first validated against this process's copy of the store (`LocalState.ts`). The write is a
+ * compare-and-swap: it takes effect only if that copy was current. If another process was faster, or no response came,
+ * the new commits are read and the requests are checked again. A request that has committed without a response is
+ * recognized by its id.
  *
- * If commits come faster than flushes copy them to the shards, they wait.
+ * Commits wait (backpressure) if they arrive faster than `Flusher.ts` copies them from the log to the shards.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Apply from "@weft/domain/core/commits/Apply"
@@ -148,7 +149,7 @@ export class Committer {
 
   private async writeLayout(): Promise<void> {
     const waiters = this.layoutWaiters.splice(0)
-    // The waiters see in the local state whether it has worked.
+    // The waiters see in the local state whether the layout was committed.
     await this.commit([])
       .then(({ makeVisible }) => makeVisible())
       .catch(() => {})
@@ -256,7 +257,8 @@ export class Committer {
         if (outcome === "done")
           return { replies: rejectForgotten(replies, unacknowledged > 0, storeLabel), makeVisible }
         if (outcome === "unknown") unacknowledged++
-        // A full pool shows only as a missing response. The monitors may be silent, too, so ask only first and last.
+        // A full pool shows only as a missing response. The monitors may be silent, too, so ask them only after the
+        // first and the last try.
         const asks = code === codes.timedOut && (unacknowledged === 1 || unacknowledged > retries)
         if (asks && (await cluster.isFull())) throw toStoreError(storeLabel, codes.full)
         if (outcome === "refused" || unacknowledged > retries) throw toStoreError(storeLabel, code)
@@ -355,7 +357,7 @@ class OutcomeUnknown extends Error {
   }
 }
 
-/** Fails if a reply is "too old" after a first write without a response: its outcome may have been forgotten. */
+/** Fails if a retry gets `TooOld`: the first write may have committed, and its outcome may have been evicted. */
 const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
   if (!isRetry || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
   const message = `${storeLabel} no longer knows a commit whose first response was lost.`

@@ -175,7 +175,10 @@ export class Connection {
     if (--this.uses === 0) this.onUnused?.()
   }
 
-  /** Begins a watch. `started` resolves to a result code. After `end`, or a negative code, the watcher hears nothing. */
+  /**
+   * Begins a watch. `started` resolves to a result code. After `end`, or a negative code, the watcher is not called
+   * again.
+   */
   watch(location: Location, watcher: Watcher): { readonly started: Promise<number>; readonly end: () => void } {
     const { callbacks, lib, scratch } = this
     const id = ++this.lastWatch

@@ -2,8 +2,8 @@
  * Lets one process at a time flush a store in Ceph. Flushes that overlap stop each other: without the lease, four
  * writers of a bulk import got none of 240 commits flushed. A `WriterLease` would not do, because it stops all commits.
  *
- * The holder keeps changing an entry. If another process sees the same entry for `leaseMillis`, it takes over.
- * Correctness does not depend on this, so a holder that was only paused may continue.
+ * The holder renews the lease by writing a random value to an omap entry. If another process sees the same value for
+ * `leaseMillis`, it takes over. Correctness does not depend on this, so a holder that was only paused may continue.
  */
 import { randomBytes } from "node:crypto"
 import { type Cluster, locking } from "./Cluster.ts"

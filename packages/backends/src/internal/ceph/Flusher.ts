@@ -2,9 +2,9 @@
  * Copies changed data from the log of a store in Ceph to its shards. A shard is an object with the cells (keys with
  * their values) of one key range. Also splits shards that have grown too large, and deletes empty ones.
  *
- * Any process may do this beside the commits. A lease chooses one, but concurrent flushes do no harm. Shards may be
- * newer than the log says, because readers apply the changes of the log to what they find there. A flush takes effect
- * when a commit has recorded it.
+ * Any process may flush, concurrently with commits. A lease chooses one process, but concurrent flushes do no harm.
+ * Shards may be newer than the log says, because readers apply the changes of the log to what they find there. A flush
+ * takes effect when a commit has recorded it.
  *
  * A *layout* is the list of shards that a commit records (`Committer.ts`).
  */
@@ -73,8 +73,8 @@ export class Flusher {
     const isPeriodic = seq % this.options.flushRows === 0
     if (!isPeriodic && !backlog.isDue && !this.hasOldRows) return
     // If the holder of the lease dies, another process normally takes over only after it has watched the lease for
-    // `leaseMillis`. If no process lives that long, nobody would ever flush. So an overdue flush takes the lease at
-    // once.
+    // `leaseMillis`. If no process lives that long, nobody would ever flush. So an overdue flush takes the lease
+    // immediately.
     const isOverdue = isPeriodic && seq - flushedTo > overduePeriods * this.options.flushRows
     this.running = this.lease
       .run(() => this.run(isPeriodic), isOverdue)
@@ -151,8 +151,8 @@ export class Flusher {
       // If `header.since` is still ahead of the log, the log was restored from an older copy. The row numbers in the
       // header then mean other rows than those of this log, so the flush stops.
       if (writer.header.since > localState.seq || !(await writer.flush(changes, seq))) return false
-      // The shard may be too large now. Or, if it has got only deletions, it may be empty. The first shard is never
-      // dropped.
+      // The shard may be too large now. Or, if it has received only deletions, it may be empty. The first shard is
+      // never dropped.
       if (this.isLarge(writer) || (i > 0 && changes.every(({ cell }) => cell === undefined))) this.toResize.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }
@@ -237,7 +237,7 @@ export class Flusher {
     return isTrimmed ? writer : undefined
   }
 
-  /** Copies the upper half of a shard to a new one, and returns that once the log names it. */
+  /** Copies the upper half of a shard to a new one, and returns the new object's name once a layout includes it. */
   private async split(old: ShardWriter): Promise<string | undefined> {
     const { cluster, localState } = this.dependencies
     const { head, loadCount } = localState

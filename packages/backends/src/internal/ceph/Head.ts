@@ -1,7 +1,7 @@
 /**
  * Reads and writes the head object of a store in Ceph. It contains the log of recent commits, an entry with the state
- * after the last one, and a guard: the tag of the last row. A commit is one atomic write that checks the guard, so all
- * processes see one order of commits.
+ * after the last commit, and a guard (a compare-and-swap token): the tag of the last row. A commit is one atomic write
+ * that checks the guard, so all processes see one order of commits.
  *
  * A *row* has the commits of one write, and its *tag* is a random text that identifies it (`headCodec.ts`).
  * `Committer.ts` appends rows, and `LogReader.ts` reads them.
@@ -32,7 +32,7 @@ export class HeadObject {
   private readonly storeLabel: string
   private readonly retries: number
   readonly lease: WriterLease
-  /** The row that this process is writing, and who waits for it. */
+  /** The row that this process is writing, and the reads that wait for it. */
   private hiddenRow: { readonly tag: string; readonly waiting: Array<() => void> } | undefined
 
   constructor(cluster: Cluster, storeLabel: string, retries: number) {

@@ -67,7 +67,7 @@ export class LocalState implements Apply.View {
   keepUnflushedAfter = Infinity
   /** Counts the rows of other processes that were read. */
   foreignRows = 0
-  /** Set if commits that this process has seen were lost. Their highest version. */
+  /** If commits that this process has seen were lost, their highest version. */
   lostVersion: Version.Version | undefined
   /** How commits were lost the last time that happened. Unlike `lostVersion`, it stays set in the new epoch. */
   loss: LostCommits | undefined
@@ -174,14 +174,14 @@ export class LocalState implements Apply.View {
     }
   }
 
-  // Learning ----------------------------------------------------------------------------------------------------------
+  // Updating ----------------------------------------------------------------------------------------------------------
 
   /** The first unknown part of a range. */
   firstMissing(range: Range): { readonly start: Key; readonly end: Key } {
     return this.known.firstUnknownPart(range)
   }
 
-  /** Takes over all cells that the shards have in [start, end). */
+  /** Caches all cells that the shards have in [start, end). */
   addFromShards(start: Key, end: Key, rows: ReadonlyArray<Entry>): void {
     const present = this.unflushed.mergeInto(start, end, rows)
     // Another read may have found some of them in the meantime, and `known.learn` takes only new ones.
@@ -194,7 +194,9 @@ export class LocalState implements Apply.View {
     this.known.addRead({ start, end }, rows, oldest?.since ?? this.known.overflows)
   }
 
-  /** Takes over new rows. Returns `false` if they don't continue the known ones. Then everything must be read again. */
+  /**
+   * Applies new log rows. Returns `false` if they don't continue the known ones. Then everything must be read again.
+   */
   applyRows({ from, head, rows }: Rows, isSafe: boolean): boolean {
     if (head.place !== this.head.place) return false
     // A slow read can return an older head than another read has already applied. That is harmless, unless the head is
@@ -249,7 +251,7 @@ export class LocalState implements Apply.View {
     this.markSafe(head.seq - 1)
   }
 
-  /** Takes over a commit of this process that was just written. */
+  /** Applies a commit of this process that was just written. */
   applyOwnCommit(delta: Apply.Delta, head: Head, bytes: number): void {
     for (const record of delta.commits) this.applyCommit(record, head.seq)
     this.recordOutcomes(delta.outcomes)

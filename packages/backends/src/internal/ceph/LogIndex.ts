@@ -65,9 +65,9 @@ export class LogIndex {
   }
 
   /**
-   * Returns the row that should become the oldest one, or `undefined` if nothing is to be deleted. The last `commits`
-   * commits stay, but at most `maxBytes`. The last row always stays. If the log is larger than `maxBytes`, some more rows
-   * go, so that not every commit has to delete some.
+   * Returns the row that should become the oldest one, or `undefined` if nothing is to be deleted. Keeps the last
+   * `commits` commits, up to `maxBytes`, and always the last row. A log above `maxBytes` is truncated to 90 % of it, so
+   * that not every commit has to delete rows.
    */
   firstToKeep(commits: number, maxBytes: number): number | undefined {
     const { entries } = this

@@ -37,8 +37,8 @@ const pollMillis = 500
 
 /**
  * Shortest time between two notifications, in milliseconds. A notification costs as much as a commit.
- * `announceAloneMillis` applies while no process watches. So a process that begins to wait may hear of the first commit
- * that much later.
+ * `announceAloneMillis` applies while no process watches. So a process that begins to wait may learn of the first
+ * commit that much later.
  */
 const announceMillis = 5
 const announceAloneMillis = 50
@@ -46,7 +46,7 @@ const announceAloneMillis = 50
 /** A notification without a response counts as lost after this time, in milliseconds. */
 const lostMillis = 5000
 
-/** The most notifications that may wait for a response at a time. A dead watcher delays these responses. */
+/** The maximum number of notifications that await a response. A dead watcher delays these responses. */
 const maxAnnouncements = 8
 
 /** Backoff before a lost watch is renewed, in milliseconds. */
@@ -77,7 +77,7 @@ export class LogReader {
   private announcements = 0
   private announceTimer: NodeJS.Timeout | undefined
   private hasNews = false
-  /** Whether another process has heard the last notification, or may have. */
+  /** Whether another process has received the last notification, or may have. */
   private hasListeners = true
   private isClosed = false
   /** The error of the last read, while the user is denied, or another store is found under the name of this one. */
@@ -117,7 +117,7 @@ export class LogReader {
     return this.localState.loadCount === loadCount
   }
 
-  /** Waits until the store has another version than `from`, or is closed. Forgets the caller if `signal` is aborted. */
+  /** Waits until the store has another version than `from`, or is closed. Removes the waiter if `signal` is aborted. */
   waitForChange(from: Version.Version, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
     if (this.refusal !== undefined) throw this.refusal
@@ -136,7 +136,9 @@ export class LogReader {
     })
   }
 
-  /** Reads in the background. The callers of `waitForChange` outlive an outage, but they get a denial. */
+  /**
+   * Reads in the background. The callers of `waitForChange` keep waiting in an outage, but fail if access is denied.
+   */
   private readForWaiters(): void {
     this.quickReads.run().catch((error: unknown) => {
       if (isDenial(error)) this.refuse(error)
@@ -157,7 +159,7 @@ export class LogReader {
     for (const resolve of waiters) resolve()
   }
 
-  /** Tells other processes that there is a new commit. */
+  /** Notifies other processes of a new commit. */
   announce(): void {
     this.hasNews = true
     if (this.announceTimer !== undefined || this.announcements >= maxAnnouncements) return

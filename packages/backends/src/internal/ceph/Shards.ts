@@ -29,7 +29,7 @@ import type { LocalState } from "./LocalState.ts"
 import { decodeCell, decodeShardHeader } from "./shardCodec.ts"
 import { afterAllKeys } from "./Unflushed.ts"
 
-/** Entries that a Ceph storage server (OSD) returns at most. */
+/** The maximum number of entries that a Ceph storage server (OSD) returns. */
 const maxEntries = 1024
 
 /** If the first part of a range is in memory already, a read loads this many cells more than its limit. */

@@ -1,6 +1,6 @@
 /**
- * Lets many callers share one run of an operation, such as reading the latest commits. A call during a run gets the
- * next run, because the current one may have started too early to see what the caller needs.
+ * Single-flight: lets many callers share one run of an operation, such as reading the latest commits. A call during a
+ * run gets the next run, because the current one may have started too early to see what the caller needs.
  */
 export class SharedRun {
   private readonly work: () => Promise<void>

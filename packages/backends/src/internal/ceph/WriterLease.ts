@@ -17,7 +17,7 @@ const maxLeaseMillis = 200
 const keepLeaseMillis = 5
 
 /**
- * Longest backoff between two reads of the store's state while another process has the lease, in milliseconds. Doubles
+ * Longest backoff between two reads of the head object while another process has the lease, in milliseconds. Doubles
  * from the first value to the second, because the reads of many processes delay the one that writes.
  */
 const firstBackoffMillis = 1

@@ -14,7 +14,7 @@ export interface Shard {
 }
 
 export interface Head {
-  /** The random name that the store has got at its creation. */
+  /** The store's location name, chosen at random when it was created. */
   readonly place: string
   /** Sequence number of the last log row. */
   readonly seq: number

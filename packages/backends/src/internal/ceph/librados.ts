@@ -91,7 +91,7 @@ export const inThread = (call: NativeFunction, ...args: ReadonlyArray<unknown>):
     call.async(...args, (error: unknown, result: number) => (error === null ? resolve(result) : reject(error)))
   )
 
-/** Sends a command to a monitor. Resolves to its response, or rejects with what it says, and the code as `cause`. */
+/** Sends a command to a monitor. Resolves to its response, or rejects with its status text and the code as `cause`. */
 export const askMonitor = async (
   lib: Librados,
   cluster: bigint,

@@ -70,6 +70,6 @@ export const indexName = (key: Key): string =>
 
 export const keyOfIndexName = (name: string): Key => inverted(Buffer.from(name.slice(1, -1), "hex")).toString("latin1")
 
-/** The index entries that come and go with the entries of cells. */
+/** The index entries that are written and removed together with these cells. */
 export const indexNamesOf = (cellNames: ReadonlyArray<string>): ReadonlyArray<string> =>
   cellNames.filter((name) => murmur3(name) % cellsPerIndexEntry === 0).map((name) => indexName(keyOf(name)))

@@ -119,7 +119,7 @@ export class Block {
   private positionOf(key: Key): CellPosition {
     const { body } = this
     const from = new ByteReader(body, this.cellsAt)
-    // The key before the current cell, at first `start`, is never above `key`. These two share so many bytes.
+    // The key before the current cell, at first `start`, is never above `key`. These two share this many bytes.
     let sharedBefore = sharedLength(key, this.start)
     let versionBefore = -1
     while (from.at < body.length) {

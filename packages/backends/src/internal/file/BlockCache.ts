@@ -92,7 +92,7 @@ export class BlockCache {
     this.last = { block, entries: undefined, scans: 0, bytes: 0 }
   }
 
-  /** Forgets the blocks of keys that have changed. */
+  /** Evicts the blocks that cover a changed key. */
   forget(key: Key): void {
     this.last = undefined
     const young = containing(this.young, key)

@@ -17,12 +17,12 @@ import type { Database } from "./Database.ts"
 const blockShare = 1 / 4
 
 /**
- * If a value has so many bytes, reading it by its key does not cache its block. The block would serve few other
+ * If a value has this many bytes, reading it by its key does not cache its block. The block would serve few other
  * keys, and keeping it costs more than that saves.
  */
 const largeCellBytes = 512
 
-/** Most keys in `absent`. With more, it forgets all. */
+/** The maximum number of keys in `absent`. Beyond it, the set is cleared. */
 const maxAbsentKeys = 1024
 
 export class CellTable {
@@ -30,8 +30,9 @@ export class CellTable {
   private readonly cells: CellCache
   private readonly blocks: BlockCache
   /**
-   * Keys that the table lacks. Each writer of a map reads the same few, such as its list of indexes, and would scan a
-   * block for them. They are not in `cells`, because a bulk load would then fill it: it finds each new key absent first.
+   * A negative cache. Each writer of a map reads the same few absent keys, such as its list of indexes, and would scan
+   * a block for them. They are not in `cells`, because a bulk load finds each new key absent, and would fill that
+   * cache.
    */
   private readonly absent = new Set<Key>()
 

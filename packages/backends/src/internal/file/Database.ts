@@ -2,10 +2,11 @@
  * The SQLite file of a store: its statements, its cells (keys with their values) and its log. Synchronous. A call
  * throws the error of `node:sqlite`, or a `StoreError` if a row is corrupted.
  *
- * The file has two tables. `batches` is the log, with one row per batch of commits. Its last row has the current
- * version. `blocks` has the cells, a range of keys in each row (`Block.ts`). It may be behind the log: the column
- * `flushedTo` of the last log row names the batch up to which `blocks` has all changes. Later ones may be only in the log
- * (`UnflushedCells.ts`). The column `sum` is a CRC-32 of the row.
+ * The file has two tables. `batches` is the commit log ("the log", unlike SQLite's write-ahead log), with one row per
+ * batch of commits. Its last row has the current version. `blocks` has the cells, a range of keys in each row
+ * (`Block.ts`). It may be behind the log: the column `flushedTo` of the last log row names the batch up to which
+ * `blocks` has all changes. Later ones may be only in the log (`UnflushedCells.ts`). The column `sum` is a CRC-32 of
+ * the row.
  */
 import type { DatabaseSync, StatementSync } from "node:sqlite"
 import { isUint8Array } from "node:util/types"
@@ -52,8 +53,8 @@ const soundBlock = (row: Row | undefined): Block | undefined =>
   isUint8Array(row?.[1]) && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
 
 /**
- * Returns the block of a row, if it is sound and its range has `key`. The range is in the checksummed body. So if a
- * corrupted index of SQLite leads to the wrong block, the key does not just look absent.
+ * Returns the block of a row, if its checksum is right and its range has `key`. The range is in the checksummed body.
+ * So if a corrupted index of SQLite leads to the wrong block, the key does not just look absent.
  */
 const blockWith = (key: Key, row: Row | undefined): Block | undefined => {
   const block = soundBlock(row)
@@ -335,12 +336,13 @@ export class Database {
 
   /**
    * Marks the block of a key as corrupted permanently, by a wrong checksum. The caller has found it corrupted, and
-   * writes the key to a new block beside it. If only that one read was faulty, the old block would later look sound,
+   * writes the key to a new block beside it. If only that one read was faulty, the old block would later look intact,
    * and return outdated cells. Its body stays.
    */
   condemnBlockAt(key: Key): void {
     const row = this.firstRow(`SELECT sum, body, rowid ${fromBlockAt}`, keyBytes(key))
-    // If the block of `key` is missing altogether, the query finds the block before it. That one is sound, and stays.
+    // If the block of `key` is missing altogether, the query finds the block before it. That block is intact, and is
+    // left alone.
     if (row === undefined || (soundBlock(row)?.end ?? afterAllKeys) <= key) return
     this.prepare("UPDATE blocks SET sum = -1 WHERE rowid = ?").run(Number(row[2]))
   }

@@ -43,7 +43,7 @@ const maxRecentKeyBytes = 1024 * 1024
 /** How much of the log is read when the store is opened, in bytes, unless more of it is unflushed. */
 const recentLogBytes = 512 * 1024
 
-/** A commit that inserts values of so many bytes is a bulk load. */
+/** A commit that inserts values of this many bytes is a bulk load. */
 const bulkLoadBytes = 4096
 
 /** Default of `maxLogBytes`, in bytes. It applies even if `recentCommits` would keep more. */
@@ -256,8 +256,8 @@ export class FileStore implements Apply.View {
 
   /**
    * Adds a row to the log, and deletes old rows. It also takes a step of a flush if one is due, or does the whole flush
-   * with `flushAll`. The read cache already has the changes of the row. Returns a function that tells the read cache of
-   * the row and of the flush. Call it after SQLite has committed.
+   * with `flushAll`. The read cache already has the changes of the row. Returns a function that records the row and the
+   * flush in the read cache. Call it after SQLite has committed.
    */
   private appendLogRow(deltas: ReadonlyArray<LoggedDelta>, flushAll = false): () => void {
     const { unflushed } = this
@@ -295,7 +295,7 @@ export class FileStore implements Apply.View {
     }
   }
 
-  /** Forgets the unflushed cells that the batch of this row has written to the table. */
+  /** Removes from `unflushed` the cells that the batch of this row has written to the table. */
   private noticeFlush({ body, endOfStep, flushedTo, seq }: LogRow): void {
     this.unflushed.addLogBytes(body.length)
     if (flushedTo === seq) this.unflushed.clear()
@@ -318,7 +318,7 @@ export class FileStore implements Apply.View {
   flush(): void {
     this.database.write(() => {
       this.refresh()
-      // The read cache is not told of this row, so the next `refresh` must build it anew.
+      // This row is not applied to the read cache, so the next `refresh` must rebuild that cache.
       this.isStale = true
       this.appendLogRow([], true)
     })
@@ -379,7 +379,7 @@ export class FileStore implements Apply.View {
     this.isStale = false
   }
 
-  /** The version up to which the log will soon forget commits (`Progress.expiring`). Use it within a transaction. */
+  /** The version up to which the log will soon be truncated (`Progress.expiring`). Use it within a transaction. */
   get expiring(): Version.Version | undefined {
     const { log } = this
     const isExpiring = (row: typeof log.first) => log.bytesFrom(row) > expiringShare * this.options.maxLogBytes
@@ -434,7 +434,7 @@ export class FileStore implements Apply.View {
    */
   private applyLogRow(row: LogRow, detail: "views" | "keys" = "views"): void {
     const isFlush = row.flushedTo === row.seq && row.seq > this.flushedTo
-    // Throws if the format is unknown. The read cache must not pass over such a row.
+    // Throws if the format is unknown. The read cache must not skip such a row.
     const batch = decodeBatch(row.body, isFlush ? "keys" : detail)
     if (isFlush) this.table.noticeWrites(this.unflushed.entries())
     this.noticeRow(row)
@@ -461,7 +461,7 @@ export class FileStore implements Apply.View {
     return new RecentCommits(version, recentCommits, batchRequests, maxRecentKeyBytes, recentMillis)
   }
 
-  /** Forgets cached cells and recent commits, which are invalid in a new epoch. Outcomes stay valid. */
+  /** Evicts cached cells and recent commits, which are invalid in a new epoch. Outcomes stay valid. */
   private restartAt(version: Version.Version): void {
     this.table.clear()
     this.recent = this.recentAfter(version)

@@ -3,8 +3,8 @@
  * as far as readers allow, so that its space can be reused. SQLite would do this within a commit and hide a failed
  * sync. Here a checkpoint runs between commits, and a failed sync throws.
  *
- * SQLite begins the log anew only at a moment without readers. If the reads of several processes always overlap, there
- * is none, and the log would grow until the disk is full. So a checkpoint of a long log waits for them.
+ * SQLite resets the write-ahead log only at a moment without readers. If the reads of several processes always overlap,
+ * that moment never comes, and the log would fill the disk. So a checkpoint of a long log waits for the readers.
  */
 import type { DatabaseSync } from "node:sqlite"
 import { shrinkLog } from "./dirtyFlag.ts"
@@ -18,7 +18,7 @@ const readersMillis = 100
 export class LogCheckpoint {
   private readonly db: DatabaseSync
   private readonly longLogPages: number
-  /** From so many pages on, the next checkpoint waits for readers. */
+  /** From this many pages on, the next checkpoint waits for readers. */
   private pagesToWait: number
 
   constructor(db: DatabaseSync, walPages: number) {

@@ -1,6 +1,7 @@
 /**
- * Knows both ends of a file store's log, and finds the rows between them by a search in the file. So a process can open
- * a store without reading its log, which may be most of the file. Synchronous. Call it within a transaction.
+ * Tracks the oldest and the newest row of a file store's commit log, and finds the rows between them by binary search.
+ * So a process can open a store without reading its log, which may be most of the file. Synchronous. Call it within a
+ * transaction.
  *
  * A search reads a few columns of about 30 rows, without their checksums. So a caller that relies on a row must read it.
  */
@@ -28,7 +29,7 @@ export class LogEnds {
   /** The `bytesBefore` of the next row. */
   private end = 0
   private callsSinceTrim = trimPeriodBatches
-  /** The time of the commit that `firstByAge` has last looked at. Until that is old, it needs no further search. */
+  /** The time of the commit that `firstByAge` has last checked. No search is needed until that commit is old. */
   private marginMillis = -Infinity
   /**
    * The versions at which epochs have begun and ended, in the format of `Location.epochBounds`. It has only the bounds
@@ -90,9 +91,9 @@ export class LogEnds {
   }
 
   /**
-   * Returns the row that should become the oldest one, or `undefined` if nothing is to be deleted. The last `commits`
-   * commits stay, but at most `maxBytes`. The last row always stays. If the log is larger than `maxBytes`, some more rows
-   * go, so that not every commit has to delete some.
+   * Returns the row that should become the oldest one, or `undefined` if nothing is to be deleted. Keeps the last
+   * `commits` commits, up to `maxBytes`, and always the last row. A log above `maxBytes` is truncated to 90 % of it, so
+   * that not every commit has to delete rows.
    */
   firstToKeep(commits: number, maxBytes: number): number | undefined {
     const isTooLarge = this.bytesFrom(this.first) > maxBytes

@@ -4,11 +4,13 @@
  * store loses SQLite's locks. Another process would then believe it is alone, and delete the write-ahead log that the
  * first one still uses.
  *
- * Each open store therefore has an empty file in the directory `-open`, named after its process. A process rewrites or
- * deletes a write-ahead log only if SQLite's locks and this directory both show that it is alone.
+ * Each process that opens the store therefore creates an empty file, named after itself, in the directory
+ * `<store>-open`. A process rewrites or deletes a write-ahead log only if SQLite's locks and this directory both show
+ * that it is alone.
  *
  * With a rollback journal, no process keeps a lock between two transactions. SQLite would let another process switch the
- * file to a write-ahead log then. So processes with such a journal are in a directory of their own, `-rollback`.
+ * file to a write-ahead log then. So processes in that journal mode register in a directory of their own,
+ * `<store>-rollback`.
  *
  * A crashed process leaves its file behind. `/proc` shows that the process is gone. Processes of another container are
  * not in `/proc`, so they update the time of their file every `touchMillis`.

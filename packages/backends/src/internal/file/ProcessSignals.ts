@@ -17,7 +17,7 @@ import { queueEntries, type SharedList } from "./WriterQueue.ts"
 export const defaultPollMillis = 250
 
 /**
- * A process stops watching `-wake` after this many of its own commits during which nothing in it has waited for a
+ * A process stops watching `-wake` after this many of its own commits during which none of its callers has waited for a
  * change. Each of these commits causes a file event, which costs as much as a few commits.
  */
 const maxIdleSignals = 32

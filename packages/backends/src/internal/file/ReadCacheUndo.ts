@@ -1,7 +1,7 @@
 /**
- * Takes the changes of a write transaction back out of the read cache of a file store. `FileStore.commit` updates that
- * cache before SQLite commits, and SQLite may then fail, for example because the disk is full. Without this undo, the
- * store would have to read its whole log again. No I/O.
+ * Rolls back the changes that a write transaction has made to the read cache of a file store. `FileStore.commit`
+ * updates that cache before SQLite commits, and SQLite may then fail, for example because the disk is full. Without
+ * this undo, the store would have to read its whole log again. No I/O.
  */
 import type { Delta } from "@weft/domain/core/commits/Apply"
 import type { Outcomes } from "@weft/domain/core/machine/Outcomes"

@@ -7,9 +7,9 @@
  *
  * `isInTable` says whether the table has an older row of the key. Only then does a deletion have to touch the table.
  *
- * A flush goes through the keys in order, one step with each batch, so that no commit takes long. The log row of a step
- * says up to which key it went. So all of this follows from the log rows, every process has the same cells here, and any
- * of them can take the next step.
+ * A flush is incremental, so that no commit takes long: each batch writes the next range of keys, as one step. The log
+ * row of a step says up to which key it went. So every process derives the same unflushed cells from the log, and any
+ * process can take the next step.
  */
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -20,10 +20,12 @@ import { afterAllKeys } from "./Block.ts"
 /** Default of `flushCells`. The more cells a flush has, the more of them share the cost of rewriting a block. */
 export const defaultFlushCells = 16_384
 
-/** A flush of `flushCells` cells takes about so many steps. */
+/** A flush of `flushCells` cells takes about this many steps. */
 const flushSteps = 16
 
-/** A flush begins after so many bytes of log rows: 8 MiB. A process reads the unflushed rows when it opens the file. */
+/**
+ * A flush begins after this many bytes of log rows: 8 MiB. A process reads the unflushed rows when it opens the file.
+ */
 export const maxUnflushedBytes = 8 * 1024 * 1024
 
 /**
@@ -82,7 +84,7 @@ export class UnflushedCells {
     return this.cells.size
   }
 
-  /** Whether the current batch, whose log row has so many bytes, should take a step of a flush. */
+  /** Whether the current batch, whose log row has `rowBytes`, should take a step of a flush. */
   isStepDue(rowBytes: number): boolean {
     return this.flush !== undefined || this.cells.size > this.maxCells || this.logBytes + rowBytes > maxUnflushedBytes
   }
@@ -143,7 +145,7 @@ export class UnflushedCells {
     return false
   }
 
-  /** Forgets the cell of a key. The table must have its current state. */
+  /** Removes the cell of a key. The table must have its current state. */
   remove(key: Key): void {
     if (this.cells.delete(key)) this.order.remove(key)
   }

@@ -1,6 +1,6 @@
 /**
- * Queues the commits of this process, and writes them to the file of the store under the writer lease. Commits
- * that are in the queue by then share one SQLite transaction. Other work of the process can run between two
+ * Queues the commits of this process, and writes them to the store's file under the writer lease (`WriterQueue.ts`).
+ * Commits that are in the queue by then share one SQLite transaction. Other work of the process can run between two
  * transactions.
  *
  * SQLite's own busy handler would block the event loop and can starve. So this waits for the file's lock with a timer,
@@ -124,7 +124,7 @@ export class Writer {
     this.wakeWaiters()
   }
 
-  /** Waits for a wanted commit after `from`. Returns from where to continue. */
+  /** Waits for a commit after `from` that matches `wanted`. Returns the version from which to continue. */
   waitForChange(from: Version, wanted: Wanted): Effect.Effect<Version> {
     return Effect.callback((resume) => {
       if (this.store.version !== from || this.stopReason !== undefined) return resume(Effect.succeed(from))

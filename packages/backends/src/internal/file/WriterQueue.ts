@@ -18,15 +18,18 @@
 export const sliceMillis = 25
 
 /**
- * On a slow disk, a time slice lasts until this many transactions were written, because the first one often fails on
- * the commits of others.
+ * On a slow disk, a time slice lasts until this many transactions were written, because the first one often conflicts
+ * with the commits of others.
  */
 const sliceCommits = 8
 
 /** Maximum length of a time slice, in milliseconds. */
 export const maxSliceMillis = 64
 
-/** If the lease has not changed hands for this long, its process may be dead, and the next one goes. In milliseconds. */
+/**
+ * If the lease has not changed hands for this long, its process may be dead, and the next waiter takes over. In
+ * milliseconds.
+ */
 export const holderTimeoutMillis = 100
 
 /** When the lease is free, each process waits this long for every process ahead of it, in milliseconds. */
@@ -110,7 +113,7 @@ export class WriterQueue {
     }
     const waits = slicesBetween(this.arrival, count)
     // If `waits` is implausible, the count has jumped because the list was corrupted. The other processes would then
-    // ignore this one's entry (`isForgotten`), so it corrects its arrival.
+    // ignore this one's entry (`isStale`), so it corrects its arrival.
     if (waits < -1) this.arrival = count
     else if (waits > forgottenSlices) this.arrival = (count - forgottenSlices) >>> 0
     this.queueUp()

@@ -69,8 +69,8 @@ const writeBesideCorruption = (database: Database, write: CellWrite): void => {
 }
 
 /**
- * Writes about `bytes` of blocks anew, from the one that has `key` on. They become full blocks in new rows, which SQLite
- * puts into full pages. Passes over a corrupted block. Returns the key at which to continue.
+ * Rewrites about `bytes` of blocks, starting with the block that has `key`. They become full blocks in new rows, which
+ * SQLite puts into full pages. Skips a corrupted block. Returns the key at which to continue.
  */
 export const packBlocks = (database: Database, key: Key, bytes: number): Key => {
   const blocks: Array<Block> = []
@@ -195,8 +195,9 @@ const split = (span: Span, pageBytes: number, isAppend: boolean): Array<Span> =>
 }
 
 /**
- * Most bytes of cells in a block. Two blocks of small cells share a page. They are cheaper to rewrite than one, and
- * SQLite packs them better after splits. Larger cells get a whole page, so that a scan still reads several together.
+ * The maximum size of a block's cells, in bytes. Two blocks of small cells share a page. They are cheaper to rewrite
+ * than one, and SQLite packs them better after splits. Larger cells get a whole page, so that a scan still reads
+ * several together.
  */
 const capacityOf = (pageBytes: number, cellBytes: number, keyBytes: number): number => {
   const room = (pageBytes - pageOverheadBytes) / (cellBytes > pageBytes / 16 ? 1 : 2)

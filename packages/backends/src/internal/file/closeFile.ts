@@ -2,8 +2,9 @@
  * What the last process does when it closes a store's file. It leaves one file in rollback mode, which needs no files
  * beside it. The next process switches it back to a write-ahead log.
  *
- * SQLite has no checksums for its pages. A flipped bit in a page can hide the last rows of the log, and the others
- * would still be sound. So the view `closed` has the last row as of the last close, and the log must reach that row.
+ * SQLite has no checksums for its pages. A flipped bit can hide the last rows of the commit log, while all other rows
+ * look intact. So the view `closed` records the number of the last row at each close, and a log that ends earlier
+ * counts as corrupted.
  */
 import type { DatabaseSync } from "node:sqlite"
 import * as DirtyFlag from "./dirtyFlag.ts"
@@ -40,7 +41,7 @@ export const finishIfLast = (db: DatabaseSync, file: string): void => {
 
 /**
  * Returns whether this process is the last one. It then has the file locked exclusively, and has removed the dirty flag
- * (`dirtyFlag.ts`). Otherwise the flag and the log stay.
+ * (`dirtyFlag.ts`). Otherwise the flag and the write-ahead log are kept.
  */
 const isAlone = (db: DatabaseSync, file: string): boolean => {
   const wasDirty = DirtyFlag.flagOf(db) !== undefined

@@ -2,14 +2,15 @@
  * Notices that the file of a store has lost its write-ahead log, as when only the file is moved after a crash. SQLite
  * would open it without the last commits.
  *
- * The view `needs_log` serves as a dirty flag. It reaches the file itself before a process commits anything, and leaves
- * it before the log is deleted. Both changes go through the log. So no crash leaves a dirty file without a log.
+ * The view `needs_log` serves as a dirty flag. It is checkpointed into the main file before a process commits anything,
+ * and cleared there before the log is deleted. Both changes go through the log. So no crash leaves a dirty file without
+ * a log.
  *
  * SQLite deletes the log when the last connection closes, and knows nothing of the flag. Node closes connections
  * without asking, for example those of a terminated thread. So a connection either keeps the log (`keepLog`), or has
  * removed the flag (`lockAndClear`).
  *
- * Any SQLite program that looks at the file creates an empty log, which would hide the loss. So an empty log counts as
+ * Any SQLite program that opens the file creates an empty log, which would hide the loss. So an empty log counts as
  * missing, and Weft never empties the log of a dirty file (`shrinkLog`).
  */
 import * as fs from "node:fs"
@@ -137,7 +138,7 @@ export const shrinkLog = (db: DatabaseSync): boolean => {
     const format = Number(db.prepare("PRAGMA user_version").get()!["user_version"])
     db.exec(`PRAGMA main.journal_size_limit = 0; PRAGMA user_version = ${format}`)
   } catch (error) {
-    // Another process is writing. Its commit begins the log anew, so the space is reused.
+    // Another process is writing. Its commit resets the log, so the space is reused.
     if (!SqliteError.isBusy(error)) throw error
   } finally {
     db.exec("PRAGMA main.journal_size_limit = -1")
@@ -164,6 +165,6 @@ export const disconnect = (db: DatabaseSync, file: string): void => {
   try {
     if (hadLog && isLogMissing(file)) createBlankLog(file)
   } catch {
-    // The next process that opens the file says what to do.
+    // The next process that opens the file reports the missing log, with advice.
   }
 }

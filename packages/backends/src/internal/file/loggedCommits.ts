@@ -2,8 +2,8 @@
  * Reads commits from the log of a file store, for change streams. Synchronous.
  *
  * A commit that inserts many bytes, a *bulk load*, writes its cells straight to the table, and its log row omits the
- * new values. Each of them is still the value of its cell, or else the next change of its key has it as the value
- * before. The log loses only its oldest rows, so that change is still there.
+ * new values. Such a value is either still in its cell, or it is the before-image in the next change of its key. The
+ * log loses only its oldest rows, so that change is still there.
  */
 import type { Cell, ChangesRequest, CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
@@ -15,8 +15,8 @@ import { decodeBatch, detachedChange, type LoggedChange } from "../shared/logCod
 import type { Database } from "./Database.ts"
 
 /**
- * A step of a stream ends after so many log rows, or after the commit with which its changes exceed so many bytes. Each
- * subscriber has a whole step in memory.
+ * A stream reads the log in steps. A step ends after this many log rows, or with the commit that exceeds this many
+ * bytes. Each subscriber has a whole step in memory.
  */
 const maxStepRows = 64
 const maxStepBytes = 8 * 1024 * 1024
@@ -68,7 +68,7 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
     if (row.version > from && --left === 0) break
   }
   // There must be a commit after `from`. If none was found, a corrupted page hides its row. Without an error, the
-  // stream would ask for it for ever.
+  // stream would ask for it forever.
   if (to === from) database.refuseLogRow(seq + 1)
   return { records, to }
 }

@@ -26,7 +26,7 @@ export const likeOriginal = (file: string, original: string): void => {
 }
 
 /**
- * Like `likeOriginal`, but never throws. The file may belong to another user, whose process has set its permissions.
+ * Like `copyPermissions`, but never throws. The file may belong to another user, whose process has set its permissions.
  */
 export const likeStore = (file: string, store: string): void => {
   try {

@@ -8,7 +8,7 @@
 import * as fs from "node:fs"
 import { likeStore } from "./permissions.ts"
 
-/** Position of the byte in `-wake`: after the byte of the commits, four bytes before the writer queue. */
+/** Position of the byte in `-wake`: after the byte that signals commits, four bytes before the writer queue. */
 export const failureOffset = 4
 
 const writeFlag = (path: string, flag: number): void => {

@@ -2,7 +2,7 @@
  * Records in a store's SQLite file that it may have commits that were acknowledged without a sync. Such a commit
  * survives a crash of the process, because it is in the page cache. A power cut or a failed sync may lose it.
  *
- * The table `relaxed` says so. It is synced before the first such commit, and a clean close deletes it. A
+ * The table `relaxed` is that record. It is synced before the first such commit, and a clean close deletes it. A
  * write-ahead log that is left over when nobody has the file open means that the last process did not close it. Nobody
  * can tell a crash from a power cut then, so these commits count as lost.
  */
@@ -12,8 +12,8 @@ import * as Version from "@weft/domain/core/commits/Version"
 
 /**
  * The version from which a store continues after it may have lost commits: the next epoch. After the last epoch, it
- * skips the versions of lost commits instead. Then the log must begin anew, so that change streams get their `Gap` from
- * it.
+ * skips the versions of lost commits instead. The caller must then truncate the whole log, so that change streams get a
+ * `Gap`.
  */
 export const versionAfterLoss = (version: Version.Version): Version.Version =>
   Version.epochOf(version) === Version.maxEpoch

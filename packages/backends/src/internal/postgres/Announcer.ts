@@ -1,11 +1,11 @@
 /**
- * Tells other processes of this process's commits, by PostgreSQL's `NOTIFY`. `Notifier.ts` receives these
+ * Notifies other processes of this process's commits, by PostgreSQL's `NOTIFY`. `Notifier.ts` receives these
  * notifications. Any role may listen, so each has only a version and a *tag*, a hash of its store and channel (`tags.ts`).
  *
  * `NOTIFY` within a commit would make all such commits of the server sync one by one. So it is a statement of its own,
  * which is normally sent after the response to the commit.
  *
- * There is a shortcut for a process that has sent no notification lately. It sends the statement right *behind* its
+ * There is a shortcut for a process that has sent no notification lately. It pipelines the statement right *behind* its
  * commit, on the same connection, without waiting for the response. The server runs it as soon as the commit is
  * durable, so another process wakes after two round trips instead of three. That statement has to guess the changed
  * channels from the writes. Channels that it has missed are announced after the response.
@@ -23,7 +23,7 @@ import { channelTagOf, listenNameOf, tagOf } from "./tags.ts"
 export interface Announcer {
   /**
    * Announces soon that a store has reached a version, to the processes that listen to one of these channels. With
-   * `"all"`, every listening process is told.
+   * `"all"`, every listening process is notified.
    */
   readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
   /** Returns what to send behind a commit, if this process has been quiet. Call `announce` after the response all the same. */
@@ -31,12 +31,15 @@ export interface Announcer {
 }
 
 /**
- * Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out
+ * Minimum time between two notifications of a process, in milliseconds. The first after a quiet time goes out
  * immediately.
  */
 const announceMillis = 5
 
-/** The most notifications in one statement. The server compares each with all earlier ones, so many would be slow. */
+/**
+ * The maximum number of notifications in one statement. The server compares each with all earlier ones, so many would
+ * be slow.
+ */
 const maxAnnounced = 1000
 
 /** A batch with more writes gets no statement behind it. It is announced after its response, which names its keys. */

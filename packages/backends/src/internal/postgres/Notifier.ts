@@ -1,14 +1,15 @@
 /**
- * Tells the processes of one schema about each other's commits, with one connection for all its stores.
+ * Notifies the processes of one schema of each other's commits by `LISTEN`, with one connection for all its stores.
  *
  * A notification is only a hint to read the log. It is a statement of its own after the commit (`Announcer.ts`). So a
  * process can die between the two, and a poll finds what was not announced. Behind a pooler, which drops notifications,
  * there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
  *
  * The channels of all stores (`core/keys/Channels.ts`) are spread over 256 names for `LISTEN`. So a process with few
- * channels hears of few other commits, and one with a thousand stores needs no more names than one with a hundred. The
- * payload names the store and the channel, so a commit wakes only the watchers that it concerns. Each process also
- * listens to the name of the schema. New epochs are announced there, and now and then the current version (`logSql.ts`).
+ * channels is notified of few unrelated commits, and one with a thousand stores needs no more names than one with a
+ * hundred. The payload names the store and the channel, so a commit wakes only the watchers that it concerns. Each
+ * process also listens to the name of the schema. New epochs are announced there, and now and then the current version
+ * (`logSql.ts`).
  *
  * The inbox of each queue has a name of its own. The SQL function `add_job` notifies it, but only while a worker
  * waits for such a notification to relay the jobs (`inboxLocks.ts`). This notification is part of the caller's
@@ -44,7 +45,7 @@ export interface Options {
   readonly pollMillis: number
 }
 
-/** Someone who waits for the commits of a store. */
+/** A subscriber to the commits of a store. */
 export interface Watcher {
   readonly namespace: string
   /** The version that it has reached. */
@@ -55,11 +56,11 @@ export interface Watcher {
   readonly clock: StoreClock
 }
 
-/** Someone who waits for the jobs that SQL adds to a queue. */
+/** A subscriber to the jobs that SQL adds to a queue. */
 export interface InboxWatcher extends Relay {
   readonly namespace: string
   readonly queue: string
-  /** Where its rows may be. */
+  /** The key ranges in which the inbox may have rows. */
   readonly ranges: () => ReadonlyArray<Range>
 }
 
@@ -89,8 +90,8 @@ const pollMillisPerStore = 0.5
 const listenerName = "weft listener"
 
 /**
- * How long the listening connection stays after the last watcher, and how long after a failure it comes back. A name
- * for `LISTEN` stays up to as long after its last watcher, because the next wait often needs it again.
+ * How long the listening connection stays open after its last watcher, and its backoff after a failure. An unused
+ * `LISTEN` name is kept for up to `lingerMillis`, too, because the next wait often needs it again.
  */
 const lingerMillis = 10_000
 const reconnectMillis = 1000
@@ -107,7 +108,7 @@ const addTo = <A>(sets: Map<string, Set<A>>, key: string, value: A): (() => void
 /** Watchers by their names for `LISTEN`. */
 class ByName<A> {
   readonly all = new Map<string, Set<A>>()
-  /** Open when `all` has got a name, or has lost one. */
+  /** Opens when a name is added to `all`, or removed. */
   readonly hasChanged = Latch.makeUnsafe()
 
   add(name: string, watcher: A): () => void {
@@ -131,7 +132,10 @@ class Watchers {
   readonly channels = new ByName<Watcher>()
   readonly inboxes = new ByName<InboxWatcher>()
   isListening = false
-  /** Whether the listening connection ends at the server itself. A pooler may accept `LISTEN`, and pass nothing on. */
+  /**
+   * Whether the listening connection ends at the server itself. A pooler may accept `LISTEN`, and forward no
+   * notifications.
+   */
   isDirect = false
   /** Ends the wait for the next poll. */
   readonly pollNow = Latch.makeUnsafe()
@@ -173,7 +177,7 @@ const listenToChannels = (
   channels: Watchers["channels"]
 ): Effect.Effect<never, SqlError> => {
   const listened = new Set<string>()
-  /** When the unused names are left, in the time of `performance.now()`. */
+  /** When to `UNLISTEN` the unused names, in the time of `performance.now()`. */
   let leaveAtMillis: number | undefined
   const update = Effect.gen(function* () {
     channels.hasChanged.closeUnsafe()

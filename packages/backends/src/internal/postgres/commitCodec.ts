@@ -125,7 +125,7 @@ export const rangeFields = ["start", "end", "version", "after", "entries", "entr
 /** The numbers of a write. `writeOperands` says what they mean for each kind. */
 export const writeFields = ["kind", "key", "value", "amount", "end", "suffix", "front", "frontVersion"] as const
 
-/** A `Set` or a `Delete` has only so many of `writeFields`. */
+/** A `Set` or a `Delete` has only this many of `writeFields`. */
 export const shortWriteLength = 3
 
 export const writeKinds = { Set: 0, Delete: 1, Add: 2, Count: 3, Append: 4, DeleteRange: 5, Take: 6 } as const
@@ -152,7 +152,7 @@ export const replyKinds = {
 
 /** Returns the SQL for each field of a record that begins at `array[start]`. A comment in it names the field. */
 export const field = <Name extends string>(array: string, start: string, names: ReadonlyArray<Name>) =>
-  // `fromEntries` forgets the names.
+  // `fromEntries` loses the type of the names.
   Object.fromEntries(
     names.map((name, i) => [name, `${array}[${start}${i > 0 ? ` + ${i}` : ""} /* ${name} */]`])
   ) as Record<Name, string>
@@ -353,7 +353,7 @@ const readConflict = (next: () => number, request: CommitRequest): Conflict => {
   return dependsOn < 0 ? conflict : { ...conflict, dependsOn }
 }
 
-/** A value that is no counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
+/** A value that is not a counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
 const noCounter = new Value(new Uint8Array(3))
 
 const readRefusal = (kind: number, write: Write, next: () => number, row: RepliesRow, limits: Limits.Limits): Reply => {

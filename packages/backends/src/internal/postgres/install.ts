@@ -14,7 +14,7 @@ const installedFormat = Effect.fnUntraced(function* (server: Server, schema: str
   return rows[0]!.version
 })
 
-/** Creates or upgrades the schema if it has to and may. Fails with `Denied` if it then has another format. */
+/** Creates or upgrades the schema if that is needed and allowed. Fails with `Denied` if it then has another format. */
 export const install = Effect.fnUntraced(function* (server: Server, schema: string, migrate: boolean, label: string) {
   const mayCreate = yield* MayCreate
   const format = yield* Effect.gen(function* () {
@@ -37,7 +37,7 @@ export const hasStore = (server: Server, schema: string, namespace: string, labe
     onFailure: (failure) => toStoreError(label, failure)
   })
 
-/** Deletes a temporary store. A store that stays does no harm, so a failure is only logged. */
+/** Deletes a temporary store. A leftover store does no harm, so a failure is only logged. */
 export const dropStore = (server: Server, schema: string, namespace: string, label: string): Effect.Effect<unknown> =>
   Effect.catch(server.query(`select ${quoted(schema)}.drop_store($1)`, [namespace], true), ({ message }) =>
     Effect.logWarning(`The temporary store in ${label} may not have been deleted: ${message}. Call drop_store for it.`)

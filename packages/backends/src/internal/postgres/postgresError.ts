@@ -27,12 +27,12 @@ export class CallFailed extends Data.TaggedError("CallFailed")<{
   readonly mayHaveRun: boolean
 }> {}
 
-/** A script that empties the tables one by one leaves them incomplete for about so long, in milliseconds. */
+/** A script that empties the tables one by one leaves them incomplete for about this long, in milliseconds. */
 const incompleteMillis = 2000
 
 /**
  * A switchover makes the old primary read-only for a moment, and a full disk for hours. Reads of a process may wait behind
- * its writes, so these fail after this time, in milliseconds.
+ * its writes, so writes fail after this time, in milliseconds.
  */
 const readOnlyMillis = 5000
 
@@ -120,7 +120,7 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   return failed(known ?? (/invalid memory alloc|string buffer/.test(message) ? "tooLarge" : "other"))
 }
 
-/** The most that PostgreSQL holds in one array or row, in bytes. */
+/** The maximum size of an array or row in PostgreSQL, in bytes. */
 export const maxRowBytes = 2 ** 30
 
 export const migrationAdvice =

@@ -1,16 +1,19 @@
 /**
- * The commits that one node keeps for its streams of changes.
+ * The commits that one Raft node keeps for its change streams.
  *
- * The machine's own recent commits are replicated state. Each snapshot of Raft contains them, so they are few, and one
- * commit within the limits can push out all others. This log is the node's own, and as long as that of other stores. It
- * shares its values with the machine.
+ * The recent commits of the state machine (`StoreMachine.ts`) are replicated state. Each snapshot of Raft contains
+ * them, so they are few, and one commit within the limits can push out all others. This log is local to the node, and
+ * has the same size as the logs of other kinds of stores. It shares its values with the machine.
  */
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Machine } from "@weft/domain/core/machine/Machine"
 import { defaultRecentBytes, RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 
-/** Of a commit with more bytes of values, the log keeps only the keys. Only a stream that wants these values has a gap. */
+/**
+ * If a commit's values exceed this many bytes, the log keeps only its keys. Only a stream that wants these values has a
+ * gap.
+ */
 const maxCommitBytes = defaultRecentBytes / 4
 
 export class StreamLog {

@@ -73,7 +73,7 @@ const writesNothing = ({ id, seal, writes }: CommitRequest): boolean =>
 
 /**
  * Leaves out the entries of the ranges that were read recently, because they may be much larger than the rest of the
- * request. A replica checks such a range against its recent commits. It needs the entries only if it has forgotten some
+ * request. A replica checks such a range against its recent commits. It needs the entries only if it has truncated some
  * of the commits since the read.
  */
 const withoutEntries = ({ machine }: StoreMachine, request: CommitRequest): CommitRequest => {
@@ -125,7 +125,7 @@ const propose = (
     onSuccess: (): CommitEffect => {
       const replies = batch.replies!
       // After a resend, `TooOld` does not prove that nothing was written. The first copy may have taken effect, and its
-      // outcome may have been forgotten since. So the caller must ask for the outcomes.
+      // outcome may have been evicted since. So the caller must ask for the outcomes.
       return isResent && replies.some(({ _tag }) => _tag === "TooOld")
         ? Effect.fail(unknownCommit(requests))
         : Effect.succeed(replies)

@@ -20,7 +20,7 @@ const ownHosts = (): ReadonlyArray<string> =>
 export interface OwnAddress {
   /** Where the node accepts connections. */
   readonly listen: string
-  /** The address that it tells the others, if it is another one. */
+  /** The address that it advertises to other nodes, if that differs from `listen`. */
   readonly advertise?: string
 }
 

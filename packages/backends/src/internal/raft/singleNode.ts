@@ -1,8 +1,8 @@
 /**
- * Keeps a short-lived Raft node out of every cluster. A command runs its node for seconds, and a tenant until it is
- * idle. If such a node became a voter, the cluster would count it as down ever after, and the next restart of another
- * node could stop the store. So it must be the only member, by its options and by its log. It also gets no network
- * (`RaftBackend.ts`), because a cluster that has lost a node of this name would call it, and make it a member.
+ * Keeps a short-lived Raft node out of every cluster. A CLI command runs its node for seconds, and a tenant only until
+ * it is idle. If such a node became a voter, the cluster would count it as down from then on, and the next restart of
+ * another node could stop the store. So it must be the only member, by its options and by its log. It also gets no
+ * network (`RaftBackend.ts`), because a cluster that has lost a node of this name would call it, and make it a member.
  */
 import { existsSync } from "node:fs"
 import * as Context from "effect/Context"

@@ -3,7 +3,7 @@
  * gives the same replies to all further batches.
  *
  * A snapshot is a list of records in MessagePack. Each begins with its kind: the head, a client, a recent commit, or a
- * cell (a key with its value). Clients and commits are copied immediately. The cells are read bit by bit, while the
+ * cell (a key with its value). Clients and commits are copied immediately. The cells are read incrementally, while the
  * store continues committing. Until the last cell is read, the store keeps the old value of each key that changes, so
  * that the snapshot shows one version.
  */
@@ -84,8 +84,8 @@ const writeClient = (to: Writer, { sequenceWatermark, versionWatermark, outcomeC
 }
 
 /**
- * The log's format needs an outcome for each commit. This one is a placeholder: the real outcomes are in the parts of
- * the clients.
+ * The log's format needs an outcome for each commit. This one is a placeholder: the real outcomes are in the clients'
+ * records.
  */
 const outcomeOf = ({ id, version }: CommitRecord) => ({
   id,

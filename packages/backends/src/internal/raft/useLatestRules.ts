@@ -10,7 +10,7 @@ import { codeVersion } from "./StoreMachine.ts"
  */
 export const useLatestRules = (node: RaftNode.RaftNode) =>
   Effect.flatMap(
-    // This node may have only just started. Let one iteration of the event loop pass, so that the leader can hear of
+    // This node may have only just started. Let one iteration of the event loop pass, so that the leader can learn of
     // it.
     Effect.promise(() => setImmediate()),
     () => (node.driver.replica.version < codeVersion ? node.switchVersion(codeVersion) : Effect.void)

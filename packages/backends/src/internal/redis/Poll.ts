@@ -12,12 +12,12 @@ import { versionsScriptText } from "./lua/luaVersions.ts"
 /** Time between two polls, in milliseconds. */
 export const pollMillis = 3000
 
-/** The most stores in one call. The server runs nothing else meanwhile, for about 3 ms. */
+/** The maximum number of stores in one call. The server runs nothing else meanwhile, for about 3 ms. */
 const maxStoresPerCall = 1000
 
-/** What a primary has told about itself in a poll. */
+/** What a primary has reported about itself in a poll. */
 export interface PollResult {
-  /** The name of the server, as the scripts tell it. */
+  /** The name of the server, as the scripts report it. */
   readonly serverId: string
   /** The time by its clock, in milliseconds since 1970. */
   readonly clockMillis: number

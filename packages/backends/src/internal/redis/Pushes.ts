@@ -1,6 +1,7 @@
 /**
- * Tells a `ChangeReader` of the commits in Redis. The server pushes them on the channels that the process has subscribed to
- * (`luaChanges.ts`), so following costs no call. For a user without these channels, one blocking call follows the whole log.
+ * Notifies a `ChangeReader` of the commits in Redis, by Pub/Sub. The server pushes them on the channels that the
+ * process has subscribed to (`luaChanges.ts`), so following costs no call. For a user without these channels, one
+ * blocking call follows the whole log.
  *
  * A `ChangeReader` has one *follower*, which reads the commits for all streams of this process. This class passes the
  * commits to it through the interface `Listener`. An *interest* is a channel of the store, together with the level of
@@ -19,10 +20,12 @@ import { readBatch } from "./lua/readCodec.ts"
 import { failureOf, textOf } from "./redisError.ts"
 import type { Server } from "./Server.ts"
 
-/** Backoff after a failed subscription, or a blocking read that has brought the follower no further, in milliseconds. */
+/**
+ * Backoff after a failed subscription, or after a blocking read that has not advanced the follower, in milliseconds.
+ */
 const retryMillis = 100
 
-/** How often blocking reads look whether the follower has its first version, in milliseconds. */
+/** How often blocking reads check whether the follower has its first version, in milliseconds. */
 const startMillis = 5
 
 /** Limits of a blocking read: the number of batches, and about their size in bytes. */
@@ -35,7 +38,7 @@ const readBytes = 1024 * 1024
  */
 const common = ""
 
-/** The end of the name of the channel for an interest. */
+/** The suffix of the Redis channel for an interest. */
 export const nameOf = ({ channel, detail }: Interest): string =>
   `:${details.indexOf(detail)}${createHash("sha1").update(channel, "latin1").digest("hex").slice(0, hashDigits)}`
 
@@ -63,7 +66,7 @@ export class Pushes {
    */
   private readonly names = new Map<string, number>()
   private leaveCommon: Promise<() => void> | undefined
-  /** The batch of which further messages will come. */
+  /** The incomplete batch, whose further messages are still expected. */
   private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
   /**
    * Whether a subscription has failed, or blocking reads are in use. Pushes are ignored then. They would lack the
@@ -93,7 +96,9 @@ export class Pushes {
     void this.leaveCommon?.then((leave) => leave())
   }
 
-  /** Resolves once the listener hears of each later commit that meets the interest. Returns the function that ends this. */
+  /**
+   * Resolves once the listener will get each later commit that matches the interest. Returns an unsubscribe function.
+   */
   async subscribe(interest: Interest): Promise<() => void> {
     if (!this.connection.hasChannels) void this.followByBlocking()
     if (this.isDeaf) return () => {}
@@ -128,9 +133,7 @@ export class Pushes {
     return () => {}
   }
 
-  /**
-   * Takes one message, whose layout `luaChanges.ts` describes. Passes the batch on once no further part is expected.
-   */
+  /** Takes one message, whose layout `luaChanges.ts` describes. Delivers the batch once no further part is expected. */
   private readonly onMessage = (message: Buffer): void => {
     if (this.isDeaf) return
     // An empty buffer says that a message could not be read (`Subscriptions.ts`). It is unknown which commits it had.

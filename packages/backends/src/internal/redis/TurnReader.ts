@@ -2,7 +2,7 @@
  * Sends the reads that wait for a turn (`lua/luaTurns.ts`). Their responses come as pushes, on a channel of this opened store.
  *
  * Only a script can notice that a holder's lease has ended, and a push may be lost. So a read that waits runs the
- * script now and then, to look at its *ticket*, which is its entry in the turn queue.
+ * script now and then, to poll its *ticket*, which is its entry in the turn queue.
  */
 import { randomBytes } from "node:crypto"
 import * as Clock from "effect/Clock"
@@ -21,10 +21,10 @@ import type { Server } from "./Server.ts"
 
 const script = /* @__PURE__ */ scriptOf(turnScriptText)
 
-/** Time between two looks at a ticket, in milliseconds. */
+/** Time between two polls of a ticket, in milliseconds. */
 const lookMillis = turnLeaseMillis / 4
 
-/** Under a `TestClock`, the pause between two looks would never end. */
+/** Under a `TestClock`, the pause between two polls would never end. */
 const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
 
 type Response = Effect.Effect<ReadReply & CacheUpdate, StoreError>
@@ -39,7 +39,7 @@ export interface Options {
 
 export class TurnReader {
   private readonly options: Options
-  /** The end of the name of the channel. */
+  /** The suffix of the channel's name. */
   private readonly name = `:t${randomBytes(9).toString("hex")}`
   private subscription: Promise<unknown> | undefined = undefined
   private tickets = 0

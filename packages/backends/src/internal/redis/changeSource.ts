@@ -1,6 +1,6 @@
 /**
  * Connects a `ChangeReader`, which serves the streams of changes, to a store in Redis. A script reads the log, and
- * `Pushes.ts` tells of new commits. `Poll.ts` finds those that were not pushed.
+ * `Pushes.ts` reports new commits. `Poll.ts` finds those that were not pushed.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

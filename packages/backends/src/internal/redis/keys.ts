@@ -32,7 +32,7 @@ const names = ["meta", "changes", "touched", "order", "recency"]
 /** Number of keys before the hashes of the cells. */
 export const keysBeforeHashes = names.length
 
-/** All databases of a server have the same channels. So the channel of a store is the name of `changes`, and then this. */
+/** All databases of a server share their channels. So a store's channel is the name of `changes` plus this suffix. */
 export const channelEnd = (database: number): string => (database === 0 ? "" : `@${database}`)
 
 export const slotCount = 16_384

@@ -51,7 +51,7 @@ export interface Location {
 
 const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened.`)
 
-/** Returns the options with those that their address contains. */
+/** Merges the options in the URL's query string into the given ones. */
 export const withUrl = <Options extends Location>(given: Options): Effect.Effect<Options, StoreError> => {
   const url = reveal(given.url)
   if (url?.includes("?") !== true) return Effect.succeed(given)

@@ -15,8 +15,8 @@ const maxUsedShare = 0.9
 const megabytes = (bytes: number): number => Math.round(bytes / 1024 ** 2)
 
 /**
- * It is an error, as a nearly full disk is. But a server that is also a cache is always near its limit, and has room
- * as long as it can evict. That is only a warning.
+ * Reports a nearly full server as an error, like a nearly full disk. But a server that is also a cache is always near
+ * its limit, and has room as long as it can evict. That is only a warning.
  */
 export const memoryProblems = (memory: Memory | undefined): ReadonlyArray<Problem> => {
   if (memory === undefined || memory.usedBytes < memory.maxBytes * maxUsedShare) return []

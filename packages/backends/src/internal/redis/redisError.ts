@@ -55,7 +55,7 @@ export class ClosedError extends Error {
 /** A call that was not sent, because there is no connection to a primary now. */
 export class NotSent extends Error {}
 
-/** A failure that Weft has found by itself, and that a retry would not mend. */
+/** A failure that Weft has found by itself, and that a retry would not fix. */
 export class Refusal extends Error {
   readonly failure: "denied" | "misaddressed"
 

@@ -6,7 +6,8 @@
  * between the two. From there on, one `Follower` serves all streams from memory. If the follower may have missed something
  * that it can't read again, it ends. Each stream then begins anew at its own position, and reports a gap if there is one.
  *
- * `PostgresBackend.ts` and `RedisBackend.ts` each give it a `ChangeSource`, which reads their log and hears of commits.
+ * `PostgresBackend.ts` and `RedisBackend.ts` each give it a `ChangeSource`, which reads their log and is notified of
+ * commits.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -29,12 +30,12 @@ const lingerMillis = 1000
 
 /**
  * How much a process wants to know of a commit: only its version, also its keys, also the cells that it has replaced, or
- * also the new ones. Each has all that those before it have.
+ * also the new ones. Each level includes the levels before it.
  */
 export const details = ["version", "keys", "before", "values"] as const
 
 /**
- * What a process wants to hear of one channel: its commits, in this detail. The detail `version` is used only with the
+ * A subscription to the commits of one channel, at one level of detail. The detail `version` is used only with the
  * channel that has all keys.
  */
 export interface Interest {
@@ -53,7 +54,7 @@ export interface LogPage {
   /** The log has every commit after this version. */
   readonly logStart: Version
   /**
-   * The version up to which the log will soon forget commits (`Progress.expiring`). May be left out unless an interest
+   * The version up to which the log will soon be truncated (`Progress.expiring`). May be left out unless an interest
    * has the detail `before`.
    */
   readonly expiring?: Version | undefined
@@ -76,11 +77,14 @@ export interface Listener {
   readonly lose: (error?: StoreError) => void
 }
 
-/** Tells the listener of the commits that meet an interest, until the scope closes. */
+/** Notifies the listener of the commits that match an interest, until the scope closes. */
 export type Subscribe = (interest: Interest) => Effect.Effect<void, never, Scope.Scope>
 
 export interface ChangeSource {
-  /** How many commits the log keeps at any age. A quiet stream reports its progress in each quarter of them. */
+  /**
+   * How many commits the log keeps however old they are. A quiet stream reports its progress after each quarter of that
+   * number.
+   */
   readonly certainCommits?: number
   readonly readLog: (from: Version, interests: ReadonlyArray<Interest>) => Effect.Effect<LogPage, StoreError>
   /**
@@ -224,7 +228,7 @@ class Follower implements Listener {
   /** Waits until the log has a commit for a stream, and moves its cursor over those before it. */
   private wait(log: SparseLog, cursor: Cursor): Effect.Effect<void> {
     return Effect.callback((resume) => {
-      // Other fibers may have run since the caller has looked.
+      // Other fibers may have run since the caller checked.
       if (cursor.from < log.version || this.isLost) return resume(Effect.void)
       const remove = this.waiting.add(log.version, cursor.request, (from) => {
         cursor.from = Math.max(cursor.from, from)

@@ -1,5 +1,6 @@
 /**
- * What a process knows of its store on PostgreSQL or Redis, and what it does when its address leads to something else.
+ * Tracks which store and epoch a process expects on a PostgreSQL or Redis server. Decides what to do when the address
+ * leads to another store, or to one that has lost commits, as after a failover.
  *
  * Each call names the store and the epoch that the process knows, and does nothing if the server has others. The
  * process then *opens* the store: the server describes what it has, and this class decides. So a call never changes
@@ -37,7 +38,7 @@ export interface Opened extends StoreIdentity.Found {
   readonly server: string
   readonly nowMillis: number
   readonly createdMillis: number
-  /** Whether this very call has created the store. */
+  /** Whether this call has created the store. */
   readonly isNew: boolean
   /**
    * Whether this server has itself written the version that the process has seen, since its last start. If the process
@@ -47,16 +48,16 @@ export interface Opened extends StoreIdentity.Found {
 }
 
 /**
- * How often a process may leave one server before it refuses to go back there. If an address alternates between two
- * running servers, each lacks the commits of the other, and each switch would use up an epoch. With 2, an operator can
- * still take one switch back.
+ * How often a process may switch away from one server before it refuses to return there. If an address alternates
+ * between two running servers, each lacks the commits of the other, and each switch would use up an epoch. With 2, an
+ * operator can still revert one switch.
  *
  * The limit applies only to a server that lacks commits. A Redis Cluster may move a slot back and forth, and loses
  * nothing by that.
  */
 const maxDepartures = 2
 
-/** Least time between two new connections to an address that leads to a wrong server, in milliseconds. */
+/** Minimum time between two new connections to an address that leads to a wrong server, in milliseconds. */
 const reconnectMillis = 1000
 
 export class KnownStore {
@@ -77,7 +78,10 @@ export class KnownStore {
   private readonly label: string
   private readonly reconnect: () => void
 
-  /** `reconnect` ends the present connections. Otherwise they would stay with a wrong server after the address is mended. */
+  /**
+   * `reconnect` ends the present connections. Otherwise they would stay with a wrong server after the address is
+   * corrected.
+   */
   constructor(label: string, reconnect: () => void) {
     this.label = label
     this.reconnect = reconnect

@@ -24,8 +24,8 @@ export class Prober {
   private readonly open: () => Probe
   private readonly timeouts: Timeouts
   /**
-   * The timer closes a probe that has had no response for `failoverTimeout`. It is not needed any more, or silent
-   * itself.
+   * The timer closes a probe that has had no response for `failoverTimeout`. Such a probe is no longer needed, or its
+   * own connection is dead.
    */
   private current: { readonly probe: Probe; readonly openedMillis: number; readonly timer: NodeJS.Timeout } | undefined
   private isClosed = false

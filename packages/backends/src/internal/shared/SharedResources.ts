@@ -1,6 +1,6 @@
 /**
- * Shares what the stores of one server have in common, such as connections, among all stores of this process. It counts
- * the users of each resource. `PostgresBackend.ts` and `RedisBackend.ts` each have one instance.
+ * Shares what the stores of one server have in common, such as connections, among all stores of this process. The
+ * resources are reference counted. `PostgresBackend.ts` and `RedisBackend.ts` each have one instance.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -25,9 +25,9 @@ const skipped: CommitRecord = { _tag: "Commit", version: -1, id: { client: "", s
 export class SparseLog {
   /** The log is complete after `start`, up to `version`. */
   version: Version
-  /** As in `Progress`: of the store's log, and not of this one. */
+  /** As in `Progress`. It describes the store's log, not this copy. */
   expiring: Version | undefined = undefined
-  /** Also of the store's log. */
+  /** How many commits the store's log keeps however old they are. */
   readonly certainCommits: number
   private start: Version
   private readonly records = new Map<Version, CommitRecord>()
@@ -61,7 +61,7 @@ export class SparseLog {
     this.version = Math.max(this.version, version)
   }
 
-  /** If the log is full, it forgets the older half. */
+  /** If the log is full, it drops the older half. */
   trim(): void {
     if (this.records.size <= maxCommits && this.bytes <= maxBytes) return
     for (const [version, record] of this.records) {

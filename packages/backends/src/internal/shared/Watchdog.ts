@@ -1,5 +1,5 @@
 /**
- * Watches the connections to a PostgreSQL or Redis server, for the `Endpoint.ts` of each. A silent connection is
+ * Detects dead connections to a PostgreSQL or Redis server, for the `Endpoint.ts` of each. A silent connection is
  * replaced, and a slow one is kept, by this rule. The times are the defaults.
  *
  * 1. A connection is *suspect* if it waits for a response or a handshake, and no byte has arrived for 1 second.
@@ -50,10 +50,10 @@ export interface Watched {
   readonly drop: (why: string) => void
 }
 
-/** After a probe has overtaken a call, the call gets so many more checks. TCP may have to resend its response. */
+/** After a probe has overtaken a call, the call gets this many more checks. TCP may have to resend its response. */
 const graceChecks = 2
 
-/** After a slow response, a probe comes at most so many checks later than usual. That is a fifth of the lease. */
+/** After a slow response, a probe comes at most this many checks later than usual. That is a fifth of the lease. */
 const maxExtraChecks = 2 * checksPerSilence
 
 /** Watches the connections to one server. They share its probe. */
@@ -82,8 +82,8 @@ export class Watchdog {
   }
 
   /**
-   * Records that a response came after so many checks. It becomes the slowest recent one if it was slow enough to start
-   * a probe, and at least about as slow as the present slowest.
+   * Records that a response came after `afterChecks` checks. It becomes the slowest recent one if it was slow enough to
+   * start a probe, and at least about as slow as the present slowest.
    */
   noteResponse(afterChecks: number): void {
     const checks = Math.min(afterChecks, maxExtraChecks)
@@ -206,7 +206,7 @@ export class Watch {
   private async probe(silence: Silence): Promise<void> {
     const nextAt = silence.checks + checksPerSilence
     silence.probeAt = Infinity
-    // A probe that fails proves nothing about the connection. But the whole server may be away.
+    // A probe that fails proves nothing about the connection. But the whole server may be down.
     const isOvertaken = await this.overtakes(silence).catch(() => {
       const { label, options } = this.watchdog
       for (const log of options.logs ?? []) log.suspect(`No response from ${label}.`)

@@ -11,7 +11,10 @@ import { stampLength } from "@weft/domain/core/keys/KeyCodec"
 
 type Append = Extract<Write, { readonly _tag: "Append" }>
 
-/** A later request may read each key that a request writes, so each request is divided only once. */
+/**
+ * A later request may read each key that a request writes, so the split of a request into appends and other writes is
+ * cached.
+ */
 const known = new WeakMap<CommitRequest, readonly [appends: ReadonlyArray<Append>, others: CommitRequest]>()
 
 /**

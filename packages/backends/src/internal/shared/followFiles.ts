@@ -1,5 +1,5 @@
 /**
- * Notices when files with secrets change, such as the certificates of a Raft node, so that a process takes them over
+ * Notices when files with secrets change, such as the certificates of a Raft node, so that a process reloads them
  * without a restart. It polls, because watching misses files that are replaced through links.
  */
 import { readFile } from "node:fs/promises"

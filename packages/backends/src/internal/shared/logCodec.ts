@@ -41,7 +41,7 @@ const formatByte = 1
 
 const Flag = { before: 1, after: 2, omitted: 4 } as const
 
-/** A value may share the memory of its row if the row has at most so many bytes. See `detached`. */
+/** A value may share the memory of its row if the row has at most this many bytes. See `detached`. */
 const maxSharedBytes = 1024
 
 export class LogWriter {

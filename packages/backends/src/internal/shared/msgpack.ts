@@ -10,10 +10,10 @@ import { writeLatin1 } from "./bytes.ts"
 /** Bytes of the first buffer of a `Writer`. Node cuts small buffers from a pool, and each new pool takes time. */
 const initialBytes = 512
 
-/** V8 keeps a `Uint8Array` of up to so many bytes in its own heap. */
+/** V8 keeps a `Uint8Array` of up to this many bytes in its own heap. */
 const maxHeapBytes = 64
 
-/** `lastingBytes` returns a view only if that keeps at most so many other bytes alive. */
+/** `lastingBytes` returns a view only if that keeps at most this many other bytes alive. */
 const maxRetainedBytes = 128
 
 export class Writer {
@@ -116,7 +116,7 @@ export class Writer {
   }
 }
 
-/** Reads a message front to back. Whoever reads knows what comes next; anything else throws. */
+/** Reads a message front to back. The caller must know which type comes next. Any other type throws. */
 export class Reader {
   private readonly buffer: Buffer
   private at = 0
@@ -222,21 +222,21 @@ export class Reader {
     return new Uint8Array(buffer.buffer, buffer.byteOffset + this.at - length, length)
   }
 
-  /** Passes over `false` if it comes next. */
+  /** Skips `false` if it comes next. */
   takeFalse(): boolean {
     if (this.buffer[this.at] !== 0xc2) return false
     this.at++
     return true
   }
 
-  /** Passes over `true` if it comes next. */
+  /** Skips `true` if it comes next. */
   takeTrue(): boolean {
     if (this.buffer[this.at] !== 0xc3) return false
     this.at++
     return true
   }
 
-  /** The float64 at the beginning of the byte string that comes next, which is not passed over. */
+  /** Returns the float64 at the beginning of the next byte string, without advancing. */
   peekDouble(): number {
     const at = this.at
     this.stringLength()

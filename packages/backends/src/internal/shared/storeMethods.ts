@@ -14,7 +14,10 @@ import type { StoreError } from "@weft/domain/StoreError"
 export const outcome = (commit: Backend["Service"]["commit"], id: CommitId): Effect.Effect<Outcome, StoreError> =>
   Effect.map(commit([sealRequest(id, Version.none)]), ([reply]) => outcomeOf(reply))
 
-/** Streams the changes after a version. `next` waits for the first ones after the version that it gets. */
+/**
+ * Streams the changes after a version. `next(version)` waits for changes after `version`, and returns the first of
+ * them.
+ */
 export const changesAfter = (
   from: Version.Version,
   next: (from: Version.Version) => Effect.Effect<ReadonlyArray<Change>, StoreError>

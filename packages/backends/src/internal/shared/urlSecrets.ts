@@ -31,7 +31,7 @@ export const splitUrl = (url: string) => {
   return { start, credentials: at < 0 ? undefined : url.slice(start.length, at), location, query }
 }
 
-/** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
+/** Decodes `%40` and the like, as in every URL. A string with an invalid escape is returned unchanged. */
 export const decodeText = (text: string): string =>
   Result.getOrElse(
     Result.try(() => decodeURIComponent(text)),

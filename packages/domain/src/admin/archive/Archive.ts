@@ -54,7 +54,7 @@ const exportLines = <const C extends Collections>(
 
 /**
  * Moves the imported rows of a job queue's inbox into the queue. On a store with an inbox, the calls of the queue do
- * that. On other stores they don't look for rows, so these jobs would stay invisible until a worker runs.
+ * that. On other stores these calls don't check for rows, so these jobs would stay invisible until a worker runs.
  */
 const relayImported = Effect.fnUntraced(function* (collection: object) {
   const inbox = catchUpOf(collection)?.inbox

@@ -218,7 +218,7 @@ export class Importer {
     })
   }
 
-  /** Stores the lines that wait. */
+  /** Stores the pending lines. */
   private get flush(): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.suspend(() => {
       const lines = this.pending

@@ -22,15 +22,18 @@ export interface Layout {
   readonly ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
   /** The Schema of a line, with `storedValue` in place of its value. */
   readonly schemaOf: (line: Line) => Schema.Codec<Line, unknown>
-  /** Which part of the collection's Schema the value of a line has. `undefined` if the kind stores no values. */
+  /** The path, within the collection's Schema, of the value of a line. `undefined` if the kind stores no values. */
   readonly pathOf?: (line: Line) => ReadonlyArray<string>
   /** The key of a line, for kinds with a Schema of keys. */
   readonly keyOf?: (line: Line) => Part
   /** Makes the line of a cell. `undefined` if it needs none. */
   readonly read: (item: Item) => Line | undefined
-  /** Called for items that have expired, if their absence matters to other lines. */
+  /** Makes the line of an expired item. Only for kinds in which its absence affects other lines. */
   readonly readExpired?: (key: Key) => Line
-  /** The cell that `write` reads. An import fetches those of many lines together. Throws `StoreError` for a bad key. */
+  /**
+   * The key of the cell that `write` reads. An import prefetches these cells for many lines together. Throws
+   * `StoreError` for a bad key.
+   */
   readonly cellOf?: (line: Line) => Key
   /** Fetches what else `write` reads for these lines. */
   readonly prefetch?: (tx: TxView, lines: ReadonlyArray<Line>) => void
@@ -43,7 +46,7 @@ export interface Layout {
 /** Stands for the value of a line, which `ValueText` converts. */
 export const storedValue = Schema.Any
 
-/** For kinds whose values have the whole Schema. */
+/** The `pathOf` of kinds that store each value whole, in one cell. */
 export const wholeValue = (): ReadonlyArray<string> => []
 
 /** The expiry time of a value, in milliseconds since 1970. */

@@ -31,7 +31,7 @@ export interface StoredSchema {
   readonly key: Shape
   /** `undefined` for a set. */
   readonly value: Shape | undefined
-  /** Whether `migrate` has left no entry of it. */
+  /** Whether `migrate` has rewritten all entries of this Schema. */
   readonly isRetired: boolean
   /** Whether only the application's migration makes its values mean the same as those of the current Schema. */
   readonly needsMigration: boolean
@@ -40,7 +40,7 @@ export interface StoredSchema {
 /** An entry that has not expired. The element of a set is its key. */
 export interface Entry {
   readonly key: () => Schema.Json
-  /** The number of the Schema that the value was written under. That of the current one for a set. */
+  /** The number of the Schema that the value was written under. For a set, it is that of the current Schema. */
   readonly schema: number
   /** Returns the value as the stored Schema decodes it, with its secrets. Throws if it can't be decoded. */
   readonly decode: () => unknown

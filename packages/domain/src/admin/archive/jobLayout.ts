@@ -94,8 +94,8 @@ const finished = Schema.Literals(["completed", "dead", "cancelled"])
 
 /**
  * Returns the metadata of an active job as it is exported: without its current run. If the job was cancelled during
- * that run, it is exported as delayed and due. The scheduler of the importing store then ends it, and tells its group
- * and its parents. The import can't do that itself, because their lines may come later.
+ * that run, it is exported as delayed and due. The scheduler of the importing store then ends it, and notifies its
+ * group and its parents. The import can't do that itself, because their lines may come later.
  */
 const afterRun = (active: JobMetadata): JobMetadata => {
   const { postponed, ...metadata } = withoutRun(active)

@@ -108,7 +108,7 @@ const counterLayout = (base: Collection<any>): Layout => {
 
 /**
  * A counter that expires has a second line, with its expiry time. These lines come after all counts. Otherwise the
- * eviction of an expired counter could run before its count is imported, and that count would then stay.
+ * eviction of an expired counter could run before its count is imported, and that count would never expire.
  */
 const countersLayout = (cells: CounterCells): Layout => {
   const { base, periods } = cells

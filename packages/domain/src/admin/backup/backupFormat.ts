@@ -36,7 +36,7 @@ const checksumBytes = 32
 const bodyKinds = { records: 1, end: 2 } as const
 const deleted = 0xffff_ffff
 
-/** Most bytes of the records of one frame. A larger record has a frame of its own. */
+/** The maximum size of the records of one frame, in bytes. A larger record has a frame of its own. */
 const frameBytes = 1024 * 1024
 
 /** Sets a key, or deletes it if it has no value. */
@@ -220,7 +220,7 @@ const decodePartition = Schema.decodeOption(
   Schema.fromJsonString(Schema.Struct({ backup: Schema.String, index: Schema.Int, count: Schema.Int }))
 )
 
-/** Returns `undefined` for a body that no backup has. */
+/** Returns `undefined` for a malformed body. */
 const frameOf = (body: Uint8Array): Frame | undefined => {
   const view = viewOf(body)
   if (body[0] === bodyKinds.end && body.length >= 17) {

@@ -3,8 +3,8 @@
  * option `force` of `Backup.ts`.
  *
  * The old location takes no writes, so its pages are consistent without a stream of changes. It also has a *fence*, the
- * cell that sends processes on to the new location. A server lets a read pass that names the fence as its first key, as
- * the reads of `Move.ts` do. So each read here does that.
+ * cell that sends processes on to the new location. A server still serves a read whose first key is the fence, as in
+ * `Move.ts`. So each read here begins with that key.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -2,8 +2,8 @@
  * Reads a whole store at one version while others write, as records for a backup (`Backup.ts`) or a move (`Mirror.ts`).
  *
  * It reads pages in key order, each at the store's current version. Meanwhile it follows the change stream. After each
- * page it adds the changes of all keys that it has passed. So the records always give those keys as of one version, and
- * after the last page the whole store.
+ * page it adds the changes of all keys that it has already copied. So the records always give those keys as of one
+ * version, and after the last page the whole store.
  *
  * The store's `scan` would keep the version of its first page instead, and need memory for all changes to keys that it
  * has not reached. This module needs memory only for the changes during one page, however long the backup takes.
@@ -41,7 +41,7 @@ export const allKeys = { start: "", end: prefixEnd("") }
 const maxPageCells = 512
 const pageBytes = 1024 * 1024
 
-/** The most bytes of changes that wait to be written. Beyond that, the change stream is not read on. */
+/** The maximum size of the changes that wait to be written, in bytes. Above it, reading the change stream pauses. */
 const maxBufferedBytes = 16 * 1024 * 1024
 
 /** What a buffered change costs besides its key and value, in bytes. */
@@ -113,7 +113,7 @@ export class ChangeBuffer {
     })
   }
 
-  /** Returns the changes of the keys before `end`, and the version that they reach. Forgets all changes. */
+  /** Returns the changes of the keys before `end`, and the version that they reach. Empties the buffer. */
   take(end: Key = allKeys.end): { readonly records: ReadonlyArray<BackupRecord>; readonly version: Version } {
     const taken = { records: [...this.changes.values()].filter(({ key }) => key < end), version: this.version }
     this.changes = new Map()

@@ -1,4 +1,4 @@
-/** The steps of a backup and of a restore. `Backup.ts` takes them in one store, and `partitions/WholeSet.ts` in many. */
+/** The steps of a backup and of a restore. `Backup.ts` runs them on one store, and `partitions/WholeSet.ts` on many. */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { corrupt, unavailable } from "../../backend/errors.ts"

@@ -23,7 +23,10 @@ export interface History {
 
 export type ReadHistory = (span: Cells.Span) => Effect.Effect<History, StoreError, Store>
 
-/** New reports that a reader adds to the history. There are more only if no process could roll up for a while. */
+/**
+ * The range of new reports that a reader adds to the history. Its limit is reached only if no process could roll up for
+ * a while.
+ */
 const newReports = { ...Cells.newReports, limit: 1_024 }
 
 /**
@@ -46,7 +49,8 @@ export const reader = (): ReadHistory => {
         rollups: reply.cells[0]?.version,
         steps: reply.ranges[1]!.flatMap(({ cell }) => fromValue(cell.value) ?? [])
       }
-      // Without the counter, the history is empty or is being removed. Nothing would tell when that has ended.
+      // Without the counter, the history is empty or is being removed. Nothing would signal the end of that removal, so
+      // the steps are not cached.
       if (stored.rollups === undefined) known.delete(span)
       else known.set(span, stored)
     }

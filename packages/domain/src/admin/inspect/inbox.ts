@@ -1,6 +1,6 @@
 /**
- * Shows tools for operators the jobs that SQL has added, and that are in no queue yet (`core/InboxCells.ts`). It reads the
- * store directly, because a transaction would conflict with each new row.
+ * Lists and removes, for operator tools, the jobs that SQL has added and that are in no queue yet
+ * (`core/InboxCells.ts`). It reads the store directly, because a transaction would conflict with each new row.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -17,10 +17,10 @@ type Read<A> = Effect.Effect<A, StoreError, Store>
 
 export type { Row }
 
-/** Most queues that `queues` returns. Each costs a round trip. */
+/** The maximum number of queues that `queues` returns. Each costs a round trip. */
 export const maxQueues = 200
 
-/** Most rows that `remove` reads at a time. */
+/** The maximum number of rows that `remove` reads at a time. */
 const pageRows = 200
 
 const read = (range: Range): Read<ReadonlyArray<Entry>> =>

@@ -42,7 +42,7 @@ export const none: Items = { waiting: [], inFlight: [], dead: [] }
 
 type Read = Effect.Effect<Items, StoreError, Store>
 
-/** Most dead letters, and most items in flight, that are read. */
+/** The maximum number of dead letters, and of items in flight, that are read. */
 export const maxItems = 50
 
 const first = (start: Key, limit: number) => ({ start, end: prefixEnd(start), limit })

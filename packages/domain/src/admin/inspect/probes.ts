@@ -1,9 +1,10 @@
 /**
- * Finds the *calm* collections among many, with one call for hundreds of them. A calm collection has no work that
- * could be late or dead, and its counters can be read. So a check for problems need not read it.
+ * Prefilters collections for the checks of `weft problems`: it finds the *calm* ones, with one call for hundreds of
+ * them. A calm collection has no work that could be late or dead, and its counters can be read. So a check for problems
+ * need not read it.
  *
- * A *probe* has the few reads that tell this for one collection. It must cover each cell from which the checks of its
- * kind could make a problem. In doubt, a collection is not calm: that only costs the calls of its own check.
+ * A *probe* has the few reads that tell this for one collection. It must cover each cell in which the full checks of
+ * that kind could find a problem. In doubt, a collection is not calm: that only costs the calls of its own check.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -27,7 +28,7 @@ import type { State } from "../../work/jobs/types/JobTypes.ts"
 
 type Reply = Pick<ReadReply, "cells" | "ranges">
 
-/** The most keys and ranges of one call. Redis serves no other client during a call. */
+/** The maximum number of keys and ranges in one call. Redis serves no other client during a call. */
 const maxCallReads = 4_000
 
 /**
@@ -101,7 +102,7 @@ const countIn = (cell: Cell | undefined): number => {
   return count
 }
 
-/** Adds to a probe that these ranges must have no cell, and that the collection's revision must be readable. */
+/** Extends a probe by two conditions: the ranges in `work` are empty, and the collection's revision is readable. */
 const without = (name: string, work: ReadonlyArray<KeySpan>, { judge, keys, ranges }: Probe): Probe => ({
   keys: [revisionKey(name), ...keys],
   ranges: [...work.map(({ end, start }) => ({ start, end, limit: 1 })), ...ranges],
@@ -182,7 +183,7 @@ export const probeOfJobs = (name: string): Probe => {
     judge: ({ cells: [stored, ...counters] }, nowMillis) => {
       const controls = stored && storedControls(stored.value)
       const [completed = 0, cancelled = 0, ...open] = counters.map(countIn)
-      // The cell keeps a hold that has ended.
+      // The cell may still have a `heldUntilMillis` that is in the past.
       const isStopped = controls !== undefined && (controls.isPaused || (controls.heldUntilMillis ?? 0) > nowMillis)
       if (isStopped || open.some((count) => count !== 0)) return undefined
       return { isEmpty: completed + cancelled === 0, jobCounts: { ...noOpenJobs, completed, cancelled } }
@@ -193,7 +194,7 @@ export const probeOfJobs = (name: string): Probe => {
 /** The probe for a kind whose keys only another package knows. `work` has the ranges of its items. */
 export const probeOfWork = (name: string, work: ReadonlyArray<KeySpan>): Probe => without(name, work, nothing)
 
-/** The probes of Weft's own kinds. No check reads a cell of those that have `nothing`. */
+/** The probes of Weft's own kinds. Kinds with the probe `nothing` have no cell that a check reads. */
 export const probesByKind: ReadonlyMap<string, (name: string) => Probe> = new Map([
   ["DBytes", () => nothing],
   ["DCounter", ofCounter],

@@ -57,7 +57,10 @@ export const holdingsOf = (
     return tx.peek({ start, end: prefixEnd(start), limit }).flatMap(({ value }) => checkAction(value)?.action ?? [])
   })
 
-/** Returns the sessions that hold the items or tuples in flight with these keys. Reads all that any session holds. */
+/**
+ * Returns the sessions that hold the items or tuples in flight with these keys. Reads the cleanup actions of all
+ * sessions.
+ */
 export const holders = (
   keys: ReadonlyArray<Key>
 ): Effect.Effect<ReadonlyArray<{ readonly key: Key; readonly session: string }>, StoreError, Store> =>

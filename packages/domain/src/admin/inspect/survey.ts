@@ -1,6 +1,6 @@
 /**
- * Tells a check for problems which of many collections it must open and read. It reads their schemas together, and then
- * their probes (`probes.ts`). These reads are outside transactions, so they conflict with no writer.
+ * Finds which of many collections a check such as `weft problems` must open and read. It reads their schemas together,
+ * and then their probes (`probes.ts`). These reads are outside transactions, so they conflict with no writer.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"

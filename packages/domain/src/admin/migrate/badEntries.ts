@@ -8,7 +8,10 @@ import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { SecondConversions } from "./convertTwice.ts"
 import { examineAll, pagesOf } from "./storedValues.ts"
 
-/** The search in one collection lists so many entries that can't be read, and as many that can't be written back. */
+/**
+ * The search in one collection lists at most this many entries that can't be read, and as many that can't be written
+ * back.
+ */
 const maxListedEntries = 10
 
 export interface BadEntry {
@@ -19,7 +22,7 @@ export interface BadEntry {
 
 const unreadable = (error: StoreError): BadEntry => ({ error, isReadable: false })
 
-/** Returns the first such entries. Reads about `maxEntries` cells at most, and writes nothing. */
+/** Returns the first bad entries. Reads about `maxEntries` cells at most, and writes nothing. */
 export const badEntries = Effect.fnUntraced(function* (
   base: Collection<any>,
   maxEntries: number
@@ -56,7 +59,8 @@ export const badEntries = Effect.fnUntraced(function* (
     Stream.flattenIterable,
     // All cells of a document fail with the same error.
     Stream.changesWith((a, b) => a.error === b.error),
-    // A readable entry does not stop a start, so such entries must not end the search for one that does.
+    // A readable entry does not block the application's startup, so such entries must not end the search for one that
+    // does.
     Stream.filter(({ isReadable }) => !isReadable || ++readable <= maxListedEntries),
     Stream.takeUntil(({ isReadable }) => !isReadable && ++others === maxListedEntries),
     Stream.runCollect

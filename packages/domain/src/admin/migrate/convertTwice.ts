@@ -1,4 +1,4 @@
-/** Finds the migrations and defaults that give another result each time, for `Migrations.check`. */
+/** Finds nondeterministic migrations and defaults by running them twice, for `Migrations.check`. */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"

@@ -10,8 +10,8 @@ import * as Operation from "../../stm/operations/Operation.ts"
 
 /**
  * Returns the first error and the first warning. A row that `toSql` made under an older Schema was valid then. So if it
- * is unreadable now, the application lacks a migration, which is an error. Any other row may just be wrong. That must
- * not keep the application from starting, so it is a warning.
+ * is unreadable now, the application lacks a migration, which is an error. Any other row may have been invalid from the
+ * start. That must not keep the application from starting, so it is a warning.
  */
 export const inboxMismatches = Effect.fnUntraced(function* (inbox: Inbox, { readings }: KnownSchemas) {
   const { name, store } = inbox

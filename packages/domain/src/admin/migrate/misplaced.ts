@@ -1,4 +1,4 @@
-/** Finds the data that a partition has although `partitionBy` puts it into another, for `Migrations.check`. */
+/** Finds data that is stored in a different partition than `partitionBy` says, for `Migrations.check`. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -15,7 +15,7 @@ import type { Line } from "../archive/Layout.ts"
 import { layoutOf } from "../archive/layouts.ts"
 import { pagesOf } from "./storedValues.ts"
 
-/** The message names so many entries, and the search ends with them. */
+/** The search stops after this many entries, which the message lists. */
 const maxListedEntries = 10
 
 /** Returns the entries that have not expired. No call would find the others, in any partition. */
@@ -31,7 +31,10 @@ const liveAmong = <A extends Item>({ counterCells }: Description, tx: TxView, it
   })
 }
 
-/** For a collection with keys: returns a message that names the first such entries. Reads about `maxEntries` entries at most. */
+/**
+ * For a collection with keys: returns a message that names the first misplaced entries. Reads about `maxEntries`
+ * entries at most.
+ */
 export const misplacedEntries = Effect.fnUntraced(function* (
   description: Description,
   { count, index, label }: Partition,

@@ -3,8 +3,8 @@
  * which would otherwise wait for a check of 2,000 entries of each collection.
  *
  * One cell has the latest digests of each collection. A digest covers what the release declares, and the other Schemas that
- * stored values may have. So the entries are checked again once another release has written under a new Schema. The cell
- * is in no backup, so that happens after a restore, too.
+ * stored values may have. So the entries are checked again once another release has written under a new Schema. The
+ * cell is in no backup, so they are also checked after a restore.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -23,7 +23,7 @@ import type { Inspected } from "./mismatches.ts"
 import { schemaContextOf } from "../../stm/engine/Engine.ts"
 import type { SchemaContext } from "../../data/schema/synchronous.ts"
 
-/** Most digests of one collection. Several services and releases may open a tenant in turns. */
+/** The maximum number of digests of one collection. Several services and releases may open a tenant alternately. */
 const maxDigests = 8
 
 type Digests = Map<string, ReadonlyArray<number>>

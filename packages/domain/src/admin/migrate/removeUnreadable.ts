@@ -8,7 +8,7 @@ import { tryRead } from "../../data/schema/CollectionValues.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
-/** Most items that one transaction reads. */
+/** The maximum number of items that one transaction reads. */
 const itemsPerStep = 256
 
 /** Returns how many items it has removed. */

@@ -17,7 +17,10 @@ import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 
-/** With more cells that are no values, such as used ids of jobs, one transaction can't prove that there is no value. */
+/**
+ * The maximum number of other cells than values, such as used ids of jobs, that the transaction reads. A collection
+ * with more does not count as empty.
+ */
 const maxOtherCells = 10_000
 
 const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean => {
@@ -27,7 +30,7 @@ const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean =
       ? toCounter(item.value) !== 0
       : registration.locations.tagIn(item) !== 0
   const { end, start: first } = keysOf(name)
-  // The first pages are small, because a collection with values has one early, and they may be large.
+  // The first pages are small, because any values usually come early in the scan, and may be large.
   for (
     let [start, limit, count] = [first, 8, 0];
     count < maxOtherCells;

@@ -52,7 +52,7 @@ export class Retirement {
     this.valuesPerStep = valuesPerStep
   }
 
-  /** Returns how many values have got another schema number. */
+  /** Returns how many values were renumbered. */
   get run(): Work<number> {
     const { registration, store } = this.base
     return Effect.gen({ self: this }, function* () {

@@ -1,5 +1,5 @@
 /**
- * Goes through the stored values of a collection of any kind, and tests whether this process can read them.
+ * Scans the stored values of a collection of any kind, and tests whether this process can read them.
  *
  * `Migrations.check` and the steps of `Migrations.migrate` share these functions.
  */

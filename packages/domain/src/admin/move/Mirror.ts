@@ -104,7 +104,9 @@ export class Mirror {
     return Effect.flatMap(this.source.confirm, (version) => this.advanceTo(version))
   }
 
-  /** Runs `wait`, and keeps copying meanwhile. Otherwise the store could forget commits before they are copied. */
+  /**
+   * Runs `wait`, and keeps copying meanwhile. Otherwise the store could truncate its log before the commits are copied.
+   */
   during(wait: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const ended = Effect.timeoutOption(Fiber.join(yield* Effect.forkScoped(wait)), keepUpMillis)

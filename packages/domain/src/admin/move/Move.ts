@@ -139,7 +139,7 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
     const mover = { source, target, force, begin }
     const fence = yield* source.refresh
     if (fence?.state === "moved") return yield* Effect.as(resume(mover), { cells: 0, pauseMillis: 0 })
-    // Taking over would let the writers in, even if the move is then refused.
+    // Taking over would reopen the store for writes, even if the move is then refused.
     if (fence?.state === "closed") return yield* closedByCopy()
     const fencedMillis = yield* Effect.onError(leave(mover, name), () => lift(source))
     yield* handOver(mover)

@@ -93,8 +93,8 @@ export class Source {
 
   /**
    * Call it after the cell `sqlFence` was set or deleted. While that cell exists, the inbox is closed, and the SQL
-   * function `add_job` fails. This tells the database of the change. If the inbox is now closed, it also waits for the
-   * SQL transactions that are still open.
+   * function `add_job` fails. This notifies the database of the change. If the inbox is now closed, it also waits for
+   * the SQL transactions that are still open.
    */
   get tellSql(): Effect.Effect<void, StoreError> {
     return this.backend.external?.awaitOpen ?? Effect.void

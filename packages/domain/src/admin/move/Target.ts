@@ -2,9 +2,9 @@
  * The new location of a move, as the mover (`Move.ts`) fills it. docs/internals/MOVES.md has the
  * protocol.
  *
- * As in a restore, the cell `restoreMarker` keeps processes away until the copy is complete. Each step checks that this
- * restore marker is still the one that this mover has written. Unlike a restore, a move keeps the sessions. So a lock
- * stays with its holder until that holder has stopped.
+ * As in a restore, the cell `restoreMarker` blocks all use of the target until the copy is complete. Each step checks
+ * that this restore marker is still the one that this mover has written. Unlike a restore, a move keeps the sessions.
+ * So a lock stays with its holder until that holder has stopped.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
@@ -160,7 +160,7 @@ export class Target {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
 
-  /** Gives up a claimed target. */
+  /** Undoes `claim`, by removing the marker. */
   get release(): Effect.Effect<void, StoreError> {
     return this.commit([{ key: restoreMarker, value: undefined }])
   }

@@ -27,8 +27,8 @@ const pollMillis = 100
 const maxWaitMillis = 10_000
 
 /**
- * The shortest roll call (`awaitRollCall`), in milliseconds. A process without a session hears of a move only at its
- * next commit, and gets this much time for that.
+ * The minimum duration of the readiness check (`awaitReadiness`), in milliseconds. A process without a session learns
+ * of a move only at its next commit, and gets this much time for that.
  */
 const minRollCallMillis = 1_000
 
@@ -53,7 +53,7 @@ const poll = Effect.fnUntraced(function* <A>(read: Effect.Effect<A, StoreError>,
   }
 })
 
-/** The most room that a collection leaves below a limit when it adds an item, in bytes. */
+/** The maximum headroom that a collection reserves below a limit when it adds an item, in bytes. */
 const reservedBytes = { keyBytes: reservedKeyBytes, valueBytes: maxMetadataBytes }
 
 /**
@@ -132,8 +132,8 @@ export const refuseUnsuitable = Effect.fnUntraced(function* (
 })
 
 /**
- * The *roll call*: waits until each session has sent a heartbeat since the copy was announced. Its process then knows
- * of the move, and can object. A session that stays silent counts as dead.
+ * The readiness check: waits until each session has sent a heartbeat since the copy was announced. Its process then
+ * knows of the move, and can veto it. A session that stays silent counts as dead.
  */
 export const awaitRollCall = ({ backend, fenceVersion }: Source): Effect.Effect<unknown, StoreError> => {
   const read = backend.read({ keys: [], ranges: [SessionCells.rangeOf(SessionCells.prefixes.heartbeat, undefined)] })
@@ -142,7 +142,7 @@ export const awaitRollCall = ({ backend, fenceVersion }: Source): Effect.Effect<
 }
 
 /**
- * Fails if a process has an *objection*: a cell by which it says that it has not opened the target. A forced move only
+ * Fails if a process vetoes the move, by a cell that says that it has not opened the target. A forced move only
  * logs these processes.
  */
 export const refuseIfObjected = Effect.fnUntraced(function* ({ backend, fence }: Source, force: boolean) {

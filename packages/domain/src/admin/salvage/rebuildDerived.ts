@@ -239,7 +239,7 @@ const provenKind = (collection: Salvaged): Rebuild | undefined => {
 /**
  * Repairs a collection of unknown kind. It writes the counters of every kind, because each kind ignores those of the
  * others. But some repairs are right for one kind, and would damage another. These are left out. Instead, the counter
- * that depends on them gets `marker`, a value that is no counter, so that each use of it fails.
+ * that depends on them gets `marker`, a value that is not a counter, so that each use of it fails.
  */
 const everyKind: Rebuild = (collection) => {
   const { cells, index, items } = collection
@@ -288,7 +288,7 @@ function* namesIn(cells: Cells): Generator<string> {
   for (let start = strings; ;) {
     const [next] = cells.scan(start, prefixEnd(strings))
     if (next === undefined) return
-    // A user of the raw store may write keys that are no tuples.
+    // A user of the raw store may write keys that are not tuples.
     const name = Result.getOrUndefined(Result.try(() => String(decodePart(next.key, 0).part)))
     if (name !== undefined) yield name
     start = name === undefined ? successor(next.key) : prefixEnd(encodePart(name))

@@ -1,4 +1,4 @@
-/** Reads which store a backend has, and records that it has lost commits (`core/StoreIdentity.ts`). */
+/** Reads the identity of a backend's store, and records when that store has lost commits (`core/StoreIdentity.ts`). */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../Backend.ts"
 import { lossWarning } from "./identityMessages.ts"
@@ -40,7 +40,7 @@ export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Eff
 export const findPredecessors = (backend: Service) =>
   Effect.map(backend.read({ keys: [predecessorsKey], ranges: [] }), ({ cells }) => predecessorsOf(cells[0]?.value))
 
-/** How long the call that has noticed a loss waits for its record, in milliseconds. */
+/** How long the call that has noticed a loss waits for the write that records it, in milliseconds. */
 const recordMillis = 2_000
 
 /** Logs a loss, and records it unless the store refuses that. `base` is a version of the present epoch. */

@@ -7,7 +7,7 @@ import { maxFailoverMillis, minFailoverMillis } from "../../core/sessions/Timeou
 
 /**
  * Returns the milliseconds of a duration, or `Infinity`. A negative duration gives 0, because it usually comes from a
- * date that is past. Throws `StoreError` (`InvalidInput`) for NaN, and for a value that is no duration. `what` names
+ * date that is past. Throws `StoreError` (`InvalidInput`) for NaN, and for a value that is not a duration. `what` names
  * the duration in the message.
  */
 export const millisOf = (what: string, input: Duration.Input): number => {
@@ -16,7 +16,7 @@ export const millisOf = (what: string, input: Duration.Input): number => {
   return Math.max(0, millis)
 }
 
-/** Returns the milliseconds of an option of `make`. Throws `RangeError` if it is no duration, or is negative. */
+/** Returns the milliseconds of an option of `make`. Throws `RangeError` if it is not a duration, or is negative. */
 export const millisOption = (what: string, input: Duration.Input): number => {
   const millis = signedMillis(input)
   if (!(millis >= 0)) throw new RangeError(refusal(what, input))
@@ -62,7 +62,7 @@ export const millisOfText = (text: string): number => {
   return signedMillis(spelledOut as Duration.Input)
 }
 
-/** Returns NaN for a value that is no duration. */
+/** Returns NaN for a value that is not a duration. */
 export const signedMillis = (input: Duration.Input): number => {
   try {
     return isMisread(input) ? Number.NaN : Duration.toMillis(Duration.fromInputUnsafe(input))

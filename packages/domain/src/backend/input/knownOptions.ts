@@ -13,8 +13,8 @@ import type { StoreError } from "../StoreError.ts"
 import { optionKinds } from "./optionKinds.ts"
 
 /**
- * The options `T`, for a function that infers the type `O` of what it is given. The compiler then refuses an unknown option
- * in words, where Effect's `NoExcessProperties` only says that it is not `never`.
+ * The options `T`, for a function that infers the type `O` of what it is given. The compiler then refuses an unknown
+ * option with a readable message, where Effect's `NoExcessProperties` only says that it is not `never`.
  */
 export type KnownOptions<T, O> = T & {
   readonly [N in Exclude<keyof O, keyof T>]: N extends "schedule" | "retries" | "times"
@@ -59,8 +59,8 @@ export type CallbackArgument =
   | { readonly stamp: unknown; readonly deliveries: number }
 
 /**
- * Whether a write or a remote function has got a `CallbackArgument`. `jobs.add` rejects those that are objects, because
- * the new job would take the ID of the old one.
+ * Whether a write or a remote function has received a `CallbackArgument`. `jobs.add` rejects those that are objects,
+ * because the new job would take the ID of the old one.
  */
 const isHandlerArgument = (options: object, names: object): boolean =>
   ("timeToLive" in names || "idempotencyKey" in names) &&
@@ -80,7 +80,7 @@ const refusalOf = (
     const value: unknown = options[name as never]
     if (value === undefined) continue
     if (!Object.hasOwn(names, name)) {
-      // A `BackendConfig` and an instance of a tagged class have a tag beside their options.
+      // A `BackendConfig` and an instance of a tagged class have a tag in addition to their options.
       if (name === "_tag" || isHandlerArgument(options, names)) continue
       return `${subject} has no option \`${path}${name}\`. ${advice?.[name] ?? listed(names)}`
     }

@@ -36,7 +36,10 @@ export const returnedPromise = {
   lock: /* @__PURE__ */ defect("The work under a lock", "The lock does not protect it")
 }
 
-/** Runs `self`, and dies if its result is a promise. So it does if `self` is one, as from an `async` function. */
+/**
+ * Runs `self`, and dies if its result is a promise. It also dies if `self` itself is a promise, as from an `async`
+ * function.
+ */
 export const withoutPromise = <A, E, R>(
   kind: keyof typeof returnedPromise,
   self: Effect.Effect<A, E, R>

@@ -1,6 +1,6 @@
 /**
- * Limits and words the warnings about a wrong clock. A process may have thousands of stores, and must not warn for
- * each. So it logs each kind of warning at most once a day.
+ * Rate-limits and formats the warnings about a wrong clock. A process may have thousands of stores, and must not warn
+ * for each. So it logs each kind of warning at most once a day.
  */
 import type * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -9,7 +9,7 @@ import { sharedByCopies } from "../copies.ts"
 /** Clocks that differ by more than this are reported, in milliseconds. */
 export const maxSkewMillis = 2_000
 
-/** Least time between two warnings of a kind, in nanoseconds: a day. */
+/** Minimum time between two warnings of a kind, in nanoseconds: a day. */
 const intervalNanos = 86_400_000_000_000n
 
 /** `store`: the store's clock differs. `future`: a stored time is one that this process has not reached yet. */

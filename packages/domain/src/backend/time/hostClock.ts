@@ -1,7 +1,7 @@
 /**
- * Tells the *host clock*, Effect's default clock with real time, from others such as a `TestClock`. Only the host clock
- * may be combined with real timers. Also wraps a clock to notice when an effect reads it. Clients of a server use this
- * too, so it imports nothing of the engine.
+ * Distinguishes the *host clock*, Effect's default clock with real time, from others such as a `TestClock`. Only the
+ * host clock may be combined with real timers. Also wraps a clock to notice when an effect reads it. Clients of a
+ * server use this too, so it imports nothing of the engine.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"

@@ -365,7 +365,7 @@ export interface Progress {
   readonly _tag: "Progress"
   readonly version: Version
   /**
-   * Warns that the store is about to forget old commits. The commits up to this version are forgotten already, or are
+   * Warns that the store is about to truncate its log. The commits up to this version are gone already, or are
    * in the oldest quarter of the store's log. It is set only with `values: "before"`, by a store that limits the bytes
    * of its log. Such a `Progress` may repeat the version of the commit before it.
    */

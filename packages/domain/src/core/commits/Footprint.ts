@@ -14,7 +14,9 @@ import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 import { rangesOf } from "./Writes.ts"
 
-/** Most keys and ranges that a footprint lists. Beyond that, a whole collection stands for its keys. */
+/**
+ * The maximum number of keys and ranges that a footprint lists. Beyond that, a whole collection stands for its keys.
+ */
 export const maxFootprintKeys = 512
 
 /**

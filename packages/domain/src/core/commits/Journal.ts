@@ -40,7 +40,7 @@ interface DeletedRange {
   readonly changed: number
 }
 
-/** A `TakenItem` whose take still writes. */
+/** A `TakenItem` that `asTake` is still collecting. */
 interface OpenTake {
   cells: Array<TakenItem["cells"][number]>
   counts: Array<TakenItem["counts"][number]>

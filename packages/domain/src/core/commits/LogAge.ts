@@ -1,8 +1,10 @@
 /**
- * The rule by which a store forgets old commits (the limit `recentMillis`). `logSql.ts` and `luaWrite.ts` repeat it.
+ * The rule by which a store truncates its commit log by age (the limit `recentMillis`). `logSql.ts` and `luaWrite.ts`
+ * repeat it.
  *
- * Each batch that changes cells may forget the oldest `stepCommits` commits. It does so if `minCommits` stay, and if the
- * first `marginCommits` of those are old, too. So the rule looks at the time of one commit, and needs no timer.
+ * Each batch that changes cells may drop the oldest `stepCommits` commits. It does so if at least `minCommits` remain,
+ * and if the first `marginCommits` of the remaining ones are old, too. So the rule looks at the time of one commit, and
+ * needs no timer.
  *
  * All times are the `atMillis` of commits. So a store needs no clock, and its replicas agree.
  */
@@ -10,15 +12,16 @@
 /** The value of `recentMillis` for a store that keeps commits of any age. */
 export const unlimited = Number.MAX_SAFE_INTEGER
 
-/** So many of the last commits stay, however old they are. */
+/** This many of the newest commits are kept, however old they are. */
 export const minCommits = 256
 
-/** One batch forgets so many commits. A store that logs whole batches rounds this up to the end of a batch. */
+/** One batch drops this many commits. A store that logs whole batches rounds this up to the end of a batch. */
 export const stepCommits = 32
 
 /**
- * So many old commits stay before the young ones. A stream hears of other keys' commits only now and then, so its position
- * lags by up to a quarter of `minCommits`, and through a server by twice that. A burst after a quiet day must not give it a gap.
+ * This many commits are kept beyond the retention time. A change stream learns of commits on other keys only
+ * periodically, so its position lags by up to a quarter of `minCommits`, and through a server by twice that. A burst
+ * after a quiet day must not give it a gap.
  */
 export const marginCommits = minCommits / 2
 
@@ -27,15 +30,23 @@ interface LogLimits {
   readonly recentMillis: number
 }
 
-/** How many commits a log keeps at any age, unless they are large. Streams report their progress in each quarter of that. */
+/**
+ * How many commits a log keeps at any age, unless they are large. Streams report their progress after each quarter of
+ * that number.
+ */
 export const certainCommits = ({ recentCommits, recentMillis }: LogLimits): number =>
   recentMillis < unlimited ? Math.min(recentCommits, minCommits) : recentCommits
 
-/** A time in the far future counts as old, and so does `NaN`. A commit by a wrong clock would otherwise keep all later ones. */
+/**
+ * A time in the far future counts as old, and so does `NaN`. Otherwise one commit with a wrong time would block the
+ * truncation of all later ones.
+ */
 export const isOld = (atMillis: number, nowMillis: number, recentMillis: number): boolean =>
   !(Math.abs(nowMillis - atMillis) <= recentMillis)
 
-/** A log with a row for each batch. The `commits` of a row count those up to its end. */
+/**
+ * A log with a row for each batch. `commits` of a row is cumulative: the number of commits up to the end of that row.
+ */
 interface Rows<Row> {
   /** The log has the commits after this row. */
   readonly first: Row
@@ -44,7 +55,10 @@ interface Rows<Row> {
   readonly rowReaching: (commits: number) => Row
 }
 
-/** Returns the row up to which a log forgets next, once the row `marginEnd` is old. `undefined` if the log is too short. */
+/**
+ * Returns the row `end` up to which a log is truncated next, once the row `marginEnd` is old. `undefined` if the log is
+ * too short.
+ */
 export const nextStep = <Row extends { readonly commits: number }>(
   log: Rows<Row>
 ): { readonly end: Row; readonly marginEnd: Row } | undefined => {

@@ -16,7 +16,7 @@ interface State {
   readonly entries: (start: Key, end: Key, limit: number) => ReadonlyArray<Entry>
 }
 
-/** What the writes of one request have found so far. The reply will tell of the sums and of what was taken. */
+/** What the writes of one request have found so far. The reply includes the sums and the taken cells. */
 export class Results {
   /**
    * The stored cells in the request's deleted ranges. `Apply.ts` needs them as the old cells of the changes. If it read

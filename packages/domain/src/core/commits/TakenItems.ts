@@ -1,12 +1,12 @@
 /**
  * Requeues the items that an interrupted caller has taken.
  *
- * A caller may be interrupted while the commit of its `take` is in flight. The item is then gone from the store, but
- * the caller never gets it. To prevent that loss, the journal lists each removal that an operation has made in
- * `TxView.asTake`, and the engine writes these items back (`requeueTaken`).
+ * A caller may be interrupted while the commit of its `take`, such as that of a queue, is in flight. The item is then
+ * gone from the store, but the caller never gets it. To prevent that loss, the journal lists each removal that an
+ * operation has made in `TxView.asTake`, and the engine writes these items back (`requeueTaken`).
  *
- * Any other write of the user empties that list, and the commit stays. That write may have stored an item elsewhere,
- * and other transactions may rely on it immediately.
+ * If the user's transaction makes any other write, that list is discarded, and nothing is requeued. That write may have
+ * stored an item elsewhere, and other transactions may rely on it immediately.
  */
 import { cellPrefix, generationsKey, generationsOf, isOfTotal } from "./Generations.ts"
 import type { Range } from "./Commit.ts"
@@ -63,10 +63,15 @@ interface View {
 }
 
 const itemsPart = encodePart(true)
-/** The value of a cell of which only the key matters, such as a `todo` cell. */
+/**
+ * The value of a cell of which only the key matters, such as a `todo` cell, which marks an entry as not indexed yet.
+ */
 const note = new Value(encodeString("", 0))
 
-/** Splits the key of an item, `(name, true, ...suffix)`. Returns nothing for other cells. */
+/**
+ * Splits the key of an item, `(name, true, ...suffix)`, into the prefix of its collection's metadata and the suffix.
+ * Returns an empty list for other keys, for use in `flatMap`.
+ */
 const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: Key }> => {
   const { next } = decodePart(key, 0)
   if (!key.startsWith(itemsPart, next)) return []
@@ -75,8 +80,8 @@ const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: 
 
 /**
  * An index that was built after the take at `version` has not seen the item, and would miss it after the requeue. So
- * this writes a `todo` cell into each such generation, and into each total. The next reader of that index then adds the
- * item.
+ * this writes a `todo` cell into each such generation, and into each total (a maintained aggregate, see
+ * `Generations.ts`). The next reader of that index then adds the item.
  */
 const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): void => {
   const listKey = generationsKey(meta)
@@ -93,8 +98,8 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
 const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
 
 /**
- * The indexes of a tuple space, called masks, have no `todo` cells. So an index that may have missed a tuple must be
- * built again.
+ * A tuple space has an index for each mask (`TupleMasks.ts`), and these indexes have no `todo` cells. So an index that
+ * may have missed a tuple is marked to be built again.
  */
 const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
   for (const { key, value } of tx.range(masksOf(meta))) {
@@ -105,8 +110,8 @@ const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
 }
 
 /**
- * Returns the keys that another item may have got since the take: that of the item, and its keys in unique indexes. The
- * other cells are not read, because the requeue of an entry with many index keys must fit into a commit as its write did.
+ * Returns the keys that another item may occupy by now: the item's own key, and its keys in unique indexes. The other
+ * cells are not read. With these reads, requeuing an item with many index keys could exceed the size limit of a commit.
  */
 const exclusiveKeysOf = ({ cells }: TakenItem): ReadonlyArray<Key> =>
   cells.filter(({ key, value }) => itemAt(key).length > 0 || !hasSameBytes(value, note)).map(({ key }) => key)
@@ -121,8 +126,8 @@ export const requeueTaken = (tx: View, { items, version }: TakenItems): void => 
     if (exclusiveKeysOf(item).some((key) => tx.get(key) !== undefined)) continue
     for (const { key, value } of item.cells) tx.set(key, value)
     for (const { meta, suffix } of locationsOf(item)) noteInNewIndexes(tx, meta, suffix, version)
-    // A total may have been dropped or built again since the take. So its counters are left alone. The entry is pending
-    // there, and the next reader of the total counts it again.
+    // A total may have been dropped or built again since the take. So its counters are left alone. The item has a
+    // `todo` cell in that total, so the next reader counts it again.
     for (const { delta, key } of item.counts) if (!isOfTotal(key)) tx.add(key, -delta)
   }
   for (const meta of metas) rebuildNewMasks(tx, meta, version)

@@ -1,7 +1,7 @@
 /**
- * The limits of turns on keys, and the queue in which clients wait for them. docs/internals/TURNS.md has the whole
- * picture. Pure. The Lua and the SQL of the stores repeat the rules of the queue, and the laws of the contract compare
- * them.
+ * The limits of turns, which are short exclusive leases on hot keys, and the queue in which clients wait for them.
+ * docs/internals/TURNS.md has the whole picture. Pure. The Lua and the SQL of the stores repeat the rules of the queue,
+ * and the conformance tests check that they agree.
  */
 import type { Key } from "../keys/Key.ts"
 import type { CommitRequest } from "./Commit.ts"
@@ -12,19 +12,22 @@ import type { CommitRequest } from "./Commit.ts"
  */
 export const turnLeaseMillis = 1_000
 
-/** A read waits at most so long for its turn, in milliseconds. It is then served without one. */
+/** A read waits at most this long for its turn, in milliseconds. It is then served without one. */
 export const maxTurnWaitMillis = 5_000
 
-/** Most keys of one turn. */
+/** The maximum number of keys of one turn. */
 export const maxTurnKeys = 64
 
-/** Most turns that one client holds or waits for. */
+/** The maximum number of turns that one client holds or waits for. */
 export const maxClientTurns = 16
 
 /** Names one turn of a client. */
 export const turnName = (client: string, turnNumber = 0): string => `${turnNumber} ${client}`
 
-/** Most turns that one user of a server holds or waits for. A further read is served immediately, without a turn. */
+/**
+ * The maximum number of turns that one user of a server holds or waits for. A further read is served immediately,
+ * without a turn.
+ */
 export const maxUserTurns = 4096
 
 /** Returns the client whose requests in a batch obey turns, and the numbers of the turns that the batch ends. */

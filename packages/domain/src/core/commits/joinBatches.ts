@@ -1,6 +1,6 @@
 /**
- * Joins batches into one, so that they share a write of the store. Each gets the replies that it would have got if the
- * batches had been committed one after the other. Pure.
+ * Joins batches into one, so that they share a write of the store. Each gets the replies that it would have received if
+ * the batches had been committed one after the other. Pure.
  */
 import type { CommitRequest, Reply } from "./Commit.ts"
 import { isEarlier } from "./Limits.ts"
@@ -10,9 +10,9 @@ interface Batch {
 }
 
 /**
- * Whether a batch means the same behind others. A range that was read on top of earlier requests of its batch names only
- * the last of them, and means all up to it. Behind another batch, these would include foreign requests. A read with an
- * invalid `after` could name a foreign request, too.
+ * Whether a batch keeps its meaning when it is appended to other batches. A range that was read on top of earlier
+ * requests of its batch names only the last of them, and means all up to it. Behind another batch, these would include
+ * foreign requests. A read with an invalid `after` could name a foreign request, too.
  */
 export const canFollowOthers = (requests: ReadonlyArray<CommitRequest>): boolean =>
   requests.every(

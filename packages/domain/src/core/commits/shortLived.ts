@@ -1,5 +1,5 @@
 /**
- * Makes the objects of which a large commit or read has one for each key. Pure.
+ * Allocates the per-key objects of commits and reads so that V8 frees them early. Pure.
  *
  * The objects are copies of a template, not literals. If a garbage collection once finds most objects of a literal
  * alive, V8 allocates all later ones in the old generation ("pretenuring"). That happens during a large commit. Dead
@@ -45,6 +45,6 @@ export const makePair = <A, B>(first: A, second: B): readonly [A, B] => {
   const pair = pairTemplate.slice()
   pair[0] = first
   pair[1] = second
-  // The cast is right, because the array has just got these two elements.
+  // The cast is right, because the array has exactly these two elements.
   return pair as [A, B]
 }

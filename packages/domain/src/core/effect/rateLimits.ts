@@ -2,14 +2,14 @@
  * The arithmetic of rate limits for Effect's `RateLimiter`: what happens to the state of a limit when a caller takes
  * tokens. Pure.
  *
- * Times are in milliseconds. Each state says until when it matters. After that the limit is as if it had never been
- * used. The caller loads and stores the state in a transaction, and sees to it that `now` is never before the time at
+ * Times are in milliseconds. Each state has an expiry time. After that the limit is as if it had never been
+ * used. The caller loads and stores the state in a transaction, and ensures that `now` is never before the time at
  * which the state was written.
  *
  * A limit hands out *tokens*, and one token comes back every `refillMillis`.
  */
 
-/** The state to store, and the time until which it matters. */
+/** The state to store, and its expiry time. */
 export interface Next<S> {
   readonly state: S
   /** `undefined`: as before. */

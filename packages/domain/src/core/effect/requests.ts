@@ -72,8 +72,8 @@ export const messagesOf = (id: string, request: StoredRequest): ReadonlyArray<Js
 export const withExit = (request: StoredRequest, exit: Json): StoredRequest => ({ ...request, exit })
 
 /**
- * Records chunk `number`. The entity sends a chunk only after it has got the acknowledgement of the one before, so that
- * acknowledgement is dropped.
+ * Records chunk `number`. The entity sends a chunk only after it has received the acknowledgement of the one before, so
+ * that acknowledgement is dropped.
  */
 export const withChunk = (request: StoredRequest, number: number): StoredRequest => ({
   ...request,

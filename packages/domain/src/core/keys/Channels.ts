@@ -13,7 +13,7 @@
  * That string counts only if it follows `null`, `false`, or the kind of one of Weft's own cells. The keys of users'
  * entries follow `true`, so they never make a channel of their own.
  *
- * The Lua scripts of Redis have a copy of `channelsOf`. The laws of changes compare them.
+ * The Lua scripts of Redis have a copy of `channelsOf`. The conformance tests of change streams check that both agree.
  */
 import type { FollowedRange, ReadRequest } from "../commits/Commit.ts"
 import { type Key, prefixEnd } from "./Key.ts"

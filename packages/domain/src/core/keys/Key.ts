@@ -21,7 +21,7 @@ export const maxTupleDepth = 16
 /** Largest magnitude of a bigint part in bytes (1008 bits). */
 export const maxBigintBytes = 126
 
-/** The position of an appended key: the version of its commit and an index within that commit. */
+/** A versionstamp, the position of an appended key: the version of its commit and an index within that commit. */
 export class Stamp {
   /** Whether a value is of this class. Unlike `instanceof`, it also recognizes instances from a second copy of Weft. */
   static readonly is = typeId(this, "Stamp")
@@ -30,8 +30,9 @@ export class Stamp {
   /** 0 to 65,535. Several keys may share it. */
   readonly index: number
   /**
-   * Set only in the position of a topic's message. It is made of the message's time and some random bits, and tells it
-   * apart from a message with the same stamp in another store. When a stamp is encoded in a key, the tag is left out.
+   * Set only in the position of a topic's message. The tag consists of the message's time and some random bits. It
+   * distinguishes messages that have the same stamp in different stores. When a stamp is encoded in a key, the tag is
+   * left out.
    */
   declare readonly tag?: number
 
@@ -79,7 +80,7 @@ export const prefixEnd = (prefix: Key): Key => {
 /** The lowest key above `key`. */
 export const successor = (key: Key): Key => key + "\0"
 
-/** Keys from `start` to before `end`. */
+/** The half-open range of keys [start, end). */
 export interface KeySpan {
   readonly start: Key
   /** The exclusive upper bound. */

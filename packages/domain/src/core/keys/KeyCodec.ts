@@ -5,7 +5,8 @@
  * Each part is a type byte and a body. Strings and bytes end with 00. Inside them, 00 is written as 01 01 and 01 as 01
  * 02. Nested tuples also end with 00. All other parts have a known length.
  *
- * So no part is a prefix of another one. Every type byte is above 00, so a shorter tuple sorts before its extensions.
+ * So no part is a prefix of another one. Every type byte is above 00, so a tuple sorts before the longer tuples that
+ * begin with it.
  */
 import { maxBigintBytes, type Key, maxKeyBytes, KeyError, type Part, Stamp, maxTupleDepth } from "./Key.ts"
 
@@ -136,7 +137,7 @@ const tagged64 = (tag: number, high: number, low: number): Key =>
     low >>> 24, (low >>> 16) & 255, (low >>> 8) & 255, low & 255
   )
 
-/** The byte 80 + length (80 - length if negative), then the magnitude (inverted if negative), big endian. */
+/** The byte 0x80 + length (0x80 - length if negative), then the magnitude (inverted if negative), big endian. */
 const encodeBigint = (n: bigint): Key => {
   if (n === 0n) return BIGINT + "\x80"
   const negative = n < 0n

@@ -1,6 +1,6 @@
 /**
  * Makes and recognizes wake keys. A *wake key* is a key whose last part names a channel (`Channels.ts`). A process that
- * waits only for wake keys hears nothing of the other keys of their collection.
+ * waits only for wake keys is not notified of the other keys of their collection.
  */
 import type { Key } from "./Key.ts"
 import { encodePart } from "./KeyCodec.ts"

@@ -2,7 +2,7 @@
 import type { Key, KeySpan } from "./Key.ts"
 import { RangeMap } from "./RangeMap.ts"
 
-/** Looking at each range costs less than building a tree, up to so many ranges or searches. */
+/** Up to this many ranges or searches, a linear scan costs less than building a tree. */
 const maxScanned = 16
 
 /** Returns a function that finds one of the ranges with a key of [start, end). */

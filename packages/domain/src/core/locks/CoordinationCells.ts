@@ -46,7 +46,7 @@ export interface StoredModeRequest {
   /** Always false for a semaphore, whose grants follow from its queue (`TicketsAhead.ts`). */
   readonly granted: boolean
   readonly owner: string
-  /** When the request was made, by the clock of its process. Only people look at it. */
+  /** When the request was made, by the clock of its process. Only for display. */
   readonly since?: number | undefined
   /** The stamps of the requests for this lock that the caller held when it made this one. */
   readonly holding: ReadonlyArray<Key>
@@ -88,7 +88,7 @@ export interface GenerationValue {
   readonly atMillis: number
 }
 
-/** The store forgets a barrier or an election that has not been used for this time, in milliseconds. */
+/** The store evicts a barrier or an election that has not been used for this time, in milliseconds. */
 export const keepUnusedMillis = 40 * 86_400_000
 
 export const termKey = (name: string): Key => checkLength(SystemKeys.shared.elections + encodePart(name))

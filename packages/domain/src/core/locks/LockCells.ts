@@ -46,8 +46,8 @@ interface TicketRanges {
 }
 
 /**
- * Caches the results of `placeOf`, by mode and node. A lock needs each result three times, and most locks have the same
- * ancestors as the locks just before them.
+ * Caches the results of `ticketRangesOf`, by mode and node. A lock needs each result three times, and most locks have
+ * the same ancestors as the locks just before them.
  */
 const recentRanges = modes.map(() => new Map<Key, TicketRanges>())
 const maxRecentRanges = 128

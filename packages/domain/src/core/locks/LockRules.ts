@@ -8,8 +8,8 @@
  * writes /a/b keeps other readers of /a out.
  *
  * A request queues one ticket at each of these nodes. The request is granted when no earlier conflicting ticket is left
- * at any of its nodes. In one process it watches only the latest such ticket, and looks again when that ticket goes. So
- * a release wakes few requests. `TicketsAhead.ts` says how a request waits in a store.
+ * at any of its nodes. In one process it watches only the latest such ticket, and checks again when that ticket is
+ * removed. So a release wakes few requests. `TicketsAhead.ts` says how a request waits in a store.
  */
 
 /** 0 IS, 1 IX, 2 S, 3 SIX, 4 X. */

@@ -294,8 +294,8 @@ export class LockTable {
     }
     if (latest === undefined) {
       request.state = "granted"
-      // A request's fencing token is at first its stamp. While the request waited, others may have got higher tokens by
-      // a grant or an upgrade. So it takes a new token that is above all of them.
+      // A request's fencing token is at first its stamp. While the request waited, others may have received higher
+      // tokens by a grant or an upgrade. So it takes a new token that is above all of them.
       if (this.stamps > request.stamp) request.token = ++this.stamps
       return true
     }

@@ -1,10 +1,10 @@
 /**
- * Decides when a request that waits in a store is granted. Tree locks, mutexes, elections and semaphores all wait this
- * way.
+ * Decides when a lock request that waits in a store is granted. Tree locks, mutexes, elections and semaphores all wait
+ * this way.
  *
- * A new ticket always goes to the end of its queue. So a waiter reads the tickets ahead of it once, and strikes them
- * off as the store reports their keys. The commit that removes the last obstacle grants the request, without a write or
- * a read.
+ * A new ticket always goes to the end of its queue. So a waiter reads the tickets ahead of it once, and drops each from
+ * its list when the store reports that its key has changed. The commit that removes the last obstacle grants the
+ * request, without a write or a read.
  *
  * Only an upgrade or a downgrade puts a ticket ahead of a waiter. That ticket has a key which the waiter has not read,
  * so the waiter reads again.
@@ -43,16 +43,16 @@ export const countGranted = (queue: ReadonlyArray<Demand>): number => {
   return firstWaiting < 0 ? queue.length : firstWaiting
 }
 
-/** A waiter's first read has at most so many tickets, and each further read at most so many times the one before. */
+/** The maximum number of tickets in a waiter's first read, and the maximum factor by which each further read grows. */
 const maxFirstTickets = 64
 const maxGrowth = 16
 
-/** Returns how many tickets of a weight take the permits twice, and a few more. */
+/** Returns how many tickets of this weight add up to twice the permits, plus a margin. */
 const ticketsFor = ({ permits, weight }: Demand): number => 2 * Math.ceil(permits / weight) + 8
 
 /**
- * Returns how many tickets of one range a waiter reads at first, the nearest first. With all of a long queue, each
- * release would cost as much as there are waiters. Permits may be bytes, so only their ratio to a weight counts.
+ * Returns how many tickets of one range a waiter reads at first, the nearest first. If each waiter read all of a long
+ * queue, each release would cost O(waiters). Permits may be bytes, so only their ratio to a weight counts.
  */
 export const firstLimit = (own: Demand): number => Math.min(ticketsFor(own), maxFirstTickets)
 
@@ -78,7 +78,10 @@ export class TicketsAhead {
    * their queue.
    */
   readonly tickets: Map<Key, Demand>
-  /** The waiter reads again when the tickets that are left weigh so much. `undefined` if it has read all. */
+  /**
+   * The waiter reads again when the weight of the remaining tickets falls to this. `undefined` if it has read all
+   * tickets.
+   */
   readonly lowWatermark: number | undefined
   private readonly own: Demand
   private weight: number
@@ -98,8 +101,9 @@ export class TicketsAhead {
   }
 
   /**
-   * Returns how many tickets a new waiter must read instead, or `undefined` if it has read enough. Light tickets can't
-   * show that it must wait, and it would never hear of the ones before them.
+   * Returns how many tickets a new waiter must read instead, or `undefined` if it has read enough. If the tickets that
+   * it has read weigh too little, they don't prove that it must wait, and it would not be notified of the unread ones
+   * before them.
    */
   get nextLimit(): number | undefined {
     const { lowWatermark, own, tickets, weight } = this
@@ -121,8 +125,8 @@ export class TicketsAhead {
 
   /**
    * Removes the tickets that one commit has deleted. `keys` are the keys that the commit has changed among those that
-   * the waiter watches: the tickets ahead, and its own cleanup action. Any key that is no known ticket gives `unknown`.
-   * The caller must pass each such commit, in order.
+   * the waiter watches: the tickets ahead, and its own cleanup action. Any key that is not a known ticket gives
+   * `unknown`. The caller must pass each such commit, in order.
    */
   strikeOff(keys: ReadonlyArray<Key>): RequestState {
     for (const key of keys) {

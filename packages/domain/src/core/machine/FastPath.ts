@@ -44,7 +44,8 @@ export const isSimple = ({ ranges, writes }: CommitRequest): boolean => {
 
 /** With many writes, the keys must differ and none may be an append. */
 const isSimpleBulk = (writes: ReadonlyArray<Write>): boolean => {
-  // A worker's take comes after the deletions of its jobs, whose keys would be collected in vain.
+  // Exits early for a worker's commit, which deletes its jobs and then ends with a take. Collecting those keys would be
+  // wasted work.
   if (writes.at(-1)!._tag === "Take") return false
   const keys = new Set<Key>()
   for (const write of writes) {

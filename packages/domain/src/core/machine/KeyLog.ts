@@ -6,7 +6,10 @@ import type { Range, RecentKeys } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
 import type { Key } from "../keys/Key.ts"
 
-/** Most commits and keys in `RecentKeys`. A cache that is further behind is cheaper to drop than to update. */
+/**
+ * The maximum number of commits and keys in `RecentKeys`. A cache that is further behind is cheaper to drop than to
+ * update.
+ */
 export const maxRecentCommits = 1024
 const maxRecentKeys = 8192
 
@@ -58,7 +61,7 @@ export class KeyLog {
     this.bytes = 0
   }
 
-  /** Adds the next commit. When the log is full, it forgets the older half. */
+  /** Adds the next commit. When the log is full, it drops the older half. */
   push(keys: ReadonlyArray<Key>): void {
     this.version++
     this.commits.push(keys)

@@ -23,10 +23,10 @@ export class KnownRows {
   private bytesRead = 0
   private maxBytes: number
   private readonly initialMaxBytes: number
-  /** How often the cache has forgotten everything, because reads had filled it beyond its limit. */
+  /** How often the cache was cleared, because reads had filled it beyond its limit. */
   overflows = 0
 
-  /** Forgets everything when it exceeds `maxBytes`. */
+  /** The cache is cleared when it exceeds `maxBytes`. */
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
     this.initialMaxBytes = maxBytes
@@ -67,11 +67,11 @@ export class KnownRows {
   }
 
   /**
-   * Adds the rows that the store returned for an unknown range. If the cache is full, it forgets everything first.
+   * Adds the rows that the store returned for an unknown range. If the cache is full, it is cleared first.
    *
-   * A reader may need more rows at a time than fit. It would then make the cache forget what it has just read, and read
-   * again without end. So the reader passes as `since` the value that `overflows` had when it began. If the cache has
-   * overflowed since then, the next overflow doubles the limit.
+   * A reader may need more rows at a time than fit. The cache would then evict what that reader has just read, and it
+   * would read again forever. So the reader passes as `since` the value that `overflows` had when it began. If the
+   * cache has overflowed since then, the next overflow doubles the limit.
    */
   addRead(range: Range, rows: ReadonlyArray<Entry>, since: number): void {
     const isAgain = since < this.overflows
@@ -119,7 +119,7 @@ export class KnownRows {
     this.knownRanges.add(`${key}\0`, knownRange.end)
   }
 
-  /** Call it after writes. Forgets everything if they have added too much since the last read. */
+  /** Call it after writes. Clears the cache if they have added too much since the last read. */
   trim(): void {
     if (this.bytes - this.bytesRead > this.initialMaxBytes) this.clear()
   }

@@ -21,13 +21,15 @@ export interface Options {
   readonly limits?: Partial<Limits.Limits> | undefined
   /** The version to start from. A store that may have lost commits starts a new epoch: `Version.make(epoch, 0)`. */
   readonly version?: Version.Version | undefined
-  /** Most bytes of keys and values in the recent commits. Beyond it, the oldest are forgotten. */
+  /**
+   * The maximum size of the keys and values in the recent commits, in bytes. Beyond it, the oldest commits are dropped.
+   */
   readonly recentBytes?: number | undefined
 }
 
 /**
- * What a machine remembers besides its cells. Machines with equal limits, cells and memories give the same replies to
- * all further batches.
+ * The state of a machine besides its cells: the deduplication records and the recent commits. Machines with equal
+ * limits, cells and memories give the same replies to all further batches.
  */
 export interface Memory {
   readonly version: Version.Version
@@ -73,7 +75,7 @@ export class Machine implements Apply.View {
     return this.outcomes.versionWatermark
   }
 
-  /** The newest commit that will soon be forgotten, because the recent commits are near their limit of bytes. */
+  /** The newest commit that will soon be dropped, because the recent commits are near their limit of bytes. */
   get expiring(): Version.Version | undefined {
     return this.recent.expiring
   }
@@ -100,8 +102,8 @@ export class Machine implements Apply.View {
    * forgotten.
    *
    * It either searches the commits since then, or the cells of the range and the deletions since then, whichever is
-   * less. It doesn't know the number of cells beforehand, so it gives up on them after as many cells as there are
-   * commits.
+   * less. It doesn't know the number of cells beforehand, so it abandons the scan of the cells after as many cells as
+   * there are commits.
    */
   changed(start: Key, end: Key, since: Version.Version): boolean | undefined {
     const { recent } = this

@@ -8,7 +8,9 @@ import type { Machine } from "./Machine.ts"
 import { MachineSnapshot } from "./MachineSnapshot.ts"
 import * as Version from "../commits/Version.ts"
 
-/** Most commits that a read at an older version undoes. Beyond it, the reply is at the current version. */
+/**
+ * The maximum number of commits that a read at an older version undoes. Beyond it, the reply is at the current version.
+ */
 export const maxUndoCommits = 1024
 
 /** Reads cells and ranges at one version. Cost: O(keys + entries), plus the commits undone for an older version. */
@@ -41,7 +43,7 @@ export interface Feed {
 
 /** The commits that a store remembers. */
 export interface Log extends Pick<Machine, "record" | "remembers" | "version"> {
-  /** The newest commit that the log will soon forget (`Progress.expiring`). */
+  /** The newest commit that the log will soon drop (`Progress.expiring`). */
   readonly expiring?: Version.Version | undefined
   /** Whether `record` has only the keys of a commit. */
   readonly lacksValues?: (version: Version.Version) => boolean

@@ -4,11 +4,11 @@
  * Each client has a window of sequences, which begins at its *sequence watermark*. Lower sequences are forgotten and
  * refused.
  *
- * If there are too many clients, the store forgets the least recently used. A request of a forgotten client could then
- * arrive again and be applied twice. So the store raises its *version watermark* above the `base` of every request that
- * it forgets, and refuses a request of an unknown client whose `base` is below the watermark. If a forgotten client
- * comes back, the same check applies to the sequences before its first new request. The version watermark never exceeds
- * the store's version, or new clients could not commit at all.
+ * If there are too many clients, the store evicts (forgets) the least recently used. A request of a forgotten client
+ * could then arrive again and be applied twice. So the store raises its *version watermark* above the `base` of every
+ * request that it forgets, and refuses a request of an unknown client whose `base` is below the watermark. If a
+ * forgotten client comes back, the same check applies to the sequences before its first new request. The version
+ * watermark never exceeds the store's version, or new clients could not commit at all.
  *
  * Cost: O(1) per outcome, and 8 bytes per sequence of the window in use.
  */
@@ -204,7 +204,7 @@ export class Outcomes {
   }
 
   /**
-   * Returns a function that takes back what is recorded for a client from now on. Call it before the next `trim`.
+   * Returns a function that rolls back what is recorded for a client from now on. Call it before the next `trim`.
    * Cost: O(window in use).
    */
   save(name: string): () => void {

@@ -33,14 +33,14 @@ export const changeWidth = 4
 /** Estimated memory of a key in `Changes` besides its characters, in bytes. */
 const listedKeyBytes = 64
 
-/** Most keys that `changedKeys` lists. */
+/** The maximum number of keys that `changedKeys` lists. */
 const maxChangedKeys = 10_000
 
 export class RecentCommits {
   /** Commits kept after a trim. */
   private readonly maxCommits: number
   private readonly recentMillis: number
-  /** Commits that the store keeps at any age. */
+  /** How many commits the store keeps however old they are. */
   readonly certainCommits: number
   private readonly maxBytes: number
   /** Bytes of the kept commits. */

@@ -1,9 +1,9 @@
 /**
  * Reads a store as it was at an earlier version, from its present cells and the changes since.
  *
- * A present cell that is no newer than the version is right as it is. Each other cell of that version has been replaced
- * or deleted since, so it is the `before` of a change. This log keeps those, as long as an open snapshot can see them.
- * Keys that come and go after the newest snapshot take no memory, and a key that changes often is kept once.
+ * A present cell that is no newer than that version is still valid for it. Each other cell of that version has been
+ * replaced or deleted since, so it is the `before` of a change. This log keeps those, as long as an open snapshot can
+ * see them. Keys that come and go after the newest snapshot take no memory, and a key that changes often is kept once.
  *
  * Before a read, the log must have all commits between the snapshot's version and that of the present cells. It may
  * have later ones, and it may get a commit twice.
@@ -190,7 +190,10 @@ export class UndoLog<S extends OpenSnapshot> {
     this.sweep()
   }
 
-  /** Takes whole collections away from the snapshots that don't read them, the largest first, until the log fits. */
+  /**
+   * Evicts the old cells of whole collections for the snapshots that don't read them, the largest collection first,
+   * until the log fits.
+   */
   private evictUnread(evict: (snapshot: S, unread: Range) => void): void {
     const snapshots = [...this.snapshots]
     const unreadBytes = new Map<Key, number>()

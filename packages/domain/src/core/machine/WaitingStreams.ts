@@ -1,5 +1,5 @@
 /**
- * The change streams of a store that have reported everything, and wait for the next commit. A commit wakes only the
+ * Holds the change streams that have caught up with their store, and wait for the next commit. A commit wakes only the
  * streams that want one of its keys, so it costs nothing for the other streams.
  */
 import type { ChangesRequest, FollowedRange } from "../commits/Commit.ts"
@@ -12,7 +12,7 @@ import type { RecentCommits } from "./RecentCommits.ts"
  * After this many commits, a waiting stream wakes even if it wants none of them, and reports the version that it has
  * reached. Otherwise the stream of a seldom written key would fall behind the commits that the store remembers, and a
  * client that lost its connection could not resume it. If the store keeps few commits, a stream wakes sooner: after a
- * quarter of the number that it keeps at any age.
+ * quarter of the number that it keeps however old they are.
  */
 export const maxSkippedCommits = 1024
 

@@ -1,7 +1,7 @@
 /**
- * The *course* of the calls with one name, such as the label of a transaction: when they were made, and how the latest
- * ones have ended. It is a part of each report, beside the sums, which can't tell that. `weft problems` finds failing
- * and overdue work by it, long after the process has gone.
+ * Summarizes the timing and the recent failures of the calls with one name, such as the label of a transaction. This
+ * summary is their *course*. Each metrics report (`Stats.ts`) has it in addition to the counters, which can't show when
+ * something happened. `weft problems` uses it to find failing and overdue work, long after the process has gone.
  *
  * Times are those of the reports, in milliseconds by the store's clock. Pure.
  */
@@ -23,13 +23,13 @@ export interface Running {
 export interface Course {
   readonly firstMillis: number
   readonly lastMillis: number
-  /** The version of the last report. All that has a lower one was committed by about `lastMillis`. */
+  /** The version of the last report. Everything with a lower version was committed by about `lastMillis`. */
   readonly version: number
   /** The longest time without a call. */
   readonly gapMillis: number
   /** The longest time for which a job or a message has waited for its call. */
   readonly waitMillis: number
-  /** That time in the first report. */
+  /** The `waitMillis` of the first report. */
   readonly firstWaitMillis: number
   /**
    * The longest *stalls*, the longest first: times in which work has waited, and no call has ended. An outage gives one
@@ -37,18 +37,21 @@ export interface Course {
    */
   readonly stallsMillis: ReadonlyArray<number>
   readonly faults: number
-  /** The faults since the last other call. */
+  /** The number of consecutive faults at the end, since the last call without one. */
   readonly streak: number
   readonly fault: Fault | undefined
 }
 
-/** Nothing is overdue sooner. So a process reports a running call only after this time. */
+/** Work counts as overdue only after at least this time. So a process reports a running call only after this time. */
 export const minOverdueMillis = 60_000
 
 /** How many stalls a course keeps. */
 export const maxStalls = 5
 
-/** The wait of an item or a tuple, which is not known. It is longer than the history, so each pause counts as a stall. */
+/**
+ * Stands in for the unknown wait time of a queue item or a tuple. It is longer than the metrics history, so each pause
+ * counts as a stall.
+ */
 export const unknownWaitMillis = 2 ** 31
 
 const stallsOf = (a: Course, b: Course): ReadonlyArray<number> =>

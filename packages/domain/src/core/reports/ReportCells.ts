@@ -1,7 +1,7 @@
 /**
- * The cells of reports and of their history. A *report* has the stats of one process for a short time (`Stats.ts`). The
- * history sums up the reports of all processes at several resolutions. Each resolution is a *span*, which is divided
- * into *steps* of equal length. Pure.
+ * The cells in which a store keeps the metrics of its processes, and their history. A *report* has the stats of one
+ * process for a short time (`Stats.ts`). The history sums up the reports of all processes at several resolutions. Each
+ * resolution is a *span*, which is divided into *steps* of equal length. Pure.
  *
  * | key | value |
  * |---|---|
@@ -26,7 +26,7 @@ export const spans = {
   hour: { stepMillis: 60_000, steps: 60 },
   day: { stepMillis: 600_000, steps: 144 },
   week: { stepMillis: 3_600_000, steps: 168 },
-  /** Tells what is usual for a name. It is small, because each check for problems reads it. */
+  /** The baseline of what is usual for a name. It is small, because each check for problems reads it. */
   days: { stepMillis: 86_400_000, steps: 14 }
 } as const
 
@@ -62,13 +62,16 @@ export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: numbe
 })
 
 /**
- * Puts the user's name before a name in that user's report, so that it can't pass for somebody else's. Names of
+ * Puts the user's name before a name in that user's report, so that a user can't forge the stats of others. Names of
  * collections stay as they are, because the server has checked the user's permission for them.
  */
 const signed = (user: string, stats: Stats): Stats =>
   isOfCollection(stats.kind) ? stats : { ...stats, name: `${user}: ${stats.name}` }
 
-/** Decodes a new report. A user could fill the store with steps in the future, so its reports are never later than now. */
+/**
+ * Decodes a new report. A user could fill the store with steps in the future, so the time of a user's report is capped
+ * at now.
+ */
 export const newReportAt = ({ cell, key }: Entry, nowMillis: number): Report | undefined => {
   const report = fromValue(cell.value)
   const user = decodePart(key, newPrefix.length).part

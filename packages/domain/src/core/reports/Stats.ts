@@ -24,7 +24,7 @@ import * as Histogram from "./Histogram.ts"
  * | `signal` | the job queue of a workflow | a suspension that something from outside has ended |
  * | `offer`, `take` | the queue, tuple space or topic | an attempt that adds or takes items, or moves a subscription |
  * | `handler` | the queue, tuple space or topic | the handling of an item or a message |
- * | `lock` | as `lockName` gives it | `withLock`, or `withLockIfFree` that has got the lock |
+ * | `lock` | as `lockName` gives it | `withLock`, or `withLockIfFree` that has acquired the lock |
  * | `skip` | the same | `withLockIfFree` that has not, or a wait that has reached its `timeout` |
  * | `refusal` | the reason | something that a server has refused |
  * | `clock` | the process | a report from a process whose clock is off |
@@ -88,7 +88,7 @@ export interface Stats {
   readonly running?: Course.Running | undefined
 }
 
-/** Longer names, details and keys are cut to so many characters. */
+/** Longer names, details and keys are cut to this many characters. */
 export const maxCharacters = 256
 
 /** Keys that are stored for each name. */
@@ -98,8 +98,8 @@ const maxConflictKeys = 5
 const maxJobNames = 50
 
 /**
- * Most bytes of a report, and of one *step* of the history, which sums up the reports of a period of time. That is
- * enough for 100 to 400 names.
+ * The maximum size of a report, and of one *step* of the history, which sums up the reports of a period of time. That
+ * is enough for 100 to 400 names.
  */
 export const maxBytes = 44 * 1024
 

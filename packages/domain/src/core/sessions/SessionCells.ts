@@ -115,7 +115,7 @@ export const trySidOf = (key: Key, prefix: Key): string | undefined => {
 }
 
 /**
- * Most characters of a process's name that its session keeps. The limit is low because every process that watches
+ * The maximum length of the process name that a session stores. The limit is low because every process that watches
  * sessions reads the names.
  */
 export const maxNameLength = 100
@@ -157,7 +157,10 @@ export const leaseOf = (value: Value): number | undefined => {
 export const heartbeatValue = (count: number, atMillis?: number): Value =>
   atMillis === undefined ? fromCounter(count) : jsonValue([count, Math.floor(atMillis)])
 
-/** Most bytes of a heartbeat's value. Two safe integers fit. A larger value counts as malformed, and is not parsed. */
+/**
+ * The maximum size of a heartbeat's value, in bytes. Two safe integers fit. A larger value counts as malformed, and is
+ * not parsed.
+ */
 const maxHeartbeatBytes = 64
 
 /** Decodes a heartbeat. `undefined` if it is malformed. */
@@ -212,7 +215,7 @@ export interface Unlock {
   readonly holding: ReadonlyArray<Key>
   /** Name to show in errors and in `status`. */
   readonly owner: string
-  /** When the request was made, by the clock of its process. Only people look at it. */
+  /** When the request was made, by the clock of its process. Only for display. */
   readonly since?: number | undefined
   /** Identifies the request until its stamp is known. */
   readonly nonce: string

@@ -1,6 +1,6 @@
 /**
- * Finds the parts of a value that its Schema has as `Redacted`, and hides them from people who look at its JSON. The
- * store has the secrets themselves, so this is no access control. Pure.
+ * Finds the parts of a value that its Schema has as `Redacted`, and redacts them in the JSON that tools display. The
+ * store has the secrets themselves, so this is not access control. Pure.
  */
 import * as Predicate from "effect/Predicate"
 import type { Json, JsonObject } from "effect/Schema"
@@ -48,7 +48,10 @@ const parameterFields = new Map([
 /** The result of a search if the whole JSON must be hidden: one empty path. */
 const whole: ReadonlyArray<Path> = [[]]
 
-/** Walks some JSON beside its shapes, and collects the paths of secrets. JSON that matches no shape is hidden whole. */
+/**
+ * Walks some JSON together with its shapes, and collects the paths of secrets. JSON that matches no shape is hidden
+ * whole.
+ */
 class Finder {
   private readonly layouts: Layouts
   private readonly known = new Map<Shape, boolean>()

@@ -51,8 +51,8 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
 }
 
 /**
- * Like `differences`, for values that travel as JSON (`JsonCodec.ts`). No layout counts there.
- * A field that `read` lacks is no difference either: the reader skips it, or refuses the values that have it.
+ * Like `differences`, for values that travel as JSON (`JsonCodec.ts`). The binary layout does not matter there. A field
+ * that `read` lacks is not a difference either: the reader skips it, or refuses the values that have it.
  */
 export const jsonDifferences = (written: Shape, read: Shape, path: string): ReadonlyArray<string> => {
   if (equal(written, read)) return []
@@ -194,7 +194,7 @@ class Comparison {
     }
   }
 
-  /** Compares two shapes that are no unions. */
+  /** Compares two shapes that are not unions. */
   private compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
     // A class has the bytes and the JSON of its struct.
     if (isClassShape(old) && next.t === "struct") return this.compare(old.encoded, next, position, path)

@@ -88,7 +88,7 @@ const isWithin = (old: Level, next: Level): boolean => {
   return true
 }
 
-/** Returns false only if `differences` would find one. */
+/** Returns false only if `differences` would find a difference. */
 export const mayBeCompatible = (old: Shape, next: Shape): boolean => {
   if (versionOf(next) < versionOf(old)) return false
   const { levels } = outlineOf(next)

@@ -11,14 +11,14 @@
  */
 import { encodeNumber, encodeString, headerBytes, maxSchemaNumber, writeNumber } from "./ValueCodec.ts"
 
-/** A codec whose values can be encoded later. */
+/** A codec whose values can be encoded lazily. */
 export interface LateEncoder {
   readonly bytesOf: (decoded: unknown, schema: number) => Uint8Array
   /** Writes the same bytes into `target`, without allocating. */
   readonly writeTo?: (decoded: unknown, schema: number, target: Uint8Array, at: number) => void
 }
 
-/** Most bytes of an object whose bytes are made later. */
+/** The maximum size, in bytes, of an object that is encoded lazily. */
 export const maxLateBytes = 0x7fff
 
 /** In `header`: the value has an expiry time or other metadata (`ValueMetadata.ts`). */

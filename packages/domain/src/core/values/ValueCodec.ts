@@ -81,7 +81,7 @@ const beyondAscii = /[\u0080-\uffff]/
 /** Whether a string has one byte per character. Takes a third of the time of a loop. */
 export const isAscii = (s: string): boolean => !beyondAscii.test(s)
 
-/** Up to so many characters, a loop copies faster than `TextEncoder`. */
+/** Up to this many characters, a loop copies faster than `TextEncoder`. */
 const maxLoopLength = 96
 
 /** Writes a string at `at`. `size` is the number of its bytes in UTF-8. */

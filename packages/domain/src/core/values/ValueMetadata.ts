@@ -2,7 +2,7 @@
  * Metadata that a stored value can have after its own bytes: its expiry time, and how often it was delivered. The table
  * lists the fields from the end of the value to its front.
  *
- * | field | flag in the codec byte | bytes |
+ * | field | flag in the codec byte (hex) | bytes |
  * |---|---|---|
  * | expiry time | 80 | 8: milliseconds since 1970, a float64, big endian |
  * | numbers of interruptions and of deliveries | 40 | 4: 4 bits and 28 bits |
@@ -11,7 +11,7 @@
 import { Value } from "./Value.ts"
 import { headerBytes } from "./ValueCodec.ts"
 
-/** What an item or a tuple has been through. `deliveries` includes the one in flight. */
+/** The deliveries of an item or a tuple so far. `deliveries` includes the one in flight. */
 export interface DeliveryHistory {
   readonly deliveries: number
   readonly interruptions: number
@@ -151,7 +151,7 @@ export const withoutExpiry = (value: Value): Value =>
 
 /**
  * Sets the number of deliveries. Keeps the expiry time. Keeps the last error unless another one is given or there were
- * no deliveries. Readers need no delivery.
+ * no deliveries. A note of `withReader` is kept even without a delivery.
  */
 export const withDeliveries = (value: Value, deliveries: number, failure = failureOf(value)): Value =>
   withMetadata(
@@ -164,7 +164,7 @@ export const withDeliveries = (value: Value, deliveries: number, failure = failu
 export const withInterruptions = (value: Value, interruptions: number): Value =>
   withMetadata(value, joinCounts(deliveriesOf(value), interruptions), failureOf(value), expiryOf(value))
 
-/** Whether a reader has failed to decode the value since its last failed delivery. */
+/** Whether `reader`, the digest of a client's Schema, has failed to decode the value since its last failed delivery. */
 export const hasReader = (value: Value, reader: number | undefined): boolean =>
   reader !== undefined && failureOf(value)?.includes(` #${reader};`) === true
 

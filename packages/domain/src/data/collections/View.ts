@@ -103,7 +103,7 @@ const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
 
 /**
  * Creates a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope
- * closes. Fails with `InvalidInput` if `read` writes. If `read` fails later, the view logs a warning, tells its
+ * closes. Fails with `InvalidInput` if `read` writes. If `read` fails later, the view logs a warning, notifies its
  * readers, and retries every second.
  *
  * - Conflicts: none, it only reads.
@@ -214,7 +214,8 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
   if (attempt.nowMillis() < computed.attempt.clockMillis) return false
-  // The snapshot gets the present position, so no later move compares it with the commits that are known by now.
+  // The snapshot gets the current position of `speculativeReads`, so it is never compared later with the commits that
+  // are known by now. Compare it with them here.
   const copied = { version: computed.version, position: -1 }
   if (speculativeReads.findOverwritten(computed.attempt.journal, copied) !== undefined) return false
   if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)

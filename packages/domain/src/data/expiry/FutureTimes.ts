@@ -17,7 +17,10 @@ import { engineIn } from "../../stm/engine/Engine.ts"
 import { asAttempt } from "../../stm/kernel/Attempt.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 
-/** The most limits that a process remembers. It forgets the oldest, which costs that limit one period at most. */
+/**
+ * The maximum number of rate limits that a process tracks. It evicts the oldest, which costs that limit one period at
+ * most.
+ */
 const maxLimits = 10_000
 
 class FutureTimes {
@@ -69,9 +72,9 @@ export const futureTimesOf = (engine: StoreClient): FutureTimes => {
 }
 
 /**
- * Returns the time by which a rate limit or a hold counts. `storedMillis` is the latest time that this limit has stored
- * as the present, and the result is never before it. So the result may be ahead of `nowMillis`, to
- * which `wakeAt` refers.
+ * Returns the current time for a rate limit, or for a hold (a temporary stop of jobs). `storedMillis` is the latest
+ * time that this limit has stored as the present, and the result is never before it. So the result may be ahead of
+ * `nowMillis`, to which `wakeAt` refers.
  */
 export const nowMillisAfter = (tx: TxView, limit: Key, storedMillis: number | undefined): number =>
   futureTimesOf(engineIn(tx)).after(limit, storedMillis ?? -Infinity, tx.nowMillis(), asAttempt(tx).transaction.clock())

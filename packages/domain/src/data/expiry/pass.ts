@@ -47,7 +47,7 @@ const never = Number.MAX_VALUE
 
 const beginning: Pass = { phase: "items", from: "", hasRemoved: false, nextMillis: never, steps: 0 }
 
-/** A search reads all index cells of a map. So all requests of a day share one. In milliseconds. */
+/** A search reads all index cells of a map. So all requests of a day share one search. In milliseconds. */
 const searchEveryMillis = 86_400_000
 
 const requestsOf = ({ meta }: Collection<any>): Key => meta + encodePart("search")
@@ -55,7 +55,7 @@ const requestsOf = ({ meta }: Collection<any>): Key => meta + encodePart("search
 /** Asks for a search, because the transaction removes an entry and leaves its index cells. Reads nothing. */
 export const requestSearch = (tx: TxView, base: Collection<any>): void => {
   const remind = base.expiring?.remind
-  // Only the collection of a sweep sets no reminders. Its pass searches anyway.
+  // `remind` is missing only in the `Collection` that `sweep.ts` makes. The pass of that sweep searches anyway.
   if (remind === undefined) return
   const millis = Math.ceil((tx.nowMillis() + graceMillis) / searchEveryMillis) * searchEveryMillis
   tx.add(requestsOf(base) + encodePart(millis), 1)

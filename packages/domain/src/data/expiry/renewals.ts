@@ -3,7 +3,7 @@
  *
  * An attempt reads the time when it first needs it, and its snapshot may be older than that. Another transaction may
  * have renewed the entry in between. The attempt would then compare the old expiry time with the new time. So in that
- * case it has its reads checked, even if it writes nothing. docs/internals/CLOCKS.md has the reasons.
+ * case its reads are validated, even if it writes nothing. docs/internals/CLOCKS.md has the reasons.
  */
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { typeId } from "../../core/typeId.ts"
@@ -26,7 +26,9 @@ class Renewals implements Participant {
     this.isInDoubt = false
   }
 
-  /** Has the reads checked even if the attempt writes nothing. A store in memory checks them immediately. */
+  /**
+   * Forces a validation of the reads even if the attempt writes nothing. A store in memory validates them immediately.
+   */
   beforeCommit(attempt: Attempt): void {
     if (!this.isInDoubt) return
     const { reader } = attempt.engine

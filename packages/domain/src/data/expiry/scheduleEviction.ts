@@ -11,7 +11,10 @@ import type { CleanupTask, EvictionCause } from "../../stm/client/DueWork.ts"
 export interface ExpiringCollection extends CleanupTask {
   /** Records in the store that a value expires at this time, in case this process does not live that long. */
   readonly remind?: (tx: TxView, millis: number) => void
-  /** Has this process sweep the collection, now and whenever more is due, because it has met what another one has left. */
+  /**
+   * Makes this process sweep the collection, now and whenever more is due. Called when it finds leftovers of another
+   * process.
+   */
   readonly sweepSoon?: (tx: TxView) => void
 }
 

@@ -71,7 +71,7 @@ const sweepMap: Sweep = (tx, { index: expiryPrefix, items: entryPrefix, meta, na
     expiryOf: ({ key }) => decodePart(key, expiryPrefix.length).part as number,
     remove: (expired) => {
       Items.evictExpired(base, tx, expired.length)
-      // These removals leave notes, but `base` sets no reminders.
+      // These removals leave notes about lowered counts (`TotalCells.ts`), but `base` sets no reminders for them.
       if (totals.length > 0) nextOfTotals.push(tx.nowMillis() + graceMillis)
     },
     indexCells: indexCellsPrefix(meta),
@@ -161,7 +161,7 @@ const sweepCollection = (tx: TxView, name: string, limit: number): number | unde
 /**
  * Removes the cell that an election or a barrier leaves behind, once it is old and not in use. For an election, that
  * cell has the last term. For a barrier, it has the *generation*: how often the barrier has released its callers. (That
- * is unrelated to the generation of an index.) If the cell must stay, returns the time at which to look again.
+ * is unrelated to the generation of an index.) If the cell must stay, returns the time at which to check again.
  */
 const sweepUnused = <A extends { readonly atMillis: number }>(
   tx: TxView,
@@ -196,7 +196,7 @@ export const sweep = (tx: TxView, subject: Key, limit: number): number | undefin
   const { changeCount } = tx
   const next = typeof name === "string" ? sweepCollection(tx, name, limit) : tx.nowMillis() + laterMillis
   if (next === undefined || next === never) return undefined
-  // A damaged or forged cell may look due, and yet not be removed. So if more is due but nothing has changed, wait a
+  // A corrupt or forged cell may look due, and yet not be removed. So if more is due but nothing has changed, wait a
   // while. Otherwise the sweep would repeat without end.
   const isStuck = next <= tx.nowMillis() && tx.changeCount === changeCount
   return isStuck ? tx.nowMillis() + graceMillis : next

@@ -1,6 +1,6 @@
 /**
  * Lists, retries and removes the dead letters of a queue or a tuple space. It works on values that this process can't
- * read, too. Each kind says only how a dead letter returns, and what its removal frees.
+ * read, too. Each kind of collection says only how a dead letter is requeued, and what its removal frees.
  */
 import * as Result from "effect/Result"
 import { checkCallOptions } from "../../backend/input/knownOptions.ts"
@@ -15,7 +15,7 @@ import type { Undelivered } from "../collections/queue/QueueTypes.ts"
 import { encodeStamp } from "../schema/Key.ts"
 import { newerReads } from "../schema/newerValues.ts"
 
-/** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
+/** The maximum number of items that one take, poll or change of dead letters moves. They must fit into one request. */
 export const maxBulkItems = 10_000
 
 /** Checks how many items a call may list or change. Default: 256. */

@@ -16,14 +16,16 @@ export class LeaseLost extends Schema.TaggedError<LeaseLost>()("LeaseLost", {
   id: Schema.optional(Schema.String)
 }) {}
 
-/** The error of `takeLeased` and `done`. It is retryable, so that a worker which retries such errors takes again. */
+/**
+ * The error of `takeLeased` and `done`. It is retryable, so that a worker which retries such errors takes a new item.
+ */
 export const notAcknowledged = (label: string): StoreError =>
   unavailable(
     `${label} lost its lease. It is not acknowledged, and will be delivered again. Take again, and set a longer Sessions.Lease if this happens often`,
     { code: "LeaseLost" }
   )
 
-/** The error of a `done` that comes a second time, or after its scope or handler. */
+/** The error of a `done` that is called a second time, or after its scope or handler has ended. */
 export const alreadyEnded = (label: string): StoreError =>
   invalidInput(`${label} is no longer leased. Nothing was done. Call done once, before its scope or handler ends`)
 
@@ -33,7 +35,10 @@ const isLoss = (error: unknown): boolean =>
   hasCode(error, "LeaseLost") ||
   (Predicate.hasProperty(error, "reason") && Predicate.isTagged(error.reason, "LockLost"))
 
-/** Whether the end of its session explains a handler's exit: it was interrupted, or has failed with an error for that. */
+/**
+ * Whether the loss of its session can explain a handler's exit: the handler was interrupted, or has failed with
+ * `LeaseLost` or `LockLost`.
+ */
 export const isExplainedByLoss = (exit: Exit.Exit<unknown, unknown>): boolean =>
   Exit.isFailure(exit) &&
   exit.cause.reasons.some(

@@ -5,7 +5,8 @@
  * Each item is taken under the lease of this process's session. If the process dies, another process requeues
  * the item. If the lease is lost while a handler runs, the handler is interrupted.
  *
- * A take that waits holds nothing, so its session closes after a lease. The take then waits on without a session.
+ * A take that waits holds nothing, so its session closes after one lease duration. The take then continues to wait
+ * without a session.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -81,8 +82,8 @@ export interface ItemProvider<H extends LeasedItem> {
   /** Cells that every take reads. They are fetched together with the session. */
   readonly keys?: ReadonlyArray<Key>
   /**
-   * Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. Skips those that `reader`
-   * has left (`readers.ts`).
+   * Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. Skips those that clients
+   * with the Schema digest `reader` can't decode (`readers.ts`).
    */
   readonly take: (
     tx: TxView,
@@ -160,7 +161,7 @@ type TakeResult<H> = H | Unreadable | Prepared | SessionEnded
 
 const isHeld = <H extends LeasedItem>(taken: TakeResult<H>): taken is H => "session" in taken
 
-/** Waits without a session until there may be an item. Meanwhile, this process still takes over from dead ones. */
+/** Waits without a session until there may be an item. Meanwhile, this process still cleans up after dead processes. */
 export const idleUntilItem = (
   { awaitItem, base }: Pick<ItemProvider<any>, "awaitItem" | "base">,
   sid = "",
@@ -242,11 +243,14 @@ export const takeFrom = <H extends LeasedItem>(
 
 const isDropped = (error: StoreError): boolean => hasCode(error, "Dropped")
 
-/** A drop removes leased items, too. So the end of such a lease has found no item, and has not failed. */
+/**
+ * A drop of the collection removes leased items, too. So `Dropped` at the end of a lease is not a failure, and only
+ * means that the item is gone.
+ */
 const unlessDropped = (end: Effect.Effect<boolean, StoreError, any>) =>
   Effect.catchIf(end, isDropped, () => Effect.succeed(false))
 
-/** Least time between two warnings about items that this process cannot read, in milliseconds. */
+/** The minimum time between two warnings about items that this process cannot read, in milliseconds. */
 const unreadableIntervalMillis = 10_000
 
 /** Runs handlers with the items of one collection. */
@@ -385,7 +389,8 @@ export class LeasedHandlers<H extends LeasedItem> {
         // A store in a new epoch may have lost the take. Otherwise this transaction has called `done` before.
         throw session.isOutdated() ? notAcknowledged(label) : alreadyEnded(label)
       })
-      // Like any acknowledgement, it passes the fence of a migration. A transaction around it does not.
+      // Like any acknowledgement, `done` is allowed in a process that `migrate` has fenced off. A transaction around it
+      // is not.
       const release = Effect.catchIf(
         retryingInOutages(base.store, Effect.provideService(removal, IsReleasing, true)),
         isDropped,

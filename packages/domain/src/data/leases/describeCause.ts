@@ -9,7 +9,7 @@ import * as Formatter from "effect/Formatter"
 /** Characters kept of a `Cause` with its stacks. */
 const maxCauseCharacters = 8_000
 
-/** Most errors of one `Cause` whose messages or fields are included in its description. */
+/** The maximum number of errors of one `Cause` whose messages or fields are included in its description. */
 const maxErrors = 16
 
 /**

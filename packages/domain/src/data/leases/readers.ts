@@ -1,12 +1,13 @@
 /**
  * Lets the leased takes of a server's client skip work that the server can decode, and the client can't.
  *
- * The client finds that out only when it has leased the work. It then gives the lease up, and names itself as a *reader*:
- * the digest of its Schema. The store notes the reader with the work, and takes that name this reader skip it. So a
- * release need not lease all such work again, whatever the number of its clients and of the servers.
+ * The client finds that out only when it has leased the work. It then gives the lease up, and sends the digest of its
+ * Schema, which the code calls a *reader*. That digest is stored with the work, and later takes that send the same
+ * digest skip it. So the clients of one release need not lease all such work again, however many clients and servers
+ * there are.
  *
- * A client names its reader only for `retryUnreadableMillis` after it has failed to decode something. So it skips nothing
- * just because its Schema has the digest of an older one, or because of a temporary failure long ago.
+ * A client sends its digest only for `retryUnreadableMillis` after it has failed to decode something. So it skips
+ * nothing just because its Schema has the digest of an older one, or because of a temporary failure long ago.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -23,14 +24,14 @@ export const noteReader = (tx: TxView, key: Key, reader: number): boolean => {
   return true
 }
 
-/** The most readers that a process tells apart. Few releases are in use at a time. */
+/** The maximum number of readers that a process tracks. Few releases are in use at a time. */
 const maxReaders = 16
 
 const standIns = sharedByCopies("readers", () => new WeakMap<object, Map<number, object>>())
 
 /**
- * Returns what stands for `owner` in the takes of a reader. Takes that skip different work must not share what they
- * have passed, nor a wait queue, in which only the first one looks.
+ * Returns an object that identifies the pair of `owner` and `reader`, for use as a key. Takes that skip different work
+ * must not share a skip cursor (`UnreadableItems.ts`), nor a wait queue, in which only the first take reads the store.
  */
 export const forReader = (owner: object, reader: number | undefined): object => {
   if (reader === undefined) return owner

@@ -16,13 +16,13 @@ import { backoffAfterInterruption } from "./interruptions.ts"
 
 /**
  * How a delivery ends without success:
- * - `cancelled`: no handler has seen the value, or its worker has stopped in good order. That counts as nothing.
- * - `interrupted`: that counts as no delivery, but many interruptions cause a backoff.
+ * - `cancelled`: no handler has seen the value, or its worker has stopped gracefully. This changes no count.
+ * - `interrupted`: this does not count as a delivery, but many interruptions cause a backoff.
  * - an error: the handler has failed, or its process has died.
  */
 export type DeliveryEnd = "cancelled" | "interrupted" | { readonly error: string }
 
-/** Returns how a delivery ends whose handler has not succeeded. A worker is only interrupted when it stops. */
+/** Classifies the end of a delivery whose handler has not succeeded. A worker is only interrupted when it stops. */
 export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean): DeliveryEnd => {
   if (!Cause.hasInterruptsOnly(cause)) return { error: messageOf(cause) }
   return isOfWorker ? "cancelled" : "interrupted"

@@ -330,7 +330,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     else this.contended.delete(engine)
   }
 
-  /** Makes a request under this process's session. If it doesn't complete, it is removed. */
+  /** Makes a request under this process's session. If the call fails or is interrupted, the request is removed. */
   private makeRequest<A>(
     nodes: ReadonlyArray<NodeMode>,
     options: LockRequest,
@@ -358,8 +358,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
 }
 
 /**
- * Returns the queues of the paths that a request writes, if it waits for the session's other writers in the process
- * (`localWaiters.ts`). The request of a client can't, because the client may release its locks at any server.
+ * Returns the queues of the paths that a request locks exclusively, if the request can wait in memory for the session's
+ * other writers (`localWaiters.ts`). The request of a client can't, because the client may release its locks at any
+ * server.
  */
 const localQueuesOf = ({ client, engine }: Requester, { nodes, tree }: Unlock): ReadonlyArray<Key> =>
   client === undefined && isNear(engine)

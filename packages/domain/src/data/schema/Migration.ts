@@ -38,7 +38,7 @@ export interface BackOptions<Later, Current> {
  * `Migrations.check` tests that.
  *
  * A top-level field that keeps its name and its Schema must keep its value, or the read fails with `Undecodable`. So
- * indexes by such fields need no new build. If the meaning of a field changes, give the field a new name.
+ * indexes by such fields need not be rebuilt. If the meaning of a field changes, give the field a new name.
  *
  * A migration runs for every stored Schema whose values match `from`, even if they also match the current one. If
  * several match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result is invalid, the
@@ -66,7 +66,7 @@ export const migration = <S extends Schema.Constraint, B>(
 
 /**
  * Creates a migration from a later Schema of the application to the current one, for the option `migrations`. Deploy it
- * before that Schema, so that both versions can run side by side, and you can roll back.
+ * before that Schema, so that both versions can run at the same time, and you can roll back.
  *
  * It converts the values that were written under `from`, and those that match `from` but not the current Schema. So it
  * never touches what this version could read before. Unlike a `migration`, it need not match any stored Schema, and it

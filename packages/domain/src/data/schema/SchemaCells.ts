@@ -1,8 +1,8 @@
 /**
  * Reads and writes the cells in which a store records the schemas of its collections.
  *
- * Each schema has a number, and each value contains the number of its schema. A schema is never changed or forgotten,
- * because a running process may still write under that number. All that can change is in one more cell per collection,
+ * Each schema has a number, and each value contains the number of its schema. A schema is never changed or deleted,
+ * because a running process may still write under that number. The mutable state is in one more cell per collection,
  * the `History`. Each sub-schema, such as that of the results of a job queue, has numbers and a history of its own.
  *
  * All these cells of a name are in one of two key ranges. The end of a drop moves them from `schemasPrefix` to
@@ -42,10 +42,10 @@ export interface RegisteredSchema {
 export interface History extends RecordedMigrations {
   /** The schemas under which `migrate` has forbidden to write. */
   readonly fenced: ReadonlyArray<FencedSchema>
-  /** The numbers of the schemas of which `migrate` has left no value. */
+  /** The numbers of the schemas that have no values left after a `migrate`. */
   readonly retired: ReadonlyArray<number>
   /**
-   * The schemas that `migrate` is about to retire, each with the revision that it has begun for that. A write under
+   * The schemas that `migrate` is about to retire, each with the revision at which that began. A write under
    * such a schema takes it off this list.
    */
   readonly retiring: ReadonlyArray<{ readonly number: number; readonly revision: number }>
@@ -95,7 +95,7 @@ export interface StoredSchemas {
 /** The schemas of all collections are below this key. */
 export const schemasPrefix = SystemKeys.perCollection.schemas
 
-/** Those of dropped collections are below this key instead. */
+/** The schemas of dropped collections are below this key instead. */
 export const freedPrefix = SystemKeys.perCollection.freed
 
 const historyPart = "history"

@@ -1,4 +1,4 @@
-/** Finds the defaults of a Schema: what it makes of fields that a stored value lacks. */
+/** Finds the defaults of a Schema: the values that it decodes for fields that a stored value lacks. */
 import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -7,7 +7,7 @@ import * as Shape from "../../core/values/Shape.ts"
 import { missingFields } from "../../core/values/ShapeDifference.ts"
 import { runSchema, type SchemaContext } from "./synchronous.ts"
 
-/** A struct with only one field, which shows what the Schema makes of it if it is missing. */
+/** Wraps one field in a struct. Decoding `{}` with it gives the field's default. */
 export type InStruct = Schema.Codec<{ readonly field: unknown }, object>
 
 const structWith = (field: SchemaAST.AST): InStruct =>

@@ -1,6 +1,6 @@
 /**
  * Lets `Schema.fromJsonString` return its result synchronously. Its transformation never waits, and needs no service.
- * But it returns an effect that must be run, so each operation would stop for it (`CodecEffects.ts`).
+ * But it returns an effect that must be run, so each operation would be suspended for it (`CodecEffects.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -12,7 +12,7 @@ type Getter = SchemaGetter.Getter<unknown, any, any>
 
 const sourceOf = (getter: Getter) => (getter._tag === "TransformEffect" ? String(getter.transform) : undefined)
 
-/** Effect makes new getters for each Schema, so only their source text shows that they are its own. */
+/** Effect makes new getters for each Schema, so its JSON getters can only be recognized by their source text. */
 const isJson = (decode: Getter, encode: Getter): boolean =>
   sourceOf(decode) !== undefined &&
   sourceOf(decode) === sourceOf(SchemaGetter.parseJson()) &&

@@ -1,6 +1,7 @@
 /**
- * The rule for migrations: a field that keeps its name and its Schema keeps its value. Each conversion tests the rule.
- * So an index by kept fields outlives a migration, and an old release can index a value that it can't read.
+ * The rule for migrations: a field that keeps its name and its Schema keeps its value. Each conversion of a value
+ * checks the rule. So an index by such kept fields stays valid across a migration, and an old release can index a value
+ * that it can't read.
  *
  * The rule covers the top-level fields of a struct or a class.
  */
@@ -54,13 +55,14 @@ export const isStoredAlike = (
   }
   const form = formOf(a, codecA)
   if (form !== undefined && form === formOf(b, codecB)) return true
-  // A Schema that waits, or lacks a service, has no stored form here, and one that encrypts has another each time.
+  // A Schema that waits, or lacks a service, gives no bytes here, and one that encrypts gives different bytes each
+  // time.
   return (form === undefined || form !== formOf(a, codecA)) && looksSame(left, right, "asStored")
 }
 
 /**
- * Returns an object that has only the fields `names`, which `get` gives. Returns `undefined` if `use` asks that object
- * for anything else, even if `use` catches the error.
+ * Calls `use` with a proxy that has only the fields `names`, read through `get`, and returns that proxy. Returns
+ * `undefined` if `use` accesses anything else, even if `use` catches the error.
  */
 export const ifEnough = (names: ReadonlyArray<string>, get: (name: string) => unknown, use: (view: any) => unknown) => {
   let isEnough = true
@@ -95,7 +97,7 @@ const hasStoredFields = (ast: SchemaAST.AST): boolean =>
 export const readableFields = (codec: Codec<any>, other: Shape): ReadonlyArray<string> =>
   hasStoredFields(codec.schema.ast) ? keptFields(codec.shape, other) : []
 
-/** Like `ifEnough`, for the fields that `own` shares with a value that was stored under another shape. */
+/** Like `viewIfSufficient`, for the fields that `own` shares with a value that was stored under another shape. */
 export const readKept = (
   own: Codec<any>,
   stored: Shape,

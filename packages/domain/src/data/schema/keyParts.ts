@@ -1,4 +1,7 @@
-/** Takes the Schema of a key apart. Clients of a server use this too, so it imports nothing of the engine. */
+/**
+ * Inspects the Schema of a key, and derives the Schemas of its prefixes and range bounds. Clients of a server use this
+ * too, so it imports nothing of the engine.
+ */
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
@@ -36,7 +39,7 @@ const tuplesOf = (ast: AST): ReadonlyArray<SchemaAST.Arrays> =>
     return member._tag === "Arrays" ? [] : tuplesOf(member.encoding.at(-1)!.to)
   })
 
-/** Returns the Schema of the beginnings of a tuple that have at least `least` parts. */
+/** Returns the Schema of the prefixes of a tuple that have at least `least` parts. */
 const beginningsOf = ({ elements, rest }: SchemaAST.Arrays, least: number): Schema.Codec<unknown, unknown> => {
   const parts = elements.map((element, i) => (i < least ? element : Schema.optionalKey(schemaOf(element)).ast))
   const further = rest.length > 1 ? [Schema.Union(rest.map(schemaOf)).ast] : rest
@@ -55,7 +58,7 @@ const wholePartsOf = (member: AST): number =>
     ? member.elements.length + Math.max(0, member.rest.length - 1)
     : 0
 
-/** Returns the length from which on a bound is a whole key. */
+/** Returns the minimum length at which a bound is a whole key. */
 export const wholeLengthOf = (ast: AST): number => Math.max(0, ...membersOf(ast).map(wholePartsOf))
 
 /** Returns the Schema of the bounds of a range: whole keys, and one or more first parts of tuples. */

@@ -1,7 +1,7 @@
 /**
  * Lets an application read values that a newer release has written. The application may see only a part of such a
  * value: it skips optional fields that it does not know, and a reverse migration may drop anything. Writing what it has
- * seen would silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or
+ * seen would silently lose the rest. So these reads are remembered, and `CollectionValues.encode` preserves the rest or
  * refuses the write.
  */
 import * as Context from "effect/Context"

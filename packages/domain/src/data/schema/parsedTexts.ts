@@ -1,9 +1,9 @@
 /**
- * Caches what the cells with shapes parse to: schemas, histories and the definitions of indexes.
+ * An LRU cache of parsed metadata cells: schemas, histories and the definitions of indexes.
  *
- * An opening reads these cells in several transactions, and most tenants have the same ones. All that is known of a
- * shape is cached by its identity (`ShapeOrder.ts`), so equal texts must give the same object. That knowledge goes when
- * the text leaves this cache.
+ * Opening a collection reads these cells in several transactions, and most tenants have the same ones. Results about a
+ * shape are memoized by object identity (`ShapeOrder.ts`), so equal texts must give the same object. These results are
+ * freed when the text is evicted from this cache.
  */
 import type { Shape } from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -17,17 +17,17 @@ export const textOf = (value: Value, codec?: number): string => {
   return cellTexts.get(value)!
 }
 
-/** The most characters of all texts. Beyond that, the longest unused text goes. */
+/** The maximum total length of the cached texts. Beyond it, the least recently used text is evicted. */
 export const maxCachedChars = 4 * 2 ** 20
 
-/** The longest unused text comes first. */
+/** The least recently used text comes first. */
 const parsedByText = new Map<string, { readonly parse: unknown; readonly parsed: unknown }>()
 let cachedChars = 0
 
 /** Returns `parse(text)`, which must not be changed. */
 export const parseOnce = <A>(text: string, parse: (text: string) => A): A => {
   const known = parsedByText.get(text)
-  // One store may have a text as a schema that another store has as a history.
+  // The same text may be a schema in one store and a history in another, so the parser must match, too.
   const entry = known?.parse === parse ? known : { parse, parsed: parse(text) }
   if (!parsedByText.delete(text)) cachedChars += text.length
   parsedByText.set(text, entry)

@@ -146,7 +146,10 @@ const checksChangedForm = (node: SchemaAST.AST): boolean => {
   return node._tag === "Suspend" || node.encoding?.some(mayRefuseDecimal) === true
 }
 
-/** Whether a valid value may be stored in a form that does not decode. Then each value must be decoded on trial. */
+/**
+ * Whether a valid value may be stored in a form that does not decode. Then each write must check that its value
+ * decodes.
+ */
 export const mayFailOnRead: (ast: SchemaAST.AST) => boolean = memoize((ast) => hasNode(ast, checksChangedForm))
 
 /** Like `Schema.encodeUnknownEffect(codec)`, but fails for a value that would not decode. `codec` stores `schema`. */
@@ -218,7 +221,7 @@ const structDiff = (
   const types = new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
   const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
   return firstDiff(names, (name) => {
-    // An instance of a class may have a getter for a declared field. So such a field is read even if it is no own
+    // An instance of a class may have a getter for a declared field. So such a field is read even if it is not an own
     // property.
     const before = types.has(name) && written[name] !== undefined ? written[name] : fieldOf(written, name)
     const after = types.has(name) && read[name] !== undefined ? read[name] : fieldOf(read, name)
@@ -267,8 +270,8 @@ const declaredDiff = (
   }
   const [before, after] = [written, read].map((value) => itemsOf(value, typeParameters.length))
   const diff = { path: [], written, read }
-  // This declared type is no known container, so its parts can't be compared one by one. A type without parameters is
-  // compared by its equivalence. Errors and other types are assumed to be kept.
+  // This declared type is not a known container, so its parts can't be compared one by one. A type without parameters
+  // is compared by its equivalence. Errors and other types are assumed to be kept.
   if (before === undefined || after === undefined) {
     return typeParameters.length > 0 || written instanceof Error || equivalenceOf(ast)(written, read) ? undefined : diff
   }
@@ -304,7 +307,7 @@ const jsonDiff = (written: unknown, read: unknown): RoundTripDiff | undefined =>
     const names = new Set([...Object.keys(written), ...Object.keys(read)])
     return firstDiff(names, (name) => jsonDiff(fieldOf(written, name), fieldOf(read, name)))
   }
-  // An object of a class, such as a `Date`, is no JSON. But another member of a union may have stored it, and then it
+  // An object of a class, such as a `Date`, is not JSON. But another member of a union may have stored it, and then it
   // reads back equal.
   const isKept = Predicate.isObject(read) && !isPlain(read) && !isPlain(written) && Equal.equals(written, read)
   return isKept ? undefined : { path: [], written, read }

@@ -1,5 +1,5 @@
 /**
- * Finds the `Redacted` parts of a Schema, so that the secrets in its values can be kept from people who look at them.
+ * Finds the `Redacted` parts of a Schema, so that the secrets in its values can be masked in the dashboard and the CLI.
  */
 import type * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
@@ -23,7 +23,7 @@ const childrenOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
   }
 }
 
-/** A recursive Schema may make new nodes for ever. One with more nodes than this counts as secret. */
+/** A recursive Schema may expand without bound. A Schema with more nodes than this counts as secret. */
 const maxNodes = 10_000
 
 /** Whether a Schema has a `Redacted` anywhere, also on its encoded side. */
@@ -38,8 +38,8 @@ export const hasRedacted = (root: SchemaAST.AST): boolean => {
 }
 
 /**
- * Returns a function that finds the secrets in the JSON of a value. A recursive Schema that makes new nodes for ever
- * has no shape. Its whole value then counts as secret.
+ * Returns a function that finds the secrets in the JSON of a value. A recursive Schema that expands without bound has
+ * no shape. Its whole value, which has the empty path, then counts as secret.
  */
 export const secretsOf = (schema: Schema.Constraint): ((json: Schema.Json) => ReadonlyArray<Secrets.Path>) => {
   try {

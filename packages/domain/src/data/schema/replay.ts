@@ -1,9 +1,9 @@
 /**
  * Tests whether a Schema with transformations sees all of a value that a newer release has written.
  *
- * The test decodes the value, encodes it again, and compares the bytes. But a transformation need not give its input
- * back: it may encrypt with a random IV, or normalize. So each one is *replayed*. If it is asked to encode what it has
- * just decoded, it returns the input from which it decoded that. If a field was dropped in between, even inside
+ * The test decodes the value, encodes it again, and compares the bytes. But a transformation need not round-trip
+ * exactly: it may encrypt with a random IV, or normalize. So each one is *replayed*. If it is asked to encode what it
+ * has just decoded, it returns the input from which it decoded that. If a field was dropped in between, even inside
  * encrypted JSON text, it is asked for something else, and the bytes differ.
  *
  * A transformation whose decoded side the newer release has changed may itself drop the new part. It is not replayed,

@@ -32,7 +32,10 @@ export const raiseRevision = (tx: TxView, name: string): number => {
 /** For each open store, the revisions in which this process has dropped collections. */
 const ownDrops = sharedByCopies("ownDrops", () => new WeakMap<object, Map<string, number>>())
 
-/** The most drops that a process remembers. A handle from before an older drop fails as in any other process. */
+/**
+ * The maximum number of drops that a process remembers. For an older drop, its handles fail as those of any other
+ * process do.
+ */
 const maxOwnDrops = 10_000
 
 /** A process that drops a collection knows that it is gone. So its handles may use the next collection of that name. */
@@ -54,13 +57,17 @@ export const usedSince = (store: object, name: string, before: number | undefine
 export const isFenced = ({ fenced }: History, number: number): boolean =>
   fenced.some((each) => each.number === number && each.isLifted !== true)
 
-/** Returns the fences without those of some schemas. Processes that were running at the time stay fenced off. */
+/**
+ * Returns the fences, with those of the schemas `numbers` marked as lifted. Processes that were running when a fence
+ * was set stay fenced off.
+ */
 export const lifted = ({ fenced }: History, numbers: ReadonlyArray<number>): ReadonlyArray<FencedSchema> =>
   fenced.map((each) => (numbers.includes(each.number) ? { ...each, isLifted: true } : each))
 
 /**
- * Whether a process converts values that are in use. Its Schema is then that of a later release, although it equals one
- * that was fenced off. With `countsBack`, a reverse migration counts, too: `migrate` then undoes the earlier migration.
+ * Whether a process has a migration from a stored schema that is in use. It is then a later release, even if its Schema
+ * equals one that was fenced off. With `countsBack`, a reverse migration counts, too: `migrate` then undoes the earlier
+ * migration.
  */
 export const isSuccessor = (comparison: Comparison, verdicts: ReadonlyArray<Verdict>, countsBack: boolean): boolean =>
   verdicts

@@ -26,7 +26,7 @@ export const runSchema = <A, E>(effect: Effect.Effect<A, E, unknown>, context: S
 export const hasWaited = (exit: Exit.Exit<unknown, unknown>): boolean =>
   Exit.isFailure(exit) && Cause.isAsyncFiberError(Cause.squash(exit.cause))
 
-/** Words the rule for `subject`. `outcome` says what has become of the call. */
+/** Returns the error message for an asynchronous Schema of `subject`. `outcome` says what happened to the call. */
 export const mustBeSynchronous = (subject: string, outcome: string): string =>
   `The Schema of ${subject} must be synchronous, but this one is asynchronous. ${outcome}. ` +
   "Make its transformation synchronous. If nothing is stored yet, you can instead declare `Schema.toEncoded(schema)`, and convert in your own code"

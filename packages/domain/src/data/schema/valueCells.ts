@@ -1,7 +1,7 @@
 /**
  * Finds the values of a collection by their schema numbers, whatever its kind. Opening a collection asks here whether
- * any value of an old schema is left. Cells that are no values, such as counters and index cells, have the number 0.
- * The reads are outside transactions, so they never get priority, and no writer waits for them.
+ * any value of an old schema is left. Cells that are not user values, such as counters and index cells, have the number
+ * 0. The reads are outside transactions, so they never get priority, and no writer waits for them.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -15,7 +15,7 @@ import type { Item } from "../../stm/kernel/TxView.ts"
 import { revisionKey } from "./revision.ts"
 import { keysBelow, type RegisteredSchema } from "./SchemaCells.ts"
 
-/** Most cells of one read. */
+/** The maximum number of cells per read. */
 const pageCells = 1024
 
 /** All keys of a collection, without its schemas and its revision. */

@@ -3,7 +3,7 @@
  * 4.2.3 ends each member with a link to `Unknown`, by which it notes its choice while it encodes. That link hides the
  * tags, so decoding runs the code of all earlier members on the value, and dies if that code throws.
  *
- * `unionTags.test.ts` fails once Effect has mended that. Then require that version, and delete this file and its
+ * `unionTags.test.ts` fails once Effect has fixed that. Then require that version, and delete this file and its
  * namesake in `@weft/raft`.
  */
 import { identity, memoize } from "effect/Function"

@@ -1,4 +1,7 @@
-/** Lets a process write values that it can't decode. This is apart from `readBack.ts`, which a browser does not load. */
+/**
+ * Lets a process write values that it can't decode. Some writes check that their value decodes (`readBack.ts`), and
+ * such a process must pass that check. This file is separate because a browser does not load `readBack.ts`.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -11,8 +14,8 @@ const isForbidden = (issue: SchemaIssue.Issue): boolean =>
   ("issues" in issue && issue.issues.some(isForbidden))
 
 /**
- * Whether a trial has failed because this process can't decode at all, which says nothing about the value. A writer may
- * have the key that encrypts a field, and lack the service or the setting that decrypts it.
+ * Whether a trial decoding has failed because this process can't decode at all, which says nothing about the value. A
+ * writer may have the key that encrypts a field, and lack the service or the setting that decrypts it.
  */
 const isWriteOnly = (cause: Cause.Cause<unknown>): boolean =>
   cause.reasons.every(

@@ -1,6 +1,6 @@
 /**
- * A server makes requests for its clients, such as joining the queue of a lock. This file makes each take effect once,
- * however often and to whichever server the client sends it.
+ * A server makes requests for its clients, such as joining the queue of a lock. This file deduplicates them, so each
+ * takes effect once, however often and to whichever server the client sends it.
  *
  * The client numbers its requests within a *series*, and begins the next request only when the last has ended. For each
  * series, the client's session has one cell: `(null, "session", null, sid, "request", series, stamp)`. The key has the

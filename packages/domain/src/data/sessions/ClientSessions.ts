@@ -3,7 +3,7 @@
  * when a heartbeat is written, by calling any server of the store. So the session lives as long as the client does,
  * even if the server that opened it dies.
  *
- * All that matters of the session is in the store, so another server can take over at any time. A server only caches
+ * The session's state is all in the store, so another server can take over at any time. A server only caches
  * the session until it ends.
  */
 import * as Clock from "effect/Clock"
@@ -145,7 +145,7 @@ export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Eff
     })
   })
 
-/** Ends a session, and releases what it holds. `isStopped` says that the client ends in good order. Idempotent. */
+/** Ends a session, and releases what it holds. `isStopped` says that the client shuts down gracefully. Idempotent. */
 export const close = <Id>(store: StoreKey<Id>, id: string, isStopped = false): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(
     Operation.make(store, "session.close", (tx) => {

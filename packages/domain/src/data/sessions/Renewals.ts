@@ -1,5 +1,5 @@
 /**
- * Times the heartbeats of a session, and decides when its lease is over. Clients of a server use this too, so it
+ * Schedules the heartbeats of a session, and decides when its lease is over. Clients of a server use this too, so it
  * imports nothing of the engine.
  *
  * The lease counts from when the last acknowledged heartbeat was sent. If each heartbeat were sent only after the

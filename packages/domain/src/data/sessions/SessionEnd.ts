@@ -106,7 +106,7 @@ export abstract class SessionEnd {
     }
   }
 
-  /** Keeps the session from closing for want of use, until the returned function is called, which must happen once. */
+  /** Keeps the session from closing as idle, until the returned function is called, which must happen once. */
   readonly pin = (): (() => void) => {
     this.#pins++
     return () => {
@@ -119,7 +119,7 @@ export abstract class SessionEnd {
     this.#wasUsed = true
   }
 
-  /** Whether the session has a pin or a listener, or was used since `untilUnused` last looked. */
+  /** Whether the session has a pin or a listener, or was used since `untilUnused` last checked. */
   isInUse(): boolean {
     return this.#wasUsed || this.isPinned()
   }

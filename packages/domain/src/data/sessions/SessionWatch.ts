@@ -1,15 +1,16 @@
 /**
- * Finds the sessions of dead processes, and ends them. A process has one watch for each store. It runs while the
- * process has a session, or may need what another session holds. Behind a server, a user's process sees only the
- * sessions of that user, and the server sees all.
+ * The failure detector: finds the sessions of dead processes, and ends them. A process has one watch for each store. It
+ * runs while the process has a session, or may need what another session holds. Behind a server, a user's process sees
+ * only the sessions of that user, and the server sees all.
  *
- * A long-running process reads all heartbeats on each tick, every quarter of a lease (`HeartbeatObserver.ts`). A
+ * A long-running process polls all heartbeats every quarter of a lease, which is one tick (`HeartbeatObserver.ts`). A
  * short-lived process may end before its first tick. So a process also reads them when it closes its store, or finds a
- * lock taken. It then waits only for the sessions that are suspect, to see whether they are dead (`suspects.ts`).
+ * lock taken. It then waits only for the suspects, whose last heartbeat is older than a lease, to see whether they are
+ * dead (`suspects.ts`).
  *
- * A process that waits for work needs no session, but must still take over from the dead. It is *on call*: one
- * transaction waits, without a timer, until the store has a session or a leftover, and then starts the ticks. Watching
- * writes nothing, so two processes on call don't keep each other awake.
+ * A process that waits for work needs no session, but must still recover the work of dead processes. It is *on call*:
+ * instead of polling, one transaction waits until the store has a session or a leftover (see below), and then starts
+ * the ticks. Watching writes nothing, so two processes on call don't keep each other awake.
  *
  * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
  */
@@ -49,10 +50,13 @@ const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
 
 const defaultLeaseMillis = timeoutsOf().leaseMillis
 
-/** One in so many ticks also looks for leftovers. */
+/** The number of ticks between two searches for leftovers. */
 const ticksPerSearch = 16
 
-/** Most suspects that a process watches concurrently, and most sessions of a user that it removes together. */
+/**
+ * The maximum number of suspects that a process watches concurrently, and of one user's sessions that it removes
+ * concurrently.
+ */
 const maxSuspects = 64
 
 /**
@@ -120,15 +124,18 @@ class SessionWatch {
     })
   }
 
-  /** Keeps the commits of a session that this process is about to open from ending the wait on call, which costs reads. */
+  /**
+   * Makes `onCall` ignore a session that this process is about to open. Its commits would otherwise start the ticks,
+   * which cost reads.
+   */
   ignore(sid: string): void {
     this.ignored = sid
   }
 
   /**
    * Treats a session that has ended like that of another process, and watches until the store has no session. So a dead
-   * process is removed even if all others hold their sessions only briefly. The wait on call does that without a read, if
-   * the session is known to have left nothing.
+   * process is removed even if all others hold their sessions only briefly. If the session is known to have left
+   * nothing and `onCall` is waiting, that wait suffices, and saves the read.
    */
   disown(sid: string, clock: Clock.Clock, hasLeftNothing = false): void {
     this.own.delete(sid)
@@ -173,7 +180,7 @@ class SessionWatch {
       const [session, action] = [exists, cleanup].map((prefix) => ({ ...Cells.rangeOf(prefix, user), limit: 2 }))
       const reminders = user === undefined ? [ReminderCells.first] : []
       tx.prefetch([], [session!, action!, ...reminders])
-      // A second cell may hide further ones.
+      // The read stops after two cells. So a second cell always counts, because others may follow it.
       const hasAny = (range: Range) => tx.range(range).some(({ key }, i) => i > 0 || !this.isIgnored(key))
       if (hasAny(session!)) return
       const [reminder] = reminders.flatMap((range) => tx.range(range))
@@ -306,8 +313,8 @@ class SessionWatch {
         return { sid, heartbeat: count, leaseMillis, aliveMillis, silentMillis: Math.abs(now - sentMillis) }
       })
       // If the store has no clock of its own, heartbeats have the time of their process. A living process with a wrong
-      // clock then always looks silent. So a session is no suspect if this process has seen its heartbeat change within
-      // a lease.
+      // clock then always looks silent. So a session is not a suspect if this process has seen its heartbeat change
+      // within a lease.
       const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
         Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.own.has(sid)
       const sessions = new Map(all.map((each) => [each.sid, each]))
@@ -410,8 +417,8 @@ export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
   watchOf(engineIn(tx), store).whileAnyExists()
 
 /**
- * Passes on the requests for a lock that a read has found, and starts the watch if there are any. A process that only
- * looks would otherwise see a dead holder for ever.
+ * Starts the watch if a read has found requests for a lock, and returns them unchanged. A process that only inspects
+ * locks would otherwise see a dead holder forever.
  */
 export const watchHolders = <A>(tx: TxView, store: StoreKey<any>, requests: ReadonlyArray<A>): ReadonlyArray<A> => {
   if (requests.length > 0) recoverAbandoned(tx, store)

@@ -10,8 +10,8 @@
  * action. Any process may run it after the session has ended.
  *
  * The session that a process shares closes once it has held nothing for a lease, so an idle process sends nothing. The
- * next use opens another one. If only the workers of job queues have used it, it closes as soon as they all rest.
- * A worker may open and close it in commits of its own (`withOpening`, `withClosing`).
+ * next use opens another one. If only the workers of job queues have used it, it closes as soon as they have all
+ * parked. A worker may open and close it in commits of its own (`withOpening`, `withClosing`).
  *
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
@@ -114,20 +114,20 @@ class OpenSession extends SessionEnd implements Session {
   #names = 0
 
   /**
-   * Whether the owner has closed the session while it still had its lease. The work that this interrupts is then not to
-   * blame, and does not count as a crash. If the lease was lost first, a handler may have blocked the process.
+   * Whether the owner has closed the session while it still had its lease. The work that this interrupts then does not
+   * count as crashed. If the lease was lost first, a handler may have blocked the process.
    */
   isStopped = false
 
-  /** Whether the store is known to have nothing of the session any more. */
+  /** Whether all cells of the session are known to be deleted. */
   isRemoved = false
 
   /** Set if the commit that closes the session has failed. It may still take effect, so no new work gets the session. */
   isRetired = false
 
   /**
-   * Whether only workers have used the session. They check in each commit that it still exists. Other callers of `current`
-   * may rely on the lease for which it stays open after a use.
+   * Whether only workers have used the session. They check in each commit that it still exists. Other callers of
+   * `current` may rely on it staying open for one lease after each use.
    */
   isOnlyOfWorkers = true
 
@@ -135,12 +135,12 @@ class OpenSession extends SessionEnd implements Session {
 
   countJobs = (change: number): void => void (this.jobs += change)
 
-  /** Whether the session is known to hold at most so many jobs. Only workers count theirs. */
+  /** Whether the session is known to hold at most this many jobs. Only workers count their jobs. */
   holdsAtMost(jobs: number): boolean {
     return this.isOnlyOfWorkers && !this.isLost() && this.jobs <= jobs
   }
 
-  /** Opens when a worker begins to rest. */
+  /** Opens when a worker parks. */
   readonly activePeriodEnded = Latch.makeUnsafe()
 
   noteUseBy(isWorker: boolean): this {
@@ -215,8 +215,8 @@ const keepOpen = <Id>(
     const renewals = new Renewals({ clock, leaseMillis, sinceMillis, asksAfterPause: true })
     const existsCell = { value: Cells.existsValue(leaseMillis, name), version }
     const session = new OpenSession(id, leaseMillis, engine, origin, renewals, existsCell)
-    // Closing waits only so long for the store. If the session stays behind, another process removes it after its
-    // lease.
+    // Closing waits for the store only for a limited time. If the session stays behind, another process removes it
+    // after its lease.
     yield* Effect.addFinalizer(() => {
       if (session.isRemoved) return Effect.void
       const closing = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
@@ -304,7 +304,8 @@ interface SharedSession {
   opening: Effect.Effect<OpenSession, StoreError> | undefined
   /**
    * Set from when a worker has failed to open the session, until one is open. All callers then share `opening`. In an
-   * outage, the workers would otherwise fail in turns while others wait, and each try would leave a take to undo.
+   * outage, the workers would otherwise fail one after another while the rest wait, and each try would leave taken jobs
+   * to requeue.
    */
   hasFailed?: boolean
 }
@@ -372,7 +373,7 @@ export const currentIn = <Id>(
 /** The shared session, for a worker that opens it in its own commit. */
 export interface Opening extends Cells.SessionRef {
   readonly open: SessionDraft["open"]
-  /** Returns the session, after `open` has committed at this version with a take of at most so many jobs. */
+  /** Returns the session, after `open` has committed at this version and has taken at most `jobs` jobs. */
   readonly confirm: (version: Version, jobs: number) => Effect.Effect<Session, StoreError>
 }
 
@@ -426,9 +427,10 @@ export const withOpening = <A, Id>(
 export type CloseIf = (tx: TxView, isWanted: boolean) => void
 
 /**
- * Runs a transaction that may close the shared session. Each of its runs must end with a call of `closeIf`, which closes
- * the session only if that holds nothing. So the transaction conflicts with a request that takes something under it.
- * `ownJobs` is the part of the session's count of jobs that the transaction ends, or does not take after all.
+ * Runs a transaction that may close the shared session. Each of its attempts must end with a call of `closeIf`, which
+ * closes the session only if the session holds nothing. So the transaction conflicts with a request that takes
+ * something under it. `ownJobs` is the part of the session's count of jobs that the transaction ends, or does not take
+ * after all.
  */
 export const withClosing = <A, Id>(
   store: StoreKey<Id>,
@@ -445,7 +447,10 @@ export const withClosing = <A, Id>(
     return closing(sharedSession, session, ownJobs, ifLast, () => retire(sharedSession, session))
   })
 
-/** The commit that has failed to close a session may also have failed to complete its jobs. So it lives on for these. */
+/**
+ * Stops giving new work to a session whose closing commit has failed. That commit may also have failed to complete its
+ * jobs, so the session stays alive for them.
+ */
 const retire = (sharedSession: SharedSession, session: OpenSession): void => {
   if (sharedSession.session !== session) return
   session.isRetired = true

@@ -1,5 +1,5 @@
 /**
- * Keeps handlers that compute from starving the heartbeats of their process. Clients of a server use this too, so it
+ * Keeps CPU-bound handlers from starving the heartbeats of their process. Clients of a server use this too, so it
  * imports nothing of the engine.
  *
  * Many handlers can become runnable in one iteration of the event loop: a take brings 16 jobs, their timers are due
@@ -63,7 +63,7 @@ export class TimeSlices {
     this.loop = loop
   }
 
-  /** Lets handlers wait for these heartbeats. The returned function ends that. */
+  /** Registers heartbeats that handlers must not starve. The returned function unregisters them. */
   protect(heartbeats: Heartbeats): () => void {
     this.heartbeats.add(heartbeats)
     return () => {
@@ -110,7 +110,7 @@ export class TimeSlices {
 
   private enqueue(queue: Array<Task>, task: Task): void {
     // The end of this slice is scheduled already, but the fake timers of a test may have dropped that task. All
-    // handlers would then wait for ever. So the first handler that waits schedules it again.
+    // handlers would then wait forever. So the first handler that waits schedules it again.
     if (queue.push(task) === 1) this.endSliceLater()
   }
 
@@ -124,8 +124,8 @@ export class TimeSlices {
       if (slice === undefined || slice !== this.slice) return
       this.slice = undefined
       const millis = this.loop.nowMillis() - slice.beganMillis
-      // The heartbeat may get no response: the store is away, or a waiting handler has the connection that it needs.
-      // So the handlers wait only for as long as the slice has taken.
+      // The heartbeat may get no response: the store is unreachable, or a waiting handler has the connection that it
+      // needs. So the handlers wait only for as long as the slice has taken.
       if (millis > longSliceMillis && this.isHeartbeatDue()) this.endHold = this.loop.after(millis, this.release)
       else this.release()
     })
@@ -133,8 +133,8 @@ export class TimeSlices {
 
   /**
    * Runs waiting handlers until the slice is long. Those that have started come first, so that their jobs end and their
-   * time limits don't pass. But if the last handler to run was such a one, this slice begins with a new handler, so
-   * that those don't starve.
+   * time limits don't pass. But if the last handler to run was a resumed one, this slice begins with a new handler, so
+   * that new handlers don't starve.
    */
   private readonly release = (): void => {
     this.endHold = undefined

@@ -65,8 +65,8 @@ export const runCleanup = <Id>(
       onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
       onFailure: (cause) => {
         if (!isOfCells(cause)) return Effect.failCause(cause)
-        // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and at
-        // last each action alone.
+        // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and
+        // finally each action alone.
         return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runEach(store, sid)
       }
     }

@@ -38,14 +38,16 @@ const sessionEnded = "the process that handled it ended, or sent no heartbeat fo
 
 /**
  * Makes the backoff of an item or a tuple random, between 0 and twice its length. If one item kills its process, the
- * items beside it fail, too. With equal backoffs they would all meet again, and all become dead letters.
+ * items being handled concurrently fail, too. With equal backoffs they would all be redelivered together, and all
+ * become dead letters.
  */
 const randomBackoff = (millis: number, seed: Key): number => millis * (2 * fractionOf(seed))
 
 const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
 
 /**
- * Whether the session of the action at `key` has ended in good order, so that its work is not to blame (`closeOwn`).
+ * Whether the session of the action at `key` was closed gracefully, so that its unfinished work does not count as
+ * crashed (`closeOwn`).
  */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 

@@ -66,7 +66,7 @@ export const close = (tx: TxView, sid: string): void => {
 /**
  * Ends a session at the request of its owner. Returns whether the session has cleanup actions.
  *
- * `isPlanned` says that the session ends in good order, so that its unfinished work does not count as crashed. Any
+ * `isPlanned` says that the session ends gracefully, so that its unfinished work does not count as crashed. Any
  * process may run the cleanup, so this fact is stored. Its cell is itself a cleanup action that does nothing, so the
  * cleanup removes it.
  */

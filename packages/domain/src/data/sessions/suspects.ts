@@ -1,10 +1,10 @@
 /**
- * Lets short processes end dead sessions, although none of them may live for a whole lease.
+ * Lets short-lived processes end dead sessions, even if none of them runs for a whole lease.
  *
  * A session is *suspect* if its last heartbeat is more than a lease away by the store's clock. That clock may have
- * jumped, so this only says that a wait is worth it. The session ends when its heartbeat has stood still for a lease,
- * by monotonic clocks. A process stores how long it has watched, and a later one counts on from there. It begins to
- * count only after it has read that figure, so no time counts twice.
+ * jumped, so this only says that the session is worth watching. The session ends when its heartbeat has not changed for
+ * a lease, by monotonic clocks. A process stores how long it has watched, and a later one counts on from there. It
+ * begins to count only after it has read that figure, so no time counts twice.
  */
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
@@ -34,7 +34,7 @@ export const checkMillis = 1_000
 const watchedKey = (sid: string): Key => Cells.cleanupPrefix(sid) + encodePart("watched")
 
 /**
- * Records that a heartbeat has stood still for `millis`, unless another process has seen more. Returns the greater
+ * Records that a heartbeat has not changed for `millis`, unless another process has seen more. Returns the greater
  * time, or `undefined` if the heartbeat has changed, or the store has begun a new epoch.
  */
 const noteStill = (tx: TxView, { heartbeat, sid }: Suspect, epoch: number, millis: number): number | undefined => {

@@ -22,7 +22,10 @@ export const asidePrefixes = (meta: Key) => ({ delayed: meta + encodePart("delay
 /** Returns the key of the `TupleEntries` of the tuple in backoff or the dead letter at `key`. */
 export const entriesKey = (meta: Key, key: Key): Key => meta + encodePart("entries") + key.slice(meta.length)
 
-/** Writes a tuple in backoff or a dead letter. With its entries beside it, it can return without being decoded. */
+/**
+ * Writes a tuple in backoff or a dead letter. The keys of its index entries are stored with it, so it can be requeued
+ * without being decoded.
+ */
 export const setTupleAside = (tx: TxView, meta: Key, key: Key, value: Value, entries: TupleEntries): void => {
   tx.set(key, value)
   tx.set(entriesKey(meta, key), jsonValue({ index: entries.index, masks: entries.masks, registry: entries.registry }))
@@ -38,7 +41,10 @@ export const putTupleBack = (tx: TxView, ready: Key, value: Value, { index, mask
   for (const key of index) tx.set(key, entryValue)
 }
 
-/** Ends the flight of a tuple: it returns, backs off, or becomes a dead letter. Does nothing if it is not in flight. */
+/**
+ * Ends the delivery of a tuple: it is requeued, backs off, or becomes a dead letter. Does nothing if it is not in
+ * flight.
+ */
 export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, end: DeliveryEnd): void => {
   const { delivery, inFlight, ready } = cleanup
   const stored = tx.get(inFlight)

@@ -49,6 +49,6 @@ export class DeliveredMessages {
   }
 }
 
-/** One text for an entity. */
+/** Returns a string that identifies an entity. */
 export const entityKey = ({ entityId, entityType }: Pick<MessageTarget, "entityType" | "entityId">): string =>
   JSON.stringify([entityType, entityId])

@@ -52,7 +52,7 @@ export const make = (name: string) => {
         key: Schema.Tuple([Schema.String, Schema.String]),
         of: ({ entityId, entityType }) => [[entityType, entityId] as const]
       },
-      /** By the time of the exit, in milliseconds since 1970. */
+      /** Finished requests by the time of their final reply (`exit`), in milliseconds since 1970. */
       answered: {
         key: Schema.Tuple([Schema.String, Schema.Number]),
         of: ({ entityType, exit }) =>

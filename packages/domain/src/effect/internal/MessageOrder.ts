@@ -49,10 +49,10 @@ interface Entry extends Item {
   readonly rank: Key
 }
 
-/** Most ready messages that are read from one range at a time. */
+/** The maximum number of ready messages per read of one range. */
 const messagesPerPage = 64
 
-/** Most messages that one commit moves from `scheduled` to `ready`. */
+/** The maximum number of messages that one commit moves from `scheduled` to `ready`. */
 const maxPromoted = 256
 
 /** Bytes of an encoded rank. */
@@ -96,7 +96,7 @@ export class MessageOrder {
     return this.base.operation("add", (tx) => this.reconcile(tx, String(id), request, []))
   }
 
-  /** Follows the change of a request. */
+  /** Updates the sections after a request has changed. */
   update(id: bigint, request: Requests.StoredRequest): StoreEffect<void> {
     return this.base.operation("update", (tx) => this.reconcile(tx, String(id), request, this.entriesOf(tx, [id])))
   }
@@ -119,7 +119,7 @@ export class MessageOrder {
     for (const [i, entry] of entries.entries()) {
       const keys = queueKeys[i]!
       const isReopened = isOpen && keys.every((key) => tx.get(key) === undefined)
-      // A message of this very transaction has no stamp yet that could be copied, so it is appended again.
+      // A message that this same transaction has saved has no stamp yet that could be copied, so it is appended again.
       if (!missing.has(entry.header.id) || (isReopened && entry.rank.slice(-stampLength) >= placeholderStamp(0))) {
         this.removeKeys(tx, [entry.key, ...keys])
         continue

@@ -1,9 +1,9 @@
 /**
- * Lets a transaction keep its tokens of a rate limit when Weft runs its body again, for `WeftRateLimiter.ts`. Tokens are
- * taken beside the transaction, so each run would otherwise take more.
+ * Lets a transaction keep its tokens of a rate limit when Weft runs its body again, for `WeftRateLimiter.ts`. Tokens
+ * are acquired outside the transaction, so each attempt would otherwise acquire more.
  *
- * Each take belongs to the attempt or branch that has asked for it. Once Weft has dropped that run, an equal request of
- * the same transaction inherits the take. So two equal requests in one run still cost two tokens.
+ * Each acquisition belongs to the attempt or branch that has asked for it. Only once that is discarded does an equal
+ * request of the same transaction reuse the acquisition. So two equal requests in one attempt still cost two tokens.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -17,7 +17,10 @@ interface Take {
   owner: Attempt
 }
 
-/** Whether the attempt is over, or the branch runs again. A branch that has returned or failed keeps its takes. */
+/**
+ * Whether the attempt is over, or the branch was aborted to run again. A branch that has returned or failed keeps its
+ * tokens.
+ */
 const isDropped = ({ active, abortReason, parent }: Attempt): boolean =>
   parent === undefined ? !active : (!active && abortReason !== undefined) || isDropped(parent)
 
@@ -25,13 +28,13 @@ export class TakenTokens {
   private readonly takes = new WeakMap<RunningTransaction, Set<Take>>()
 
   /**
-   * Runs `take`, unless an earlier run of the caller's transaction has made the same request. A failure or a refusal has
-   * taken nothing, so the next run asks again.
+   * Runs `take`, unless an earlier attempt of the caller's transaction has made the same request. A request that failed
+   * or was rate-limited has taken nothing, so the next attempt repeats it.
    */
   once<A, E>(request: unknown, take: Effect.Effect<A, E>, isRefusal: (result: A) => boolean): Effect.Effect<A, E> {
     return Effect.withFiber((caller) => {
       const owner = attemptOf(caller)
-      // A fiber that has outlived its transaction would inherit its own take again and again.
+      // A fiber that has outlived its transaction would reuse its own acquisition forever.
       if (owner === undefined || isDropped(owner)) return take
       const takes = this.takes.get(owner.transaction) ?? new Set()
       this.takes.set(owner.transaction, takes)

@@ -1,5 +1,5 @@
 /**
- * Lets the handler of a `DurableQueue` continue for a while, its *grace*, after its worker is interrupted
+ * Lets the handler of a `DurableQueue` continue for a grace period after its worker is interrupted
  * (`WeftPersistedQueue.ts`). Effect runs such a handler in the fiber of its worker, so stopping the worker would
  * interrupt it immediately.
  */

@@ -2,8 +2,8 @@
  * Keeps a transactional activity of a cluster's workflow from writing twice. `withTransactions.ts` uses it.
  *
  * If the body of an activity is interrupted from within, Effect runs it again inside the same transaction. The writes
- * of both tries would commit. A cluster's storage never sees the activity, so this file knows a repeat by the metadata
- * that `Effect.retry` provides, and refuses its operations.
+ * of both tries would commit. A cluster's storage never sees the activity, so this file recognizes a repeat by the
+ * metadata that `Effect.retry` provides, and refuses its operations.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"

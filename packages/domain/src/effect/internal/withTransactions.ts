@@ -34,7 +34,7 @@ interface Saved {
   readonly timers: Array<Step>
   /** The call that saved its response. */
   reply?: Step
-  /** Set if the response is no success. An activity that only suspends has no cause. */
+  /** Set if the response is a failure or a suspension. An activity that only suspends has no cause. */
   setback?: { readonly cause: Cause.Cause<unknown> | undefined } | undefined
 }
 
@@ -82,8 +82,8 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
   )
   if (saved.setback !== undefined) {
     const { cause } = saved.setback
-    // The activity has caught the bailout by which Weft ends an attempt, and has made a response of it. That is no real
-    // result, so the bailout is raised again.
+    // The activity has caught the bailout by which Weft ends an attempt, and has made a response of it. That is not a
+    // real result, so the bailout is raised again.
     if (cause !== undefined && isBailout(cause)) return yield* Effect.failCause(cause)
     // The nested transaction is undone, so save the response again. A suspended activity also needs its timers saved
     // again, because they wake it. Its other messages are not needed: it runs again from its start, and sends them

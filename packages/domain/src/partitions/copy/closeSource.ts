@@ -1,6 +1,6 @@
 /**
- * Closes a source of `copyFrom` for writes, by the fence of a move (docs/internals/MOVES.md). Otherwise a forgotten
- * process could write what the partitions lack. `Move.cancel` opens the source again.
+ * Makes a source of `copyFrom` read-only, with the same fence that a move of a store uses (docs/internals/MOVES.md).
+ * Otherwise a forgotten process could write what the partitions lack. `Move.cancel` opens the source again.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -40,8 +40,9 @@ const refuseInboxes = (tx: TxView, leave: ReadonlyArray<string>): void => {
 }
 
 /**
- * The commits of a store in memory check no fence, so this looks for those that it would have stopped. Reports and
- * heartbeats have system keys, and don't count. Neither does what the copy's own store has evicted.
+ * The commits of a store in memory check no fence, so this searches its changes for commits that a fence would have
+ * rejected. Reports and heartbeats have system keys, and don't count. Neither does what the copy's own store has
+ * evicted.
  */
 const refuseWrites = ({ engine }: StoreShape, from: Version, upTo: Version, leave: ReadonlyArray<string>) => {
   const isCopied = ({ key }: { readonly key: string }) => {

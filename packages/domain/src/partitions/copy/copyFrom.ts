@@ -1,9 +1,10 @@
 /**
  * Copies stores into new partitions, for `copyFrom` of `Partitions.ts`.
  *
- * 1. It reads the source, and fails unless everything has a partition (`survey.ts`).
- * 2. It closes all new partitions (`marker.ts`), and begins an epoch above those of the source. So running processes
- *    notice the markers, and fencing tokens and the versions that clients see keep rising.
+ * 1. It reads the source, and fails unless every entry has a target partition (`survey.ts`).
+ * 2. It marks all new partitions as being filled, which keeps other processes out (`marker.ts`), and begins an epoch
+ *    above those of the source. So running processes notice the markers, and fencing tokens and the versions that
+ *    clients see keep rising.
  * 3. It closes the source for writes (`closeSource.ts`). If the source has changed meanwhile, it repeats step 1.
  * 4. It writes the collections (`fill.ts`), and the stored outcomes of calls (`outcomes.ts`).
  * 5. It names the sources as the predecessors of each partition (`core/StoreIdentity.ts`), and opens the partitions.

@@ -2,7 +2,7 @@
  * Copies the stored outcomes of a server's calls, so that a call that a client retries after `copyFrom` takes effect
  * once. Only the server knows where it will route that call, so each partition gets all outcomes.
  *
- * Several sources may have an entry, and the latest counts. The server's `storedCalls.ts` and `pipelineEntries.ts` keep
+ * If several sources have the same entry, the latest wins. The server's `storedCalls.ts` and `pipelineEntries.ts` keep
  * the format on which `rankOf` and `headOf` rely.
  */
 import * as Effect from "effect/Effect"
@@ -21,19 +21,25 @@ export const outcomeMaps: ReadonlyArray<Stored> = ["weft.calls", "weft.pipelines
   kind: "DMap"
 }))
 
-/** A long outcome has further chunks, which must come from the same source as its first. */
+/**
+ * Returns the key of an outcome's first chunk. A long outcome has further chunks, which must come from the same source.
+ */
 const headOf = (key: string): string => key.replace(/\.\d+$/, "")
 
 /**
- * An entry begins with the number of its last call, unless it is that of an idempotency key. While that number stays,
- * the entry only shrinks: a mutation stops waiting, or what the call took is requeued.
+ * Ranks the versions of an entry, the latest highest. An entry begins with the number of its last call, except for an
+ * idempotency key. While that number is unchanged, the entry only shrinks, so the shorter text is the later: a mutation
+ * stops waiting, or what the call took is requeued.
  */
 const rankOf = (text: string, expiryMillis = 0) => [Number(/^\d+ /.exec(text) ?? 0), expiryMillis, -text.length]
 
 const isAbove = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): boolean =>
   (a.map((part, i) => part - b[i]!).find((difference) => difference !== 0) ?? 0) > 0
 
-/** Streams the latest of each entry. Looks each page up in all sources, so that its memory does not grow with them. */
+/**
+ * Streams the latest of each entry. Looks each page up in all sources, so that memory use does not grow with their
+ * size.
+ */
 export const latestPagesOf = (sources: ReadonlyArray<StoreShape>, stored: Stored) => {
   const { base } = Description.of(
     DMap.make(stored.name, { key: Schema.String, value: Schema.String, partitionBy: "local" })

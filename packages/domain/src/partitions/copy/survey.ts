@@ -1,4 +1,7 @@
-/** Decides for `copyFrom` what goes where, and finds all that has no partition, before the copy writes anything. */
+/**
+ * The planning pass of `copyFrom`, before it writes anything. Finds the route of each collection, which maps its
+ * entries to partitions, and reports all data that has no route.
+ */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Line } from "../../admin/archive/Layout.ts"
@@ -90,8 +93,8 @@ const collectionsOf = (store: StoreShape) =>
   )
 
 /**
- * Says what a collection has, if that is work in progress. Such work names keys that only its handler understands, and
- * often spans several collections. So no function of the caller may place it.
+ * If a collection holds work in progress (jobs or workflows), describes it for the error message. Such work names keys
+ * that only its handler understands, and often spans several collections. So no function of the caller may place it.
  */
 const workIn = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string | undefined => {
   const [, executions] = /^(.*)\/(?:journal|inbox|unsettled|results|ended|watchers|waits|runs\/.*)$/.exec(name) ?? []
@@ -120,7 +123,9 @@ const measure = Effect.fnUntraced(function* (
   return found
 })
 
-/** Reads all of the stores. Fails with `InvalidInput` if they have something that is neither placed nor to be left. */
+/**
+ * Reads all of the stores. Fails with `InvalidInput` if they have data that has no route and is not named in `leave`.
+ */
 export const survey = Effect.fnUntraced(function* (
   stores: ReadonlyArray<StoreShape>,
   routeOf: (stored: Stored) => Choice,

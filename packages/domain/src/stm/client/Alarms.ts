@@ -1,5 +1,6 @@
 /**
- * Calls a function for each of many items at a time of the store, with one timer. It never keeps the process alive.
+ * A timer queue: calls a function for each item when the store's clock reaches that item's time, with one timer for
+ * all. It never keeps the process alive.
  *
  * `DueWork.ts` sets an alarm for each cleanup task that waits for its time.
  */

@@ -1,9 +1,10 @@
 /**
- * Runs this process's share of the cleanup in one store. docs/internals/CLEANUP.md has the whole picture.
+ * Schedules the background cleanup tasks that this process runs in one store. docs/internals/CLEANUP.md has the whole
+ * picture.
  *
  * A cleanup task, such as the removal of a collection's expired values, runs in bounded steps. Any process
- * may run a step at any time. This process runs a task when it is due, and when the store closes. It forgets a task
- * once no further time is scheduled for it.
+ * may run a step at any time. This process runs a task when it is due, and when the store closes. It drops a task once
+ * no further time is scheduled for it.
  */
 import type * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -33,7 +34,7 @@ export interface CleanupTask {
 /** Whether this process or another one wrote the value that expires. */
 export type EvictionCause = "ownWrite" | "foreignWrite"
 
-/** Least time between two runs of a task, in milliseconds. Values that expire within it are removed together. */
+/** Minimum time between two runs of a task, in milliseconds. Values that expire within it are removed together. */
 const intervalMillis = 20
 
 /**
@@ -52,12 +53,12 @@ const retryMillis = 1_000
  */
 const keepHandleMillis = 300_000
 
-/** How long a store that closes runs its tasks at most, in milliseconds. */
+/** The maximum time that a closing store spends on its tasks, in milliseconds. */
 export const closeMillis = 2_000
 
 /**
  * A store that closes runs this many steps of each task, and one more for each `writesPerStep` expiring values that it
- * has written. So short processes remove more than they add.
+ * has written. So short-lived processes remove more than they add.
  */
 const stepsAtClose = 4
 const writesPerStep = 16
@@ -115,7 +116,7 @@ export class DueWork {
     if (entry.alarm !== undefined) this.wait(entry, this.engine.nowMillis(clock))
   }
 
-  /** Forgets the tasks whose keys are in a range. */
+  /** Cancels the tasks whose keys are in a range. */
   cancel({ end, start }: KeySpan): void {
     for (const [key, { alarm, alarms }] of this.entries) {
       if (key < start || key >= end) continue
@@ -140,7 +141,7 @@ export class DueWork {
     return entry
   }
 
-  /** Sets the alarm of a task, or forgets the task if it is never due again. */
+  /** Sets the alarm of a task, or drops the task if it is never due again. */
   private wait(entry: Entry, nowMillis: number): void {
     const { alarm, alarms, task, delayMillis, dueMillis } = entry
     if (dueMillis === never) return void this.entries.delete(task.key)

@@ -6,7 +6,7 @@
  * program up for the sum of them. So the waits share one *grace period*. A wait ends as soon as any of these three
  * times reaches that period:
  *
- * - the time of all waits in a *row* since the store last responded to a write. Waits are in a row if less than
+ * - the total time of consecutive waits since the store last responded to a write. Waits are consecutive if less than
  *   `maxGapMillis` lies between them;
  * - the time of all waits of one interrupted fiber, which matters if the store is only slow;
  * - the time since the store began to close.
@@ -24,7 +24,10 @@ import { unlessCutOff } from "./cutOff.ts"
 /** The grace period of a client, and the default of `commitGracePeriod`. */
 export const defaultGraceMillis = 5_000
 
-/** If nothing has waited for this time, the store may be back unnoticed. The next wait then begins a new row. */
+/**
+ * If nothing has waited for this time, the store may have recovered unnoticed. The next wait then begins a new grace
+ * period.
+ */
 const maxGapMillis = 1_000
 
 interface Owner {
@@ -38,7 +41,7 @@ export class Grace {
   private readonly owner: Owner
   private waits = 0
   private lastEndMillis = -Infinity
-  /** Since when callers wait without a response of the store. The time between two waits does not count. */
+  /** Since when callers have waited without a response from the store. The time between two waits does not count. */
   private silentSinceMillis = 0
   private closingSinceMillis = Infinity
   /** How long each interrupted fiber has waited. */

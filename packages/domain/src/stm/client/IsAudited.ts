@@ -1,6 +1,9 @@
 import * as Context from "effect/Context"
 
-/** Whether a fiber works for a server with an audit log. The application's own fibers share its `Store`, and don't. */
+/**
+ * Whether a fiber works for a server that has an audit log. It is false for the application's own fibers, although they
+ * share the server's `Store`.
+ */
 export const IsAudited = /* @__PURE__ */ Context.Reference<boolean>("@weft/domain/IsAudited", {
   defaultValue: () => false
 })

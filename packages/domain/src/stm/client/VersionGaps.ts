@@ -12,8 +12,8 @@ export class VersionGaps {
   private readonly open = new Map<Version, number>()
 
   /**
-   * Notes a commit at `version`, where `last` was the newest so far. `inFlight` further commits have no response, up to
-   * `position`.
+   * Notes a commit at `version`, where `last` was the newest so far. `inFlight` further commits await their response,
+   * and `position` is that of the last of them in this engine's commit order.
    */
   committed(version: Version, last: Version, inFlight: number, position: number): void {
     this.open.delete(version)

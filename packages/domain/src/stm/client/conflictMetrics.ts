@@ -1,8 +1,9 @@
 /**
  * Counts a conflict in two metrics, for the engine and for a server: one by collection, and one by key.
  *
- * Chance conflicts soon replace the series of a key (`backend/metricSeries.ts`). A sum over those series would then
- * fall, which Prometheus takes for a restart. So each collection has a counter of its own.
+ * The number of time series is limited, so occasional conflicts on other keys soon evict the series of a key
+ * (`backend/metricSeries.ts`). A sum over those series would then decrease, which Prometheus takes for a counter reset.
+ * So each collection has a counter of its own.
  */
 import type * as Context from "effect/Context"
 import * as Metric from "effect/Metric"
@@ -11,7 +12,10 @@ import { useLabel } from "../../backend/metricSeries.ts"
 import type { Key, KeySpan } from "../../core/keys/Key.ts"
 import { decodePart, format } from "../../core/keys/KeyDecode.ts"
 
-/** Keys of one conflict that count. A long transaction may conflict on thousands, which would replace all series. */
+/**
+ * The maximum number of keys counted per conflict. A long transaction may conflict on thousands, which would evict all
+ * series.
+ */
 const maxCountedKeys = 8
 
 /** The collection of Weft's own keys, and of a conflict that names no key. */

@@ -1,9 +1,10 @@
 /**
- * Ends a fiber's waits for the store when the session ends under which that fiber holds a lock or a lease. The fiber is
- * then *cut off*.
+ * Stops a fiber from waiting for the store once its session has ended. This applies to a fiber that holds a lock or a
+ * lease under that session, and the fiber is then *cut off*.
  *
- * An interrupted write normally waits for its outcome. But a holder that can't reach its store would get none. Its
- * finalizers would wait too, while the next holder has begun. So such waits end with the holder's session.
+ * An interrupted write normally waits for its outcome. But a holder that can't reach its store would never get an
+ * outcome. Its finalizers would be delayed, too, while the next holder is already running. So such waits end with the
+ * holder's session.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */

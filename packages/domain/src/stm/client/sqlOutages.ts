@@ -5,7 +5,7 @@
 
 type Fields = Readonly<Record<string, any>>
 
-/** Most causes that are followed. The limit is needed because a cause may refer to itself. */
+/** The maximum number of causes that are followed. The limit is needed because a cause may refer to itself. */
 const maxCauses = 16
 
 /** Returns an error and its causes, outermost first. Prisma has the cause in `meta`. */

@@ -60,7 +60,9 @@ export class Batch {
     return this.commits[this.commits.length - 1]!
   }
 
-  /** What the batch reads and writes. Made only when a further batch is ready to be sent beside this one. */
+  /**
+   * What the batch reads and writes. Made only when a further batch is ready to be sent while this one is in flight.
+   */
   get footprint(): BatchFootprint {
     return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
   }
@@ -102,7 +104,7 @@ export class Batch {
   /**
    * Checks the replies to a batch that was sent more than once. A reply may reject only this copy of a request,
    * although the first copy has taken effect. So this asks the store for the outcome of each such request. This usually
-   * happens after a failover, when the question may well fail, too. So it is repeated while there is time.
+   * happens after a failover, when the lookup may well fail, too. So it is repeated while there is time.
    */
   private confirmed(
     engine: StoreClient,

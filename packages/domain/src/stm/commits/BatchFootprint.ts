@@ -1,6 +1,6 @@
 /**
- * What a batch of commits reads and writes, so that `GroupCommit.ts` can tell whether two batches may be in flight
- * together. Pure.
+ * The read set and the write set of a batch of commits, so that `GroupCommit.ts` can tell whether two batches may be in
+ * flight together. Pure.
  *
  * The store may apply such batches in either order: they may travel on different connections, or one may be sent again.
  * So neither batch may read or write what the other one writes. There are two exceptions, for writes that conflict with

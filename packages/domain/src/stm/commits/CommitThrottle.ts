@@ -1,5 +1,5 @@
 /**
- * Finds the commits that have waited too long for an overloaded server.
+ * Load shedding: finds the commits that have waited too long for an overloaded server.
  *
  * A server limits how long work may wait (`Capabilities.maxQueueMillis`). But the commits of a busy client also wait in
  * the client's own queue, where the server can't see them. So `GroupCommit.ts` asks this class before each batch, and
@@ -16,8 +16,8 @@ import type { PendingCommit } from "./PendingCommit.ts"
 const heartbeatFactor = 8
 
 /**
- * After a stall, the queue gets at least so many times `maxQueueMillis` to catch up. It must not get all of the time
- * above again: the stall may be a large batch on a slow link, and the lease has run meanwhile.
+ * After a stall, the queue gets at least this many times `maxQueueMillis` to catch up. It must not get the full
+ * `heartbeatFactor` again: the stall may be a large batch on a slow link, and part of the lease has passed meanwhile.
  */
 const afterStallFactor = 2
 

@@ -4,8 +4,8 @@
  *
  * - A new commit may have read something that an earlier commit of this process overwrites. The store would reject the
  *   new commit, so `enqueue` rejects it immediately. It is never sent, and no transaction sees its writes.
- * - Several batches may be in flight, and the store may apply them in any order. So a batch is sent beside others only
- *   if their order does not matter (`BatchFootprint.ts`).
+ * - Several batches may be in flight, and the store may apply them in any order. So a batch is sent while others are in
+ *   flight only if their order does not matter (`BatchFootprint.ts`).
  * - Batches leave the queue, and their outcomes are recorded, in the order of their commits. So once a commit that was
  *   sent has its outcome, all earlier commits have theirs.
  * - A notified transaction continues immediately, and may look at other commits of its batch. So all outcomes of a
@@ -50,9 +50,9 @@ import { UnknownOutcomes } from "./UnknownOutcomes.ts"
 const overloadBackoffMillis = 50
 
 /**
- * The *company* is the number of commits that are usually open at the same time (`Calls.company`). A batch may be
- * *halved*: sent as soon as half of the company is queued, so that the store works on it while this process makes the
- * other half (`isComplete`). Such a half must have at least this many commits.
+ * `Calls.company` is the usual number of concurrent commits. A batch may be *halved*: sent as soon as half of that
+ * number is queued, so that the store works on it while this process makes the other half (`isComplete`). Such a half
+ * must have at least this many commits.
  */
 const minHalfLength = 4
 
@@ -69,13 +69,13 @@ const quietIterations = 24
 const slowSyncMillis = 1
 
 /**
- * For a lone caller these iterations are wasted, and allocate more than its commit. So once this many waits in a row
+ * For a single caller these iterations are wasted, and allocate more than its commit. So once this many waits in a row
  * have brought no commit, only one batch in `batchesPerProbe` waits, until a wait brings a commit again.
  */
 const maxVainWaits = 4
 const batchesPerProbe = 16
 
-/** The most labels in `writingLabels`. With more, it forgets all. */
+/** The maximum size of `writingLabels`. When it is reached, the set is cleared. */
 const maxLabels = 1024
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
@@ -201,7 +201,7 @@ export class GroupCommit {
   /**
    * Returns the newest commit in flight that may have made a version beyond the lineage. Its outcome tells whether this
    * process or another one has made that version. Batches that were sent after the version was noticed don't count. A
-   * busy process always has some, and the caller would wait for ever.
+   * busy process always has some, and the caller would wait forever.
    */
   mayHaveMade(version: Version): PendingCommit | undefined {
     if (version <= this.speculativeReads.version) return undefined
@@ -326,9 +326,9 @@ export class GroupCommit {
    * Whether the queue has all the commits that are worth waiting for, so that it should be sent immediately. That is so
    * for the commit of a caller that is usually alone.
    *
-   * It is also so if half of the usual company is queued. If all callers shared one batch, the store and this process
-   * would take turns in being idle. But a second batch only pays if it needs no sync, need not wait for the first, and
-   * no other process keeps the store busy.
+   * It is also so if half of the usual number of concurrent commits is queued. If all callers shared one batch, the
+   * store and this process would take turns in being idle. But a second batch only pays if it needs no sync, need not
+   * wait for the first, and no other process keeps the store busy.
    */
   private get isComplete(): boolean {
     if (this.gatheringTurns > 0) return false
@@ -500,9 +500,10 @@ export class GroupCommit {
    * all earlier ones have their outcomes. The commits keep their ids, because an interrupted caller may ask for an
    * outcome.
    *
-   * The commits keep their bases, too. The store may apply a later batch meanwhile, and then forget this client. From
-   * then on it refuses the client's requests with old bases, which protects that batch from being applied twice. A
-   * commit with a newer base would make the client known again, and a second copy of that batch would then look new.
+   * The commits keep their bases, too. The store may apply a later batch meanwhile, and then evict its deduplication
+   * state for this client. From then on it refuses the client's requests with old bases, which protects that batch from
+   * being applied twice. A commit with a newer base would make the client known again, and a second copy of that batch
+   * would then look new.
    */
   private sendSeparately(whole: Batch, requests: ReadonlyArray<CommitRequest>): Effect.Effect<void> {
     const singles = whole.commits.map((pending) => new Batch([pending], whole.knownVersion))
@@ -588,8 +589,9 @@ export class GroupCommit {
   }
 
   /**
-   * The sequence below which the store may forget this client's outcomes. A batch in flight may arrive after the next
-   * one, or be sent again. And the caller of a commit with an unknown outcome may still ask for that outcome.
+   * The low watermark of sequences: below it, the store may discard this client's outcomes. A batch in flight may
+   * arrive after the next one, or be sent again. And the caller of a commit with an unknown outcome may still ask for
+   * that outcome.
    */
   private get resolvedBelow(): number {
     const oldest = this.inFlight.find(({ commits }) => commits.some(hasId))

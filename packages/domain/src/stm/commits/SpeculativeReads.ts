@@ -30,9 +30,9 @@ import { dependencyOf, type Lineage, movesOf, type Overwritten, type PendingComm
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
 
 /**
- * To move a snapshot, its reads are compared with the commits since. So resolved commits are remembered, up to this
- * many writes and bytes (16 MiB). Beyond that all are forgotten, and attempts that began before must have the store
- * check their reads.
+ * To advance a snapshot, its reads are compared with the later commits. So resolved commits are kept, up to this many
+ * writes and bytes (16 MiB). Beyond that all are forgotten, and attempts that began before must have the store check
+ * their reads.
  */
 const maxRememberedWrites = 16_384
 const maxRememberedBytes = 16 * 1024 * 1024
@@ -52,7 +52,10 @@ const maxComparedCommits = 32
  */
 const maxComparedWrites = 256
 
-/** Most commits in `unindexed`. Removing a commit from a longer list would cost more than indexing its writes. */
+/**
+ * The maximum number of commits in `unindexed`. Removing a commit from a longer list would cost more than indexing its
+ * writes.
+ */
 const maxUnindexedCommits = 1024
 
 /** Greater than every key that the codec makes. */
@@ -80,7 +83,7 @@ export class SpeculativeReads {
    * or where its commits were last forgotten.
    */
   private startVersion: Version = -1
-  /** The highest version that a commit of this process has got. */
+  /** The highest version that a commit of this process has received. */
   private newestOwnVersion: Version = -1
   /** Position of the newest commit in the order of this engine. */
   position = -1

@@ -67,7 +67,7 @@ interface UnknownKeys {
 }
 
 /**
- * A key that always has a pending write would keep its chain of `earlier` writes for ever. So one commit in this many
+ * A key that always has a pending write would keep its chain of `earlier` writes forever. So one commit in this many
  * unlinks the resolved writes from the chains of its keys.
  */
 const additionsPerCleanup = 64
@@ -230,7 +230,7 @@ export const openObstacleOf = (written: UnacknowledgedWrite | undefined): Pendin
 
 /**
  * Sets the cell of an addition to `base` plus its amount. Leaves the cell unknown if the store will refuse the
- * addition, because `base` is no counter or the sum overflows.
+ * addition, because `base` is not a counter or the sum overflows.
  */
 const addDelta = (written: UnacknowledgedWrite, base: Cell | undefined): void => {
   const sum = (base === undefined ? 0 : (toCounter(base.value) ?? Number.NaN)) + written.delta!

@@ -1,6 +1,6 @@
 /**
- * Keeps the outcomes of commits that got no response available. `Store.outcome` needs them, and so does the requeue of
- * an interrupted take.
+ * Makes sure that the outcome of a commit whose reply was lost can still be looked up later. `Store.outcome` needs it,
+ * and so does the requeue of an interrupted take.
  *
  * A store remembers only the last `outcomesPerClient` ids of a process, and each commit that fails in an outage uses up
  * an id. So the first commit after a long outage would make the store forget the commit with which the outage began.
@@ -18,10 +18,12 @@ import { noReads } from "../../core/commits/Reads.ts"
 import { epochOf } from "../../core/commits/Version.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 
-/** The engine remembers so many outcomes that it has asked for. An outage adds fewer than `outcomesPerClient`. */
+/**
+ * The engine remembers up to this many outcomes that it has asked for. An outage adds fewer than `outcomesPerClient`.
+ */
 const maxRememberedOutcomes = 65_536
 
-/** Questions in flight concurrently. */
+/** The maximum number of concurrent lookups. */
 const maxQuestions = 16
 
 export class UnknownOutcomes {
@@ -68,7 +70,7 @@ export class UnknownOutcomes {
   private askFor(sequence: number): Effect.Effect<void, StoreError> {
     return Effect.matchEffect(this.engine.askOutcome({ client: this.engine.clientId, sequence }), {
       onSuccess: (outcome) => Effect.sync(() => this.remember(sequence, outcome)),
-      // A question that the store refuses permanently must not stop all commits.
+      // A lookup that the store refuses permanently must not stop all commits.
       onFailure: (error) =>
         isTransient(error) || error.mayHaveTakenEffect
           ? Effect.fail(error)
@@ -84,9 +86,9 @@ export class UnknownOutcomes {
   }
 
   /**
-   * Gives up on the outcomes of commits from earlier epochs. Called when `ask` has failed. After a move, the question
-   * for such an outcome goes to the old location, which may never respond again. That must not hold up commits to the
-   * new location.
+   * Gives up on the outcomes of commits from earlier epochs. Called when `ask` has failed. After a move, the lookup of
+   * such an outcome goes to the old location, which may never respond again. That must not hold up commits to the new
+   * location.
    */
   private readonly dropEarlierEpochs: Effect.Effect<void, StoreError> = Effect.suspend(() =>
     Effect.map(this.engine.backend.read(noReads), ({ version }) => {

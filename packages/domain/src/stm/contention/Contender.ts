@@ -7,8 +7,8 @@
  * After each conflict, the caller's retry policy, if there is one, first decides whether to continue. Its delay
  * replaces the default backoff. During that delay, the transaction holds nothing.
  *
- * A transaction gets its contender only when it meets others. The run loop then calls `afterConflict` or `lineUp` between
- * two attempts, and `willRead` before each read.
+ * A transaction gets its contender only when it contends with others. The run loop then calls `afterConflict` or
+ * `waitForTurn` between two attempts, and `willRead` before each read.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -103,7 +103,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    */
   private bodyStartMillis: number | undefined = undefined
   bodyMillis = 0
-  /** Only for an external transaction: how long that body had run before it read each key or range. */
+  /** Only for an external (SQL) transaction: how long that body had run before it read each key or range. */
   private readMillis: Map<Key, number> | undefined = undefined
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
@@ -276,9 +276,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Asks `nextMove` how the next attempt competes, and takes that step. `lost` are the hot ranges on which this attempt
-   * has conflicted with another process. `repeated` are those among them on which an earlier attempt has conflicted,
-   * too.
+   * Asks `nextMove` how the next attempt competes, and takes that step. `conflicting` are the ranges on which this
+   * attempt has conflicted with another process. `repeated` are those among them on which an earlier attempt has
+   * conflicted, too.
    */
   private move(
     attempt: Attempt,
@@ -299,9 +299,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     // Whether the transaction was in the turn queue, and another process has still changed one of the ranges that it
     // has waited for.
     const isBeaten = ticket?.hotRanges.some((range) => conflicting.some(({ start }) => start === range.start)) === true
-    // Whether another attempt within the same turn can win. It can after a conflict within this process. It also can if
-    // it was beaten and the turn has a priority cell, because the other process has learned of that cell from the reply
-    // to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
+    // Whether another attempt within the same turn can commit. It can after a conflict within this process. It also can
+    // if `isBeaten` holds and the turn has a priority cell, because the other process has learned of that cell from the
+    // reply to its commit. It can't after a conflict on other data, because a turn protects only its ranges.
     const canWinInTurn = turn?.isOpen === true && (outdated.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.missTurn()
     const heated = [...(ticket?.hotRanges ?? []), ...repeated.filter((range) => this.deservesTurn(attempt, range))]
@@ -448,7 +448,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   /**
    * Leaves the turn queue without a commit. If the oldest member of a turn fails, the later members often fail with it.
-   * If each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
+   * If each of them counted a missed turn, a whole backlog would get priority together. So only the oldest counts it.
    */
   private missTurn(): void {
     if (this.ticket?.wasOldest === true) this.missedTurns++
@@ -462,7 +462,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   /**
    * Called when another transaction's priority holds back this commit. Gives up the keys and the position in the turn
-   * queue, so that others need not wait, too. This does not count as a lost turn.
+   * queue, so that others need not wait, too. This does not count as a missed turn.
    */
   stepAside(): void {
     this.releaseKeys()

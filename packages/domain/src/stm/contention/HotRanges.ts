@@ -16,16 +16,16 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { fewConflicts } from "./nextMove.ts"
 
-/** A key is hot for so long before its first turn, in milliseconds. */
+/** How long a key stays hot before its first turn, in milliseconds. */
 const firstHeatMillis = 100
 
 /**
  * A turn that was needed keeps its ranges hot for this many times as long as it took. If writes are rarer than that,
- * they mostly win without a turn.
+ * they mostly commit without a turn.
  */
 const hotTurns = 16
 
-/** Averages are over about so many transactions. */
+/** Moving averages cover about this many transactions. */
 export const averageWindow = 16
 
 /**
@@ -39,7 +39,7 @@ export class HotRange {
   end: Key
   /**
    * How many transactions wait for a turn on this range. The range stays hot while there are any. Otherwise later
-   * transactions of this process would skip the turn queue, and defeat those that wait.
+   * transactions of this process would skip the turn queue, and make those that wait conflict.
    */
   users = 0
   /** Without users, the range is hot until this monotonic time. */
@@ -62,7 +62,7 @@ export class HotRange {
   }
 
   /**
-   * Whether so many of its writers change the range that they should wait for a turn immediately, instead of trying to
+   * Whether enough of its writers change the range that they should wait for a turn immediately, instead of trying to
    * commit first.
    */
   get isWorthTurns(): boolean {
@@ -122,7 +122,7 @@ export class HotRanges {
     const hotRange = this.ranges.get(range.start) ?? new HotRange(range)
     if (range.end > hotRange.end) hotRange.end = range.end
     // A store enforces turns only on keys. If a process let a range cool too early, it would commit without a turn, and
-    // defeat the members of other processes. So a range stays hot for a whole lease.
+    // make the members of other processes' turns conflict. So a range stays hot for a whole lease.
     const millis = hotRange.end === successor(hotRange.start) ? firstHeatMillis : turnLeaseMillis
     hotRange.untilMillis = Math.max(hotRange.untilMillis, nowMillis + millis)
     this.ranges.set(hotRange.start, hotRange)

@@ -47,7 +47,7 @@ class KeyQueue {
   idleReleases = 0
 }
 
-/** A queue is removed when its key was released more than so many times in a row while no transaction waited. */
+/** A queue is removed when its key was released more than this many times in a row while no transaction waited. */
 const maxIdleReleases = 64
 /**
  * Most keys have one conflict and are never used again. So all queues without waiters are removed when there are this
@@ -68,7 +68,7 @@ export class KeyQueues {
   private readonly queues = new Map<Key, KeyQueue>()
   /** The queues that have had waiters since the last check. The checks run while there are any. */
   private readonly awaited = new Set<KeyQueue>()
-  /** Resumes the transactions that have got their key, or may continue without it. `resumeGranted` calls these. */
+  /** Resumes the transactions that were granted their key, or may continue without it. `resumeGranted` calls these. */
   private readonly ready: Array<() => void> = []
   private isResuming = false
   private readonly engine: StoreClient

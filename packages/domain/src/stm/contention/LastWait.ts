@@ -1,6 +1,6 @@
 /**
- * Tells why a transaction has reached its time limit. A wait for a change that does not come is an outcome that the caller
- * expects. Conflicts, a slow body and a slow store are faults (`reports/faults.ts`).
+ * Tells whether a transaction has timed out while it waited in `Tx.retry`. The caller expects such a timeout, so it is
+ * not reported as a fault. Timeouts caused by conflicts, a slow body or a slow store are faults (`reports/faults.ts`).
  */
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
@@ -10,9 +10,9 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 
 /**
- * Each change of its reads wakes a transaction, which runs again and mostly continues waiting. A limit may end during
- * such an attempt. So a transaction still counts as waiting for this time after a wait, but at most for half of its
- * limit.
+ * Each change of its reads wakes a transaction, which runs again and mostly continues waiting. The timeout may expire
+ * during such an attempt. So a transaction still counts as waiting for this time after a wait, but at most for half of
+ * its timeout.
  */
 const maxAwakeMillis = 1_000
 
@@ -26,7 +26,7 @@ export class LastWait implements Participant {
     this.transaction = transaction
   }
 
-  /** Returns the participant of a transaction. It knows the waits from the first call on. */
+  /** Returns the participant of a transaction. It sees only the waits that begin after the first call. */
   static of(transaction: RunningTransaction): LastWait {
     return transaction.find(LastWait.is) ?? transaction.join(new LastWait(transaction))
   }
@@ -37,7 +37,10 @@ export class LastWait implements Participant {
     return Effect.onExitPrimitive(wait, () => void (this.endMillis = this.now()))
   }
 
-  /** Whether a limit of this length ends a wait now. During an outage, a wait would not hear of its change. */
+  /**
+   * Whether a timeout of this length, expiring now, counts as the end of a wait. Never during an outage, because the
+   * wait would not learn of a change then.
+   */
   isWaiting(timeoutMillis: number): boolean {
     const awakeMillis = this.now() - this.endMillis
     return awakeMillis <= Math.min(maxAwakeMillis, timeoutMillis / 2) && !this.transaction.engine.outages.isDown

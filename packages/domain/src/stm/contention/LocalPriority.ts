@@ -8,8 +8,8 @@
  * the order of these cells, which is the same in all processes. The others follow in the order in which they have
  * asked.
  *
- * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer commits after 96
- * ms. Without local priority, it does not commit within 3 s.
+ * Measured in simulated time, with a store that is 1 ms away: a long transaction that competes with a busy writer
+ * commits after 96 ms. Without local priority, it does not commit within 3 s.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -133,7 +133,7 @@ export class LocalPriority {
     }
   }
 
-  /** Lets the commits that wait look again. */
+  /** Wakes the blocked commits, so that they check the priorities again. */
   wakeBlocked(): void {
     const { change } = this
     this.change = undefined

@@ -8,8 +8,8 @@
  * caller may handle it there. So the outermost transaction begins another attempt, in which that call fails without
  * running its body.
  *
- * Each attempt makes its nested calls anew. The nth call with a label continues the nth call with that label of the
- * attempt before.
+ * Each attempt makes its nested calls anew. Calls are matched across attempts by label and order: the nth call with a
+ * label takes over the state of the nth such call in the previous attempt.
  */
 import type * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"

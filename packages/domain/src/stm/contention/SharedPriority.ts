@@ -6,11 +6,11 @@
  *
  * A cell may also stand for a turn of a whole process (`Turn.ts`). Writers of its keys then wait for a turn.
  *
- * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer in another
- * process commits after 193 ms. Without shared priority, it does not commit within 3 s.
+ * Measured in simulated time, with a store that is 1 ms away: a long transaction that competes with a busy writer in
+ * another process commits after 193 ms. Without shared priority, it does not commit within 3 s.
  *
- * The cell of a dead process must not block the others for ever. So the owner renews its cell, and another process
- * removes a cell that has not changed for `priorityLease` and two commits of its owner, by its own clock. That
+ * The cell of a dead process must not block the others forever. So the owner renews its cell. Another process removes a
+ * cell that, by its own clock, has not changed for `priorityLease` plus the time of two commits of the owner. That
  * removal conflicts with a renewal in the meantime.
  *
  * An engine looks for cells only after another process has committed, so a process that is alone never pays for them.
@@ -46,7 +46,7 @@ interface Engine extends StoreClient {
   readonly groupCommit: { readonly batchMillis: number; noticeVersion(version: Version): void } | undefined
 }
 
-/** An attempt is slow from this time on: only a few of them fit into `maxPriorityTime`. */
+/** An attempt that takes at least this long is slow: only a few such attempts fit into `maxPriorityTime`. */
 export const slowMillisOf = ({ options }: StoreClient): number => options.maxPriorityMillis / 10
 
 /** Interval between two reads of the cells while there are any, in milliseconds. */
@@ -105,7 +105,8 @@ export class SharedPriority {
    * needed.
    *
    * A process learns of new cells from the responses to its commits. While a slow attempt runs, the process may commit
-   * nothing else. The attempt's commit could then defeat a priority that the process has not heard of.
+   * nothing else. The attempt's commit could then invalidate the reads of a transaction whose priority the process has
+   * not seen yet.
    */
   refreshAfter(firstReadMillis: number | undefined): Effect.Effect<void, StoreError> | undefined {
     const { engine } = this
@@ -115,7 +116,7 @@ export class SharedPriority {
     return Effect.map(this.readCells(), () => void (this.refreshedMillis = monotonicMillis(engine.clock)))
   }
 
-  /** Reads the cells again and again while there are any, and removes those that are overdue. */
+  /** Polls the cells while there are any, and removes those that are overdue. */
   private readonly watch: Effect.Effect<void> = Effect.suspend(() =>
     Effect.matchEffect(this.readCells(), {
       onSuccess: (): Effect.Effect<void> => {
@@ -132,7 +133,10 @@ export class SharedPriority {
     })
   )
 
-  /** Reads the priority cells, and removes those that are overdue. The same call has the reads of `request`. */
+  /**
+   * Reads the priority cells, and removes those that are overdue. The same round trip also performs the reads of
+   * `request`.
+   */
   readCells(request: ReadRequest = noReads): Effect.Effect<ReadReply, StoreError> {
     const before = this.lastReadVersion
     const { backend } = this.engine
@@ -199,7 +203,7 @@ export class SharedPriority {
 
   /**
    * Writes a priority cell, and waits until no earlier cell has a `contested` key. Then sets the `sharedKey` of `holder`,
-   * which must `release` it. A returned key could be lost to an interruption, and its cell would be renewed for ever. A
+   * which must `release` it. A returned key could be lost to an interruption, and its cell would be renewed forever. A
    * user who may only read can't write the cell, and gets no priority.
    */
   acquire(

@@ -1,7 +1,8 @@
 /**
- * One turn of this process on some hot ranges. A store with `hasKeyTurns` grants the turn in its reply to a read. If
- * the store grants none, the process gets the turn by writing a priority cell, which makes the writers of other
- * processes wait (`SharedPriority.ts`). The call that gets the turn also fetches what its members will read.
+ * One turn of this process on some hot ranges: a short lease during which only its transactions write them. A store
+ * with `hasKeyTurns` grants the turn in its reply to a read. If the store grants none, the process gets the turn by
+ * writing a priority cell, which makes the writers of other processes wait (`SharedPriority.ts`). The call that gets
+ * the turn also fetches what its members will read.
  *
  * A member *holds* all its ranges from its first read of one of them until its commit is queued. Several members can
  * hold a range together if they only read it. So members that would conflict run one after the other, and each sees the
@@ -35,23 +36,26 @@ const sliceMillis = turnLeaseMillis / 10
 export const maxBodyMillis = turnLeaseMillis * 0.65
 
 /**
- * A turn counts as slow if its bodies take longer than 6 commits would. It also counts as slow if more than 6 times 6
- * commits would fit into the time since the process asked for it.
+ * A turn counts as slow if its bodies take longer than this many commits would. It also does if the process asked for
+ * it longer ago than the square of this number of commits would take.
  */
 const slowCommits = 6
 
-/** The most members of a turn, and the most keys and ranges that it fetches for them. */
+/** The maximum number of members of a turn, and of keys and ranges that it fetches for them. */
 export const maxMembers = 256
 const maxReads = 4096
 
-/** The most rows of a range that a member reads ahead for the others. */
+/** The maximum number of rows of a range that a member reads ahead for the others. */
 const maxRowsAhead = 1024
 
 /** A transaction in the turn queue. */
 export interface Ticket {
   readonly transaction: RunningTransaction
   readonly hotRanges: ReadonlyArray<HotRange>
-  /** The ranges that the transaction's trial run has changed. `undefined` if the transaction has made no trial run. */
+  /**
+   * The ranges that the transaction has changed in its trial run, the attempt that shows what it reads and writes.
+   * `undefined` if the transaction has made no trial run.
+   */
   readonly changed: ReadonlyArray<HotRange> | undefined
   /** What it will probably read. */
   readonly reads: Reads
@@ -150,7 +154,7 @@ export class Turn {
       if (Exit.isFailure(yield* Effect.exit(this.acquire()))) dismissWaiters()
       else yield* this.serve()
       const last = this.commits.at(-1)
-      // No member has written anything, as when an article is sold out. The remaining waiters will probably not write
+      // No member has written anything, as when a product is sold out. The remaining waiters will probably not write
       // either, so they continue immediately instead of waiting for further turns.
       if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
         dismissWaiters()
@@ -184,7 +188,8 @@ export class Turn {
       const footprint = Footprint.ofTurn(this.hotRanges)
       if (backend.capabilities.hasKeyTurns === true) {
         this.isInStore = true
-        // The grant brings the priority cells. Otherwise the members could defeat a priority that began during the wait.
+        // The request for the turn also reads the priority cells. Otherwise the members could violate a priority that
+        // began during the wait.
         const reply = yield* inTime(sharedPriority.readCells({ ...reads, turn: this.requestFor([...this.hotRanges]) }))
         this.isInStore = reply.hasTurn === true
         groupCommit!.noticeVersion(reply.version)
@@ -266,8 +271,8 @@ export class Turn {
 
   /**
    * Called when a member has read the first `limit` rows of a range. If further members change that range, they mostly
-   * want the rows after these, as with the first free seat. `keysOf` returns the keys that so many rows lead to. It may
-   * suspend the member, which then calls this again.
+   * want the rows after these, as with the first free seat. `keysOf` returns the keys to prefetch for a given number of
+   * rows. It may suspend the member, which then calls this again.
    */
   readAhead(name: Key, limit: number, keysOf: (rows: number) => ReadonlyArray<Key>): void {
     if (this.rangesReadAhead.has(name) || ![...this.hotRanges].some(({ start }) => start === name)) return

@@ -15,7 +15,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { averageWindow, groupsOf, HotRanges, HotRange } from "./HotRanges.ts"
 import { maxMembers, type MemberCommit, type Ticket, Turn, type TurnEngine } from "./Turn.ts"
 
-/** The most labels of transactions whose costs the queue remembers. With more, it forgets all. */
+/** The maximum size of `costs`. When it is reached, the map is cleared. */
 const maxLabels = 1024
 
 /**

@@ -2,7 +2,7 @@
  * The checks for contention that each transaction passes before its first read and before its commit: must it queue for
  * a key, or wait for a turn or for another transaction's priority?
  *
- * Most transactions meet no other. So these functions return early in that case, and create no `Contender`.
+ * Most transactions contend with no other. So these functions return early in that case, and create no `Contender`.
  */
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
@@ -46,7 +46,8 @@ export const beforeFirstRead = (
 
 /**
  * Decides whether an attempt must wait for a turn, instead of committing `writes`. If so, returns the abort reason
- * `NeedsTurn`, and the attempt counts as the trial run. Returns `undefined` if the attempt may commit.
+ * `NeedsTurn`, and the attempt counts as the trial run, which shows the turn what to prefetch. Returns `undefined` if
+ * the attempt may commit.
  */
 export const beforeCommit = (
   engine: ContendedEngine,
@@ -80,8 +81,8 @@ export const beforeCommit = (
 /**
  * Returns `"obeys"` if the store should reject this commit while another process has a turn on its keys
  * (`CommitRequest.turn`). Two kinds of commit need not obey. The first only writes keys that it has not read, so it
- * can't have a conflict. The second is that of a member whose process has got its turn by a priority cell instead of
- * from the store. That member has waited for the other processes already.
+ * can't have a conflict. The second is that of a member whose process has obtained its turn by a priority cell instead
+ * of from the store. That member has waited for the other processes already.
  */
 export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
   if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false)

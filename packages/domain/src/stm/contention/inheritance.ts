@@ -12,8 +12,9 @@ export type AwaitedBy = () => ReadonlyArray<RunningTransaction>
 export const AwaitedBy = Context.Reference<AwaitedBy>("@weft/domain/AwaitedBy", { defaultValue: () => () => [] })
 
 /**
- * Whether the fiber runs in `Tx.outside`. Such work passes no priority with a write of what its donor has read. It may be
- * forked, or run again with each attempt, and the donor would then never commit.
+ * Whether the fiber runs in `Tx.outside`. Such work must still wait if it writes what its donor, the transaction that
+ * lends it priority, has read. The work may be forked, or run again with each attempt, so the donor might otherwise
+ * never commit.
  */
 export const IsUserWork = Context.Reference<boolean>("@weft/domain/IsUserWork", { defaultValue: () => false })
 

@@ -11,7 +11,7 @@ import { maxTurnKeys } from "../../core/commits/Turns.ts"
 export type Strategy =
   /** It has not competed yet, so it may still wait before its first read. */
   | "new"
-  /** It holds nothing. On hot data, the attempt is a trial run. */
+  /** It holds nothing. On hot data, the attempt is a trial run: it finds out what a turn must prefetch. */
   | "optimistic"
   /** It has queued for keys within its process (`KeyQueues.ts`). */
   | "queued"
@@ -20,7 +20,7 @@ export type Strategy =
   | "localPriority"
   | "sharedPriority"
 
-/** The standing of the next attempt. `stay` keeps all that the transaction holds. */
+/** The strategy of the next attempt. `stay` keeps all that the transaction holds. */
 export type Move = Exclude<Strategy, "new"> | "stay"
 
 /** What a transaction has gone through since its last wait for a change. */
@@ -46,7 +46,7 @@ export interface Facts extends History {
   readonly isStaleRead: boolean
   /** Whether it is a writer that has read hot data. */
   readonly isHot: boolean
-  /** Whether its first body was cut short, so that a turn could not bring all its reads. */
+  /** Whether its first body was cut short, so that a turn could not prefetch all its reads. */
   readonly needsTrialRun: boolean
   /** Whether it is a member of a turn, and can still commit in that turn if it runs again immediately. */
   readonly canWinInTurn: boolean
@@ -57,8 +57,8 @@ export interface Facts extends History {
 }
 
 /**
- * After so many conflicts, plain retries are unlikely to help. `urgentConflicts` applies instead if `History.isUrgent`
- * is set.
+ * After this many conflicts, plain retries are unlikely to help. `urgentConflicts` applies instead if
+ * `History.isUrgent` is set.
  */
 export const fewConflicts = 3
 const urgentConflicts = 2
@@ -72,8 +72,8 @@ const manyConflicts = 12
 const maxBackoffMillis = 32
 
 /**
- * Whether a transaction may wait for a turn. After too many lost turns it leaves the turn queue to get priority. If its
- * limit allows no priority, it stays in the turn queue.
+ * Whether a transaction may wait for a turn. After too many missed turns it leaves the turn queue to get priority. If
+ * its limit allows no priority, it stays in the turn queue.
  */
 export const mayWaitForTurn = (strategy: Strategy, { exceedsTurn, isUrgent, limit, missedTurns }: History): boolean => {
   if (limit === "optimistic" || strategy === "sharedPriority" || exceedsTurn) return false

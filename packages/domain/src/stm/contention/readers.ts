@@ -3,8 +3,9 @@
  * transaction that has not written so far. A reader can always finish by holding its version. So it never needs
  * priority, and its conflicts don't count for the caller's Schedule.
  *
- * But each writer begins as a reader, and holding a version can cost a stream of changes from the store. So a short
- * attempt first runs again as a writer's would. A reader thus needs at most three attempts, and a long one two.
+ * But each writer begins as a reader, and to hold a version, the process may have to follow the store's changes. So
+ * after its first conflict, a short attempt is simply retried, like that of a writer. A reader thus needs at most three
+ * attempts, and a long one two.
  */
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { StoreClient } from "../client/StoreClient.ts"

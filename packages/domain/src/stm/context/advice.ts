@@ -1,13 +1,17 @@
 /**
- * Chooses the advice of a refusal inside a transaction. The usual one is to move the call before, after or around the
- * transaction. A server's function has no such place, because all of it is the transaction. So it brings its own advice.
+ * Chooses the advice in the error message for a call that is not allowed inside a transaction. The usual advice is to
+ * move the call before, after or around the transaction. That is impossible in a server's function, because all of it
+ * is the transaction. So such a function supplies its own advice.
  */
 import { typeId } from "../../core/typeId.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { TxView } from "../kernel/TxView.ts"
 
-/** What to do instead of a refused call. A plain string needs a place outside the transaction. */
+/**
+ * What to do instead of a refused call. `inside` works within the transaction. `outside`, like a plain string, requires
+ * leaving it.
+ */
 export type Remedy = string | { readonly inside: string; readonly outside: string }
 
 /** Replaces the advice to leave the transaction. It is a participant only so that the transaction keeps it. */

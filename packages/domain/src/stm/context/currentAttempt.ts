@@ -47,8 +47,8 @@ export const refuseOtherVersion = (engine: Engine): Exit.Exit<never, StoreError>
   engine.weftVersion === weftVersion ? undefined : Exit.fail(otherVersion("the store", engine.weftVersion))
 
 /**
- * Called if `self` uses another engine than its attempt. That is a defect, unless a service that has kept the program's
- * store runs in `Tx.explain`.
+ * Called if `self` uses another engine than its attempt. That is a defect, with one exception. In `Tx.explain`, a
+ * service may still refer to the application's own store, so `self` is redirected to the store of the explanation.
  */
 export const inOtherEngine = <A, E, R>(
   self: Effect.Effect<A, E, R>,

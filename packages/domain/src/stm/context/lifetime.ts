@@ -17,13 +17,13 @@ import { observedClock, unobservedClock } from "../../backend/time/hostClock.ts"
 import { storeMillis } from "../../backend/time/storeTime.ts"
 import { attemptOf } from "./currentAttempt.ts"
 
-/** How long a result or a wait lasts that has read the clock, in milliseconds. */
+/** The default lifetime of a result or a wait whose body has read the clock, in milliseconds. */
 export const defaultLifetimeMillis = 10_000
 
 /** The shortest lifetime, in milliseconds. With a shorter one, a query would run again almost without a pause. */
 const minLifetimeMillis = 100
 
-/** Returns the milliseconds of the option `lifetime`, if it is given. Throws `RangeError` if it is no duration. */
+/** Returns the milliseconds of the option `lifetime`, if it is given. Throws `RangeError` if it is not a duration. */
 export const lifetimeOption = (lifetime: Duration.Input | undefined): number | undefined =>
   lifetime === undefined ? undefined : Math.max(minLifetimeMillis, millisOption("The lifetime of a query", lifetime))
 

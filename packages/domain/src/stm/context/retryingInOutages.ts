@@ -21,7 +21,7 @@ export const despiteOutages = <A, E, R, Id>(
 
 /**
  * Repeats background work after any error, until it succeeds, the store is closed, or its tenant is removed. Logs each
- * other error but an outage. `subject` names the work in the log, in the plural.
+ * error that it retries, except outages. `subject` names the work in the log, in the plural.
  */
 export const despiteErrors = <R, Id>(
   store: StoreKey<Id>,

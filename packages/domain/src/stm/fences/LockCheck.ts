@@ -2,8 +2,8 @@
  * Keeps the body of a transaction from running under a lock that is lost. `LockFences.ts` lists the locks that a fiber
  * holds, and `runTransaction.ts` adds this participant if there are any.
  *
- * Each attempt first reads the cleanup actions of the locks. They are then in its read set, so its commit also fails if
- * a lock is lost meanwhile.
+ * Each attempt first reads the cleanup actions of the locks, which exist as long as the locks are held. They are then
+ * in its read set, so its commit also fails if a lock is lost meanwhile.
  */
 import * as Effect from "effect/Effect"
 import { concat } from "../../core/commits/Reads.ts"

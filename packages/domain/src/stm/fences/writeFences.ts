@@ -21,7 +21,7 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { isAsync } from "../reads/AsyncSnapshot.ts"
 
-/** What a process knows of its right to write to one collection. */
+/** What a process knows about whether it may write to one collection. */
 export interface WriteFence {
   readonly key: Key
   /** The cell as it was when the process opened the collection. */

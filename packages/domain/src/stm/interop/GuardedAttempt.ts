@@ -16,7 +16,10 @@ export interface GuardedAttempt {
   readonly isAborted: boolean
   /** Records that a fiber asks to wait for a change. */
   addWaitingFiber(fiber: AnyFiber): void
-  /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
+  /**
+   * Whether a fiber that ends with `exit` has asked to wait for a change, or propagates that request from another
+   * fiber.
+   */
   hasAskedToWait(fiber: AnyFiber, exit: Exit.Exit<unknown, unknown>): boolean
   /** Ends the whole transaction with a defect, even if its body handles the failure. */
   refuse(defect: Error): void

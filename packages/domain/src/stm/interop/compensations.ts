@@ -49,8 +49,8 @@ export const takeFinalizers = (scope: Scope.Scope, exit: AnyExit): Array<Finaliz
 
 /**
  * Finds the source texts of a compensation's frame and finalizer, in the copy of Effect that has made `workflow`. Each
- * copy must be sampled, because a bundler gives each other source text. If the sample does not behave as expected, a
- * compensation could be lost silently. So this then dies with `UnsupportedEffect`.
+ * copy must be sampled, because a bundler gives each copy different source text. If the sample does not behave as
+ * expected, a compensation could be lost silently. So this then dies with `UnsupportedEffect`.
  */
 const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
   const instance = WorkflowInstance.initial(workflow, "")
@@ -91,7 +91,7 @@ const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
  */
 const frameForm = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]+: ?[\w$]+\(\1, ?\2\.cause\)\)$/
 
-/** Recognizes the compensations of each copy of Effect that it has learned. */
+/** Recognizes the compensations of each copy of Effect that `learnCopyOf` has sampled. */
 export class Recognizer {
   private readonly frameTexts = new Set<string>()
   private readonly finalizerTexts = new Set<string>()

@@ -1,6 +1,6 @@
 /**
- * Gives the steps of a workflow other idempotency keys than Effect would: in a tenant or a partition, and when the
- * steps of a child were undone and now run again.
+ * Salts the idempotency keys of a workflow's steps, so that they differ from Effect's. That is needed in a tenant or a
+ * partition, and when the steps of a child workflow were compensated and now run again.
  *
  * Say a child has booked a room, and its compensation has cancelled the booking. If the step ran again with its old
  * key, the vendor would respond with the cancelled booking.

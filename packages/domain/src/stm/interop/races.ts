@@ -74,7 +74,7 @@ class Races {
     this.sides.delete(side)
     if (isInterrupted(side)) return
     if (branch.isAborted) {
-      // After a conflict or a refusal, the other sides would only delay the end of the body, perhaps for ever.
+      // After a conflict or a refusal, the other sides would only delay the end of the body, perhaps forever.
       if (raceKindOf(side) === "race")
         side.currentDispatcher.scheduleTask(() => interruptAll(this.openSidesOf(new Set([race]))), 0)
     } else if (branch.hasAskedToWait(side, exit) && !isOwnSide(side)) {

@@ -1,6 +1,6 @@
 /**
  * Follows the fibers of a transaction's body with a `Supervisor` of Effect. When one starts, blocks, continues or ends,
- * this tells the two *guards* that refuse what can't work in a body: `sharedWork.ts` and `races.ts`.
+ * this notifies the two *guards* that refuse what can't work in a body: `sharedWork.ts` and `races.ts`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

@@ -12,7 +12,8 @@ export type ChangedReads = Pick<Conflict, "keys" | "ranges">
  * - `Conflict`: another transaction has changed it since the attempt began.
  * - `StaleRead`: the attempt took it from the memory of its process, where it may have been outdated from the start.
  *
- * Whoever finds the difference calls it a `Conflict`. The run loop then asks whether the attempt has guessed.
+ * The code that finds the difference always reports a `Conflict`. The run loop changes that to `StaleRead` if the reads
+ * may have been outdated from the start (`Reader.hasGuessed`).
  */
 export interface OutdatedRead extends Pick<Conflict, "keys" | "ranges" | "local" | "cause"> {
   readonly _tag: "Conflict" | "StaleRead"

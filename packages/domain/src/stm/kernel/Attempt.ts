@@ -114,7 +114,7 @@ export class Attempt implements TxView, TransactionHandle {
   wakes: WakeFilter | undefined = undefined
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
-  /** What the running operation has drawn, also in its earlier runs. */
+  /** The unique values that the running operation has generated with `draw`, also in its earlier runs. */
   private draws: Draws | undefined = undefined
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
@@ -238,7 +238,10 @@ export class Attempt implements TxView, TransactionHandle {
     return this.waitingFibers !== undefined && !this.waitingFibers.every(hasEndedByBailout)
   }
 
-  /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
+  /**
+   * Whether a fiber that ends with `exit` has asked to wait for a change, or propagates that request from another
+   * fiber.
+   */
   hasAskedToWait(fiber: Fiber.Fiber<unknown, unknown>, exit: Exit.Exit<unknown, unknown>): boolean {
     if (Exit.isFailure(exit) && hasBailout(exit.cause, this.root.retryBailout)) return true
     return this.waitingFibers?.includes(fiber) === true
@@ -268,7 +271,8 @@ export class Attempt implements TxView, TransactionHandle {
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
-        // `changeCount` also rises if the operation has written and then undone its writes. That is no write.
+        // `changeCount` also rises if the operation has written and then undone its writes. That does not count as a
+        // write.
         if (this.journal.hasWrites) this.noteWrite()
         opening?.afterWrite(this)
         const error = guard.refuseWrite(fiber, this)
@@ -645,8 +649,8 @@ export class Attempt implements TxView, TransactionHandle {
 
   add(key: Key, delta: number, opposite?: Key): void {
     this.checkKey(key)
-    // The parent may have set the key to something that is no counter. Then the addition would fail only in `merge`, where
-    // the body can't handle the error. So the branch copies the parent's value, and adds to that now.
+    // The parent may have set the key to something that is not a counter. Then the addition would fail only in `merge`,
+    // where the body can't handle the error. So the branch copies the parent's value, and adds to that now.
     if (this.parent?.determines(key) === true && (this.journal.find(key)?.kind ?? WriteKind.none) === WriteKind.none) {
       const value = this.get(key)
       if (value === undefined) this.journal.delete(key)

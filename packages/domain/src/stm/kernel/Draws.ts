@@ -1,4 +1,7 @@
-/** Keeps the unique values that an operation has drawn (`TxView.draw`), so that it gets them again after a fetch. */
+/**
+ * Memoizes the unique values that an operation generates with `TxView.draw`. If the operation is suspended for a fetch
+ * and runs again, it gets the same values.
+ */
 import type { TxView } from "./TxView.ts"
 
 interface Series {

@@ -67,8 +67,8 @@ export interface ReadSource {
 /** Reads from the store: `memory/` if it is in this process, else `reads/`. Only the latter has the optional methods. */
 export interface Reader extends ReadSource {
   /**
-   * Makes the empty snapshot of a new attempt. `last` is the attempt before, if any. If that has ended with a wrong
-   * guess, the new snapshot will be taken from the store instead of the cache.
+   * Makes the empty snapshot of a new attempt. `last` is the attempt before, if any. If that has ended with a stale
+   * read, the new snapshot will be taken from the store instead of the cache.
    */
   openSnapshot(last: Attempt | undefined): Snapshot
   /** Releases a version that the snapshot holds. May be called again. */

@@ -18,7 +18,7 @@ import { TransactionEnded } from "./defects.ts"
 import { readMerged } from "./readMerged.ts"
 import type { Item, TxView } from "./TxView.ts"
 
-/** Only for ranges without appended items. Of a counter, they tell only whether it is there. */
+/** Only for ranges without appended items. For a counter, the pages show only whether it exists, not its true value. */
 export class FrozenRanges {
   private readonly ranges: ReadonlyArray<Range>
   private readonly root: Attempt

@@ -1,5 +1,5 @@
 /**
- * The life of a transaction. Begin here, and then read `AbortReason`, `Participant`, `EngineParts` and `Attempt`.
+ * The lifecycle of a transaction. Begin here, and then read `AbortReason`, `Participant`, `EngineParts` and `Attempt`.
  *
  * A store holds cells: keys with a value, and with the version of the commit that wrote it. A commit of this process
  * is pending until the store has responded.
@@ -16,7 +16,7 @@
  *
  * A body is an Effect, and uses the store through operations: synchronous functions over a `TxView`. If an operation
  * needs data that is not in memory, the reader fetches it, and only that operation runs again. A body that only reads, or
- * that fails, goes through `commit`, too: it writes nothing, but its outcome may rest on reads that need a check.
+ * that fails, goes through `commit`, too: it writes nothing, but its outcome may depend on reads that need a check.
  *
  * Unless it is interrupted or its store fails, an attempt that gives no result has one abort reason:
  *
@@ -63,7 +63,7 @@ import { tooManyRestarts } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isBailout } from "./bailouts.ts"
 
-/** The most restarts in a row. A transaction may need one for each collection that it uses. */
+/** The maximum number of restarts in a row. A transaction may need one for each collection that it uses. */
 export const maxRestarts = 256
 
 type BodyExit<A, E> = Exit.Exit<A, E | StoreError>

@@ -1,7 +1,7 @@
 /**
- * Keeps loops of large operations from holding the event loop. Effect's scheduler pauses a fiber after 2,048 steps, but
- * one step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait, so it could read
- * 100 pages in one iteration of the event loop. Each engine has one `WorkBudget` to prevent that.
+ * Keeps loops of large operations from blocking the event loop. Effect's scheduler pauses a fiber after 2,048 steps,
+ * but one step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait, so it could
+ * read 100 pages in one iteration of the event loop. Each engine has one `WorkBudget` to prevent that.
  *
  * Operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes
  * before an operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no
@@ -39,8 +39,8 @@ export class WorkBudget {
   }
 
   /**
-   * The count may be the sum of many short iterations, which must not cost a pause. So a task watches for the end of
-   * this one.
+   * The count may be the sum of many short iterations, which must not cost a pause. So a scheduled task detects the end
+   * of the current iteration.
    */
   private isIterationLong(fiber: Fiber.Fiber<unknown, unknown>): boolean {
     this.entries = 0

@@ -36,7 +36,7 @@ export const restart: Bailout = sharedByCopies("restart", () => new Bailout("res
 /** `restart` as the result of an effect. */
 export const restartExit: Exit.Exit<never> = Exit.die(restart)
 
-/** Whether a cause contains this very bailout. */
+/** Whether a cause contains this particular bailout. */
 export const hasBailout = (cause: Cause.Cause<unknown>, bailout: Bailout | undefined): boolean =>
   bailout !== undefined && cause.reasons.some((reason) => originOf(reason) === bailout)
 

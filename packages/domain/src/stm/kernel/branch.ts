@@ -16,7 +16,7 @@ import { isPauseNear } from "./withoutYield.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
-/** A read passes through all branches around it. So many fit on the stack. */
+/** A read passes through all branches around it. This many levels fit on the call stack. */
 const maxNestingDepth = 1_000
 
 /**

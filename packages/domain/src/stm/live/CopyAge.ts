@@ -2,7 +2,7 @@
  * Enforces the `maxAge` of a view (`View.ts`), which keeps a local copy of what it has read. This class knows how long
  * ago that copy was current, and makes readers wait or fail if that is too long.
  *
- * A view that hears of no change can't tell a quiet store from a broken stream of changes. So the store must confirm
+ * A view that receives no change can't tell a quiet store from a broken stream of changes. So the store must confirm
  * that the copy is current. A view that nobody reads asks for no confirmation, and so costs nothing while it is idle.
  */
 import type * as Clock from "effect/Clock"

@@ -12,7 +12,7 @@ import type { Channel } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Engine } from "../engine/Engine.ts"
 
-/** Most results that are kept for one store. */
+/** The maximum number of cached results for one store. */
 const maxResults = 32
 
 const kept = sharedByCopies("changedKeys", () => new WeakMap<Engine, Map<string, ReadonlyArray<Key>>>())

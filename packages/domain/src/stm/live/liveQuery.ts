@@ -132,7 +132,7 @@ export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<bool
 }
 
 /**
- * Tells whether the commits after version `known`, up to `wanted`, have left alone what a query has read. Returns
+ * Returns whether the commits after version `known`, up to `wanted`, have left a query's read set unchanged. Returns
  * `undefined` if this process does not know their keys.
  */
 export const isUntouched = (

@@ -33,7 +33,10 @@ class ReadOnlyBody implements Participant {
     this.call = call
   }
 
-  /** The bookkeeping writes have made the transaction a writer, which could not hold its version. */
+  /**
+   * The bookkeeping writes have marked the transaction as a writer, and a writer can't hold its version. So a retry
+   * clears that mark.
+   */
   beforeBody({ transaction }: Attempt): undefined {
     if (this.reads !== undefined) transaction.isWriter = false
     this.reads = undefined
@@ -47,7 +50,7 @@ class ReadOnlyBody implements Participant {
     engine.reader.closeSnapshot(snapshot)
     this.reads = mayCommit(root, false) && !snapshot.needsCheck ? "forgotten" : "kept"
     if (this.reads === "forgotten") journal.forgetReadsAfter(entries, ranges)
-    // The bookkeeping writes don't mind a time from before the body.
+    // A time that was read before the body is recent enough for the bookkeeping writes.
     root.hasOldTime = undefined
   }
 

@@ -15,7 +15,7 @@ import type { Tally } from "../reports/Tally.ts"
 
 export const reporterOf = (tx: TxView): Reporter | undefined => engineIn(tx).reporter
 
-/** Counts how a call has ended. An interruption is no call. Returns whether it has counted. */
+/** Counts how a call has ended. An interrupted call is not counted. Returns whether it has counted. */
 export const countExit = (tally: Tally, exit: Exit.Exit<unknown, unknown>): boolean => {
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   if (cause !== undefined && Cause.hasInterruptsOnly(cause)) return false

@@ -1,9 +1,9 @@
 /**
  * Decides what an operation may know of the writes of its own transaction.
  *
- * Operations must mean the same in one transaction as one after the other. But a write gets its version, and an append
- * its stamp, only from the commit. Both will be higher than all that exist now, so an operation can compare them. An
- * operation that would have to return or store them is refused.
+ * Operations must behave the same in one transaction as in successive transactions. But a write gets its version, and
+ * an append its stamp, only from the commit. Both will be higher than all that exist now, so an operation can compare
+ * them. An operation that would have to return or store them is refused.
  */
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -23,7 +23,10 @@ export const needsCommit = (lack: string, remedy: string, key?: Key): StoreError
     key === undefined ? {} : { key }
   )
 
-/** Whether a cell has a version that the caller has read earlier. After an own write, it has none of these. */
+/**
+ * Whether a cell has a version that the caller has read earlier. Always `false` if this transaction has written the
+ * cell.
+ */
 export const hasVersion = (tx: TxView, key: Key, version: Version): boolean =>
   !tx.hasWritten(key) && tx.versionOf(key) === version
 

@@ -10,13 +10,13 @@ import type { Version } from "../../core/commits/Version.ts"
 import { allKeys } from "../../core/machine/UndoLog.ts"
 import { contains, type TrackedRange } from "./TrackedRanges.ts"
 
-/** Beyond so many bytes of recent commits, the older half is forgotten. */
+/** Beyond this many bytes of recent commits, the older half is evicted. */
 const maxRecentBytes = 4 * 1024 * 1024
 
 /** Estimated memory of a change besides its key and value, in bytes. */
 const changeBytes = 700
 
-/** A stream of more ranges follows all keys. */
+/** With more ranges than this, the stream follows all keys instead. */
 const maxRanges = 64
 
 const bytesOf = ({ changes }: CommitRecord): number =>

@@ -4,16 +4,16 @@
  * outlives the log of its store. docs/internals/READS.md has the whole picture.
  *
  * All snapshots of a process share that log, and the one stream of changes that fills it. The stream runs only while a
- * snapshot is open. A store in memory needs none, because it tells of each commit immediately.
+ * snapshot is open. A store in memory needs none, because it reports each commit immediately.
  *
  * The stream has only old values, and only of the collections that the snapshots read. So a snapshot tracks key ranges
  * (`TrackedRanges.ts`): one for each collection that it has read, and the *reserve*, the range of all keys for what it
  * may read later. The stream *serves* or *follows* a range if it brings all its changes. For a further collection, the
- * stream starts anew at the snapshot's version. That works only while the store remembers that version. So before the
- * store forgets it, the stream begins to follow the reserve, too.
+ * stream starts anew at the snapshot's version. That works only while the store's log still has that version. So before
+ * the store truncates it, the stream begins to follow the reserve, too.
  *
- * Measured in simulated time, beside 200 transfers a second: a report over 1,500 accounts delays a write by 3 ms. With
- * priority instead of a snapshot, it was 2,675 ms.
+ * Measured in simulated time, with 200 concurrent transfers a second: a report over 1,500 accounts delays a write by 3
+ * ms. With priority instead of a snapshot, it was 2,675 ms.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -38,8 +38,8 @@ import { lostAtLimit, lostInEpoch, lostInGap, type SnapshotLoss } from "./snapsh
 
 /**
  * A short reader seldom needs the stream of changes, so the stream does not start immediately. But for a long reader,
- * it must start before the store forgets the reader's version. So it starts when a read needs it, or when a range has
- * been open for one to two of these intervals, in milliseconds.
+ * it must start before the store truncates its log past the reader's version. So it starts when a read needs it, or
+ * when a range has been open for one to two of these intervals, in milliseconds.
  */
 const checkMillis = 50
 
@@ -85,7 +85,7 @@ export class Past implements Owner {
   private readonly unfollowed = new Map<TrackedRange, boolean>()
   private isChecking = false
   private isLingering = false
-  /** The store may soon forget the commits up to this version. */
+  /** The store may soon truncate its log up to this version. */
   private expiring: Version = -1
   /** Each wakes a read that waits for the stream, if the read can continue. */
   private readonly waiters = new Set<() => void>()
@@ -100,7 +100,10 @@ export class Past implements Owner {
     return this.options.backend.capabilities.reads === "local"
   }
 
-  /** Holds a version that the store has had. If the store has forgotten the commits since, the snapshot is soon lost. */
+  /**
+   * Holds a version that the store has had. If the store's log no longer has the commits since, the snapshot is soon
+   * lost.
+   */
   open(version: Version, interest: Interest): HeldVersion {
     const snapshot = new HeldVersion(this, version, interest)
     snapshot.onEnd = this.options.onOpen?.(interest.name)
@@ -230,8 +233,8 @@ export class Past implements Owner {
 
   /**
    * Returns the ranges that the stream must serve. The reserve is usually left out, because the stream can still catch
-   * up on any collection from the store's own log. It is included once the store may soon forget the snapshot's
-   * version.
+   * up on any collection from the store's own log. It is included once that log may soon be truncated past the
+   * snapshot's version.
    */
   private wantedOf({ interest, trackedRanges, version }: HeldVersion): ReadonlyArray<TrackedRange> {
     return version < this.expiring || interest.followsFromStart === true || trackedRanges.read.length === 0

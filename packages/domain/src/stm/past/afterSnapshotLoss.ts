@@ -30,9 +30,9 @@ export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boo
  * Ends an attempt that has lost its snapshot, and returns what its operation must throw. The transaction starts over if
  * the next attempt has a better chance:
  * - The transaction writes, so it needs no snapshot.
- * - The attempt began to hold its version only after a while, when the store may have forgotten that version already.
+ * - The attempt began to hold its version only after a while, when the store may have discarded that version already.
  * - The store has moved or begun a new epoch. Or the stream of changes had a gap, and that of the attempt before had
- *   none: a very busy store may forget a version before the stream has begun. Neither applies if the caller has asked
+ *   none: a very busy store may discard a version before the stream has begun. Neither applies if the caller has asked
  *   for one snapshot by `readOnly`.
  *
  * In any other case the operation fails with the error of the loss.

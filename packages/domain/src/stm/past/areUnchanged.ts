@@ -12,14 +12,14 @@ import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journa
 import type { Reads } from "../../core/commits/Reads.ts"
 import { isSame, isSameCell } from "../../core/commits/sameReads.ts"
 
-/** Most keys and entries in one request, unless a single range has more. */
+/** The maximum number of keys and entries in one request, unless a single range has more. */
 const maxRequestCells = 16_384
 
 type Read = JournalEntry | RangeRead
 
 const isRange = (read: Read): read is RangeRead => "entries" in read
 
-/** `read` must serve all its calls at the same version. It is called at least once, and once at a time. */
+/** `read` must serve all its calls at the same version. It is called at least once, and never concurrently. */
 export const areUnchanged = (
   journal: Journal,
   read: (reads: Reads) => Effect.Effect<ReadReply, StoreError>

@@ -507,8 +507,8 @@ export class AsyncReader implements Reader {
    * Suspends the operation until a pending commit has an outcome, because only the store can tell what that commit
    * writes in a range, or at which version.
    *
-   * If a busy writer keeps changing the range, its next such commit is pending by then, and the read could wait for
-   * ever. So more than `maxAwaitedCommits` waits count as a conflict. After enough conflicts, a reader holds its
+   * If a busy writer keeps changing the range, its next such commit is pending by then, and the read could wait
+   * forever. So more than `maxAwaitedCommits` waits count as a conflict. After enough conflicts, a reader holds its
    * version, and a writer gets priority.
    */
   private awaitUnreadable(attempt: AsyncAttempt, pending: PendingCommit, { end, start }: Range): never {

@@ -37,7 +37,10 @@ export class AsyncSnapshot extends Snapshot {
   firstReadMillis: number | undefined = undefined
   /** The monotonic time before the latest request of the `Fetcher`, in milliseconds. */
   requestMillis: number | undefined = undefined
-  /** The same for the read or commit that the snapshot has last moved to. It has all that was committed before then. */
+  /**
+   * The same for the read or commit that the snapshot has last moved to. The snapshot includes all that was committed
+   * before then.
+   */
   private movedMillis = Number.NEGATIVE_INFINITY
   /** The position of the newest commit that this process had queued when the attempt began. */
   queuedBefore = -1

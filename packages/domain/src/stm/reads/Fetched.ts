@@ -14,8 +14,8 @@ import type { ReadPoint } from "../kernel/Snapshot.ts"
 export interface Origin extends ReadPoint {
   /**
    * Whether an operation has waited for this data, which was not just fetched ahead. The operation then uses the data
-   * even if a commit of this process has overwritten it meanwhile. Otherwise a reader beside a busy writer might fetch
-   * for ever.
+   * even if a commit of this process has overwritten it meanwhile. Otherwise a busy writer might keep a reader fetching
+   * forever.
    */
   readonly wasAwaited: boolean
 }

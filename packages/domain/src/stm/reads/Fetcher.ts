@@ -42,7 +42,7 @@ import { Fetch } from "./Fetch.ts"
 import { type Holds, isLargeReader } from "./Holds.ts"
 import { ReadsInStep } from "./ReadsInStep.ts"
 
-/** A request takes the reads of further fibers until it has so many keys and ranges. */
+/** A request takes the reads of further fibers until it has this many keys and ranges. */
 const maxGatheredReads = 10_000
 
 export class Fetcher {

@@ -2,9 +2,10 @@
  * Decides when an attempt on an asynchronous store stops following the present, and holds its version.
  * `contention/readers.ts` says which transactions may.
  *
- * Usually an attempt moves its snapshot forward, and runs again if a commit has changed one of its reads. Beside busy
- * writers, a long reader might never finish that way. So `AsyncReader.ts` and `Fetcher.ts` ask this class before they
- * abort an attempt or check its reads. Once an attempt holds its version, a `PastReader` serves all its reads.
+ * Usually an attempt moves its snapshot forward, and runs again if a commit has changed one of its reads. With busy
+ * concurrent writers, a long reader might never finish that way. So `AsyncReader.ts` and `Fetcher.ts` ask this class
+ * before they abort an attempt or check its reads. Once an attempt holds its version, a `PastReader` serves all its
+ * reads.
  */
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
@@ -14,7 +15,7 @@ import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
 import { PastReader } from "./PastReader.ts"
 
 /**
- * A long reader holds its version only if it has run for so many milliseconds. A younger attempt runs again instead.
+ * A long reader holds its version only if it has run for this many milliseconds. A younger attempt runs again instead.
  * Its retry fetches all its reads together, and so mostly needs no stream of changes.
  */
 const maxLostMillis = 50

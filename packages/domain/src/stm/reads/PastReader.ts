@@ -54,7 +54,7 @@ const cellBytes = 400
 
 /**
  * After each lost snapshot, `check` reads the whole read set again. An attempt that has lost more snapshots than this
- * gives up instead, so that it can't continue checking for ever.
+ * gives up instead, so that it can't continue checking forever.
  */
 const maxChecks = 256
 
@@ -136,7 +136,7 @@ export class PastReader implements HeldReads {
   }
 
   /**
-   * Forgets the fetched data if there is too much. Called only between operations, because a suspended operation needs
+   * Evicts the fetched data if there is too much. Called only between operations, because a suspended operation needs
    * all that it has fetched when it runs again.
    */
   trim(): void {
@@ -322,8 +322,8 @@ export class PastReader implements HeldReads {
    * A small read-only transaction, such as one for a page of a feed, is fast if the cache has all its reads. If it
    * needs a round trip for each read, it takes so long that writers change its first reads, and the cache drops them,
    * before it ends. The next call of the same transaction would then be just as slow. Fetching them again breaks that
-   * cycle. Measured in simulated time, for 21 reads beside 400 transfers a second: 5 ms for a call, and 38 ms without
-   * this.
+   * cycle. Measured in simulated time, for 21 reads and 400 concurrent transfers a second: 5 ms for a call, and 38 ms
+   * without this.
    */
   private droppedFromCache(): Reads {
     const { capabilities, readCache } = this.engine.backend

@@ -1,13 +1,15 @@
 /**
- * Lets the few callers of a busy process share their calls. Each reads, commits, and begins again. Left alone, they
- * drift apart, until nearly each request is a call of its own, and a call costs far more CPU time than a request in it.
+ * Delays first reads briefly, so that the few concurrent callers of a busy process batch their requests into shared
+ * calls to the store. Each caller reads, commits, and begins again. Without the delay they drift apart, until nearly
+ * every request is a call of its own. A call costs far more CPU time than one more request in it.
  *
- * So a writer's first read waits while enough other requests are open. It goes after the next batch's response,
- * together with the reads of the callers which that response wakes. From then on these callers are in step. Measured
- * for transfers among many accounts, with 4 callers in each process: 0.5 calls for each instead of 1.
+ * So a writer's first read waits while enough other requests are open. The read is sent after the next batch's
+ * response, together with the reads of the callers which that response wakes. From then on these callers are in step.
+ * Measured for transfers among many accounts, with 4 callers in each process: 0.5 calls per transfer instead of 1.
  *
- * These never wait for a commit: a lone read, a reader, a transaction that has met others or commits with the user's
- * SQL, and reads of Weft's own cells, queues and jobs. A *writer* is a transaction whose label has written last time.
+ * These never wait for a commit: a lone read, a reader, a transaction that has met contention or commits with the
+ * user's SQL, and reads of Weft's own cells, queues and jobs. A *writer* is a transaction with the same label as one
+ * that wrote when it last ran.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -22,13 +24,13 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 /** The longest time that a read waits for a commit, in milliseconds. If batches usually take longer, no read waits. */
 export const maxStepMillis = 20
 
-/** The most reads that wait. More are worth a call of their own. */
+/** The maximum number of waiting reads. More are worth a call of their own. */
 const maxWaitingReads = 3
 
-/** A caller that a response has woken comes to its next read within so many iterations of the scheduler. */
+/** A caller that a response has woken comes to its next read within this many iterations of the scheduler. */
 const wakeIterations = 3
 
-/** After a read has waited, so many responses let the callers that they wake catch up with each other. */
+/** For this many responses after a read has waited, the callers that a response wakes may still wait for each other. */
 const responsesInStep = 16
 
 export class ReadsInStep {
@@ -37,7 +39,9 @@ export class ReadsInStep {
   private readonly fork: (work: Effect.Effect<void>) => Fiber.Fiber<void>
   /** The first reads of writers that are in flight. Each will lead to a commit. */
   private reading = 0
-  /** Whether one of them has begun in this iteration of the scheduler, so that further reads can share its call. */
+  /**
+   * Whether one of these reads has begun in this iteration of the scheduler, so that further reads can share its call.
+   */
   private isCallOpen = false
   private waiting = 0
   /** Ends the wait of the reads. It exists while some wait, or while woken callers may still join them. */
@@ -82,7 +86,7 @@ export class ReadsInStep {
     if (contender !== undefined || options.external !== undefined) return false
     // Readers and writers share the label that Weft gives to a transaction without a name.
     if (options.isOwn === true) return false
-    // A `TestClock` may stand still for ever. If the open commits were withdrawn, nothing would end the wait.
+    // A `TestClock` may stand still forever. If the open commits were withdrawn, nothing would end the wait.
     if (isTestClock(this.engine.clock)) return false
     const { hotRanges } = this.engine.turnQueue
     return keys.some((key) => hotRanges.mayBeHot(key)) || ranges.some(({ start }) => hotRanges.mayBeHot(start))
@@ -114,7 +118,7 @@ export class ReadsInStep {
 
   private readonly closeCall = Effect.map(Effect.yieldNow, () => void (this.isCallOpen = false))
 
-  /** The writer that the reads wait for may read on, or fail, instead of committing. */
+  /** The writer that the reads wait for may continue reading, or fail, instead of committing. */
   private readonly releaseIfAlone = Effect.map(Effect.yieldNow, () => {
     if (!this.isLeaving && !this.isWorthWaiting(this.waiting)) this.release()
   })

@@ -1,7 +1,7 @@
 /**
  * Lets an insert guess that its keys are free, so that it needs one call instead of two (`guesses.ts`).
  *
- * An update of an entry that is not cached looks like an insert, and a wrong guess costs it a commit in vain. So each
+ * An update of an entry that is not cached looks like an insert, and a wrong guess costs it a rejected commit. So each
  * collection has a credit, which follows how often such keys have been free lately.
  */
 import type { Key } from "../../core/keys/Key.ts"
@@ -20,10 +20,13 @@ const takenCost = 4
 const creditToGuess = 4
 const maxCredit = 12
 
-/** The most collections of which an engine keeps the credit. With more, it forgets all. */
+/** The maximum number of collections whose credit an engine keeps. Beyond that, it clears all credits. */
 const maxCollections = 4096
 
-/** A call that writes keys of which the process knows nothing. It settles the credit at its end, whether it has guessed or not. */
+/**
+ * A call that writes keys of which the process knows nothing. It updates the credit at its end, whether it has guessed
+ * or not.
+ */
 class Insert implements Participant {
   static readonly is = typeId(this, "Insert")
   /** The operation may run again after a fetch, and must then do the same. */

@@ -7,7 +7,7 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import { concat, distinct, noReads, type Reads } from "../../core/commits/Reads.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 
-/** The most that a retry fetches ahead: keys, ranges, and bytes of values as the last attempt saw them. */
+/** The limits of what a retry prefetches: keys, ranges, and bytes of values as the last attempt saw them. */
 const maxExpectedKeys = 4096
 export const maxExpectedRanges = 256
 const maxExpectedBytes = 4 * 1024 * 1024

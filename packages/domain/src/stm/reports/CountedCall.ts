@@ -18,7 +18,7 @@ import type { TransactOptions } from "../kernel/TransactOptions.ts"
 import type { Reporter } from "./Reporter.ts"
 import type { OpenCall, Tally } from "./Tally.ts"
 
-/** Most changed keys of one conflict that are counted. */
+/** The maximum number of changed keys that are counted for one conflict. */
 const maxCountedKeys = 8
 
 interface Engine {
@@ -77,7 +77,7 @@ export class CountedCall implements Participant, OpenCall {
   }
 }
 
-/** Counts a named transaction as several calls, or as none. `callsOf` gets why it has failed, if it has. */
+/** Counts a named transaction as several calls, or as none. `callsOf` gets the cause if the transaction has failed. */
 export const countAsCalls = ({ transaction }: { readonly transaction: RunningTransaction }, callsOf: CallsOf): void => {
   const counted = transaction.find(CountedCall.is)
   if (counted !== undefined) counted.callsOf = callsOf

@@ -32,7 +32,10 @@ import { durationSyntax, millisOfText } from "../../backend/input/durations.ts"
 
 const defaultReportMillis = 10_000
 
-/** Names of each kind that a process counts between two reports. Further ones count as `otherNames`. */
+/**
+ * The maximum number of names of each kind that a process counts between two reports. Further ones count as
+ * `otherNames`.
+ */
 const maxNames = 1_000
 
 /** `maxNames` for locks. It is lower, because the path of a lock often has the name of a user or a file. */
@@ -182,9 +185,7 @@ export class Reporter {
     return isDue
   })
 
-  /**
-   * Makes a report of the active tallies, and resets them. Forgets the tallies that were idle since the last report.
-   */
+  /** Makes a report of the active tallies, and resets them. Evicts the tallies that were idle since the last report. */
   private take(): Stats.Report | undefined {
     const { backend, clock } = this.engine
     if (this.active.length === 0) return undefined

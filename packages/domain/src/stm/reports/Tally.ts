@@ -19,7 +19,7 @@ import { innermostOf, isFault, isFaultWithoutName, kindOf } from "./faults.ts"
 const timedCalls = 256
 const sampleStride = 17
 
-/** Most keys whose conflicts are counted at a time. */
+/** The maximum number of keys whose conflicts are counted at a time. */
 const maxKeys = 64
 
 /** A call that has not ended. `beganMillis` is by the monotonic clock. */
@@ -57,7 +57,7 @@ export class Tally {
   /** The error of the latest fault. */
   private fault: unknown = undefined
   private waitMillis = 0
-  /** Whether its calls take work, and don't tell how long that has waited. */
+  /** Whether its calls are takes that have not reported how long their items had waited. */
   private hasUnknownWaits: boolean
   /** The timed calls that are still running, the oldest first. */
   private readonly open = new Set<OpenCall>()
@@ -176,7 +176,7 @@ export class Tally {
     return millis < minOverdueMillis ? undefined : { atMillis, process, millis }
   }
 
-  /** Returns the stats, unless there is nothing to tell, and begins at 0 again. */
+  /** Returns the stats, unless there is nothing to report, and resets the counters. */
   take(moment: Moment): Stats | undefined {
     const [course, running] = [this.courseAt(moment), this.runningAt(moment)]
     const { buckets = [], calls, conflicts, detail, errors, kind, lost = [], name, roundTrips } = this

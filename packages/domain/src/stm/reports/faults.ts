@@ -1,7 +1,7 @@
 /**
- * Tells the errors that an application expects, such as its own `NotFound`, from *faults*: defects, and errors which
- * say that something did not work. `Tally.ts` counts faults apart, and `weft problems` shows them. This file also names
- * errors for the reports.
+ * Distinguishes the errors that an application expects, such as its own `NotFound`, from *faults*: defects, and errors
+ * which say that something did not work. `Tally.ts` counts faults separately, and `weft problems` shows them. This file
+ * also names errors for the reports.
  */
 import * as Cause from "effect/Cause"
 import { hasProperty, isTagged } from "effect/Predicate"
@@ -23,7 +23,9 @@ const faultTags: ReadonlySet<unknown> = new Set([
 
 const builtInErrors: ReadonlySet<unknown> = new Set([Error, RangeError, SyntaxError, TypeError])
 
-/** Whether a wait for data or for a lock has ended at the limit that its caller has set, while the store was well. */
+/**
+ * Whether a wait for data or for a lock has ended at the limit that its caller has set, while the store was healthy.
+ */
 export const isEndOfWait = (error: unknown): boolean => {
   const timeout = isTagged(error, "LockError") && hasProperty(error, "reason") ? error.reason : error
   const isTimeout = isTagged(timeout, "TransactionTimeout") || isTagged(timeout, "LockTimeout")

@@ -6,7 +6,7 @@
  * `Reporter.ts` does that now and then in any process of an administrator, and a server does it for its users. If two
  * roll up concurrently, the store rejects one of them, so no report counts twice.
  *
- * This is no transaction of the engine. So it has no priority, waits for none, and is in no report itself.
+ * A rollup is not a transaction of the engine. So it has no priority, waits for none, and is in no report itself.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -23,12 +23,12 @@ export interface Engine extends StoreClient {
   readonly commitJournal: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
 }
 
-/** Most reports that one commit rolls up, and most old steps of each span that it removes. */
+/** The maximum number of reports that one commit rolls up, and of old steps that it removes from each span. */
 const reportsPerCommit = 32
 
 /**
- * Returns the most bytes of a report or of a step. One commit of a rollup must fit into a request, although each of its
- * reports may change a step of each span.
+ * Returns the maximum size of a report or of a step, in bytes. One commit of a rollup must fit into a request, although
+ * each of its reports may change a step of each span.
  */
 export const bytesWithin = ({ requestBytes, valueBytes }: Limits): number =>
   Math.min(Stats.maxBytes, valueBytes, requestBytes / (2 * reportsPerCommit * Cells.allSpans.length))

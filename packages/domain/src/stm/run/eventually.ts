@@ -19,8 +19,8 @@ import { retryingInOutages } from "../context/retryingInOutages.ts"
 import { Fences } from "../fences/LockFences.ts"
 
 /**
- * What the work gives back, which decides who waits for it:
- * - `release`: a lock or a leased item. The end of the session would give it back, too. So no caller waits for it in a
+ * The kind of cleanup, which decides who waits for it:
+ * - `release`: a lock or a leased item. The end of the session would release it, too. So no caller waits for it in a
  *   known outage.
  * - `requeue`: items that only this process has. So even a store that closes waits for it.
  */
@@ -185,9 +185,9 @@ export const releaseInBackground = <Id>(
 ): Effect.Effect<void, never, Id> => undo(store, self, undone, "release")
 
 /**
- * Like `releaseInBackground`, for a caller that needs the result, and so waits until the store has told the outcome.
- * After an interruption or an error, the release runs again in the background, so it must be idempotent. Call this
- * inside `Effect.uninterruptibleMask`, and pass its `restore`.
+ * Like `releaseInBackground`, for a caller that needs the result, and so waits until the store has reported the
+ * outcome. After an interruption or an error, the release runs again in the background, so it must be idempotent. Call
+ * this inside `Effect.uninterruptibleMask`, and pass its `restore`.
  */
 export const releaseAndConfirm = <A, Id>(
   store: StoreKey<Id>,

@@ -174,8 +174,8 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
     (fiber: AnyFiber) =>
       transactOn(body, engine, fiber, { label: "requeue", isOwn: true }) as Effect.Effect<unknown, StoreError>
   ).pipe(Effect.provideService(Fences, []))
-  // A transaction may have taken more than one commit can write back. Each half is then retried by itself. Otherwise a
-  // failure of the second would repeat the first, whose items others may have taken by then.
+  // A transaction may have taken more items than a single commit can write back. Each half is then retried by itself.
+  // Otherwise a failure of the second would repeat the first, whose items others may have taken by then.
   const half = Math.ceil(items.length / 2)
   const requeuePart = (part: typeof items) => requeueInterrupted(engine, { pending, taken: { items: part, version } })
   const orInHalves = Effect.catch(requeue, (error) =>

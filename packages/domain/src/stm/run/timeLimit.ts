@@ -17,7 +17,10 @@ import type { LastWait } from "../contention/LastWait.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
-/** Shared with the child fiber, which sets `transaction` once that has begun. The time limit reads its result there. */
+/**
+ * Shared with the child fiber, which sets `transaction` when the transaction begins. The time limit reads the result
+ * from it.
+ */
 export interface Progress {
   transaction: RunningTransaction | undefined
   lastWait: LastWait | undefined

@@ -35,8 +35,8 @@ const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule
 
 /**
  * Makes the ids of an engine's external commits. These commits reach the store in any order. Each batch of the engine
- * tells the store that it may forget the outcomes of that client's lower sequence numbers, which would be wrong for
- * them. So external commits have a client id of their own.
+ * lets the store discard the outcomes of that client's lower sequence numbers, which an external commit may still need.
+ * So external commits have a client id of their own.
  */
 class ExternalIds {
   private readonly client: string
@@ -273,7 +273,7 @@ export class ExternalCommit {
   }
 
   /**
-   * Tells the engine of a version that an external commit has made or seen. The engine's read cache and lineage know
+   * Notifies the engine of a version that an external commit has made or seen. The engine's read cache and lineage know
    * nothing of that commit. So they treat it like a commit of another process, and older cached data is not used any
    * more.
    */

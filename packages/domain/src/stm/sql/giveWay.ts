@@ -37,8 +37,9 @@ class HeldBack implements Participant {
 }
 
 /**
- * Returns the abort reason of an attempt that is held back. The first one is free, because the priority may have ended
- * before this process has heard of that. The others are conflicts, so that the options `retry` and `escalate` hold.
+ * Returns the abort reason of an attempt that is held back. The first such abort does not count as a conflict, because
+ * the priority may have ended without this process knowing yet. Later ones count, so that the options `retry` and
+ * `escalate` apply.
  */
 export const giveWay = (attempt: Attempt): Abort => {
   const { transaction } = attempt

@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import { isTooLarge } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 
-/** After so many successes, a lowered limit doubles. If all items are large, one step in five is then refused. */
+/** After this many successes, a lowered limit doubles. If all items are large, one step in five is then refused. */
 const successesToGrow = 2
 
 /** How many items the next step may handle. */
@@ -42,7 +42,7 @@ export class StepLimit {
 }
 
 /**
- * Makes a step that handles up to `limit` items, at first `most`. If the store refuses the step as too large, it runs
+ * Makes a step that handles up to `limit` items, at first `max`. If the store refuses the step as too large, it runs
  * again with fewer. Later runs of the same effect begin with the lower limit, which grows again as they succeed.
  */
 export const inSmallSteps = <A, R>(

@@ -57,7 +57,10 @@ const textOf = (name: unknown): string => {
   return fields.toSorted().join()
 }
 
-/** Decides which prefix holds. A tenant keeps its own when it joins a directory, or is adopted into that one again. */
+/**
+ * Decides which prefix applies. A tenant keeps its prefix when it joins a directory, or is adopted into the same
+ * directory again.
+ */
 const resolve = (stored: Claim | undefined, claim: Claim): Claim => {
   if (stored === undefined) return claim
   const isSameName = stored.name === claim.name
@@ -71,7 +74,10 @@ const write = (tx: TxView, claim: Claim): void => {
   if (resolved !== stored) tx.set(idempotencyPrefix, jsonValue(resolved))
 }
 
-/** Gives a store the prefix of its owner, in the commit that marks it. `seed` tells apart owners with the same name. */
+/**
+ * Gives a store the prefix of its owner, in the commit that writes the owner's marker. `seed` tells apart owners with
+ * the same name.
+ */
 export const assignPrefix = (tx: TxView, owner: Required<Owner>, seed: string): void => write(tx, claimOf(owner, seed))
 
 /**

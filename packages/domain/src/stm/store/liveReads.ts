@@ -17,14 +17,14 @@ import { hasEndedAsReader } from "../operations/asReader.ts"
 
 /**
  * Priority can't keep entries from expiring, so a slow writer among entries that keep expiring would never end. After
- * so many restarts, the attempt continues with the time that it has read. It still conflicts with each writer that has
- * relied on the end of an entry (`expiredReads.ts`).
+ * this many restarts, the attempt continues with the time that it has read. It still conflicts with each writer that
+ * has relied on the expiry of an entry (`expiredReads.ts`).
  */
 const maxExpiryRestarts = 2
 
 class LiveReads implements Participant {
   static readonly is = typeId(this, "LiveReads")
-  /** The earliest expiry time of all that the current attempt has taken for alive. */
+  /** The earliest expiry time of the entries that the current attempt has read as live. */
   untilMillis = Number.POSITIVE_INFINITY
   /** Where the snapshot was after its last move, and the store's time then. */
   private moved: (ReadPoint & { readonly millis: number }) | undefined = undefined
@@ -57,7 +57,10 @@ class LiveReads implements Participant {
   }
 }
 
-/** Records that the attempt takes something for alive that expires at this time of the store. A wait ends then, too. */
+/**
+ * Records that the attempt has read a live entry that expires at `expiryMillis`, by the store's clock. A wait ends
+ * then, too.
+ */
 export const noteLiveRead = (tx: TxView, expiryMillis: number): void => {
   tx.wakeAt(expiryMillis)
   const { transaction } = asAttempt(tx)

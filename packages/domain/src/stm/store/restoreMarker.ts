@@ -2,7 +2,7 @@
  * Keeps processes away from a store that is being restored, or whose restore was killed. Such a store has the cell
  * `restoreMarker`. A process reads it before it uses a collection or opens a session, and again in each new epoch.
  *
- * The store of a removed tenant keeps that cell for good, with a value whose error is final.
+ * The store of a removed tenant keeps that cell permanently, with a special value that causes a non-retryable error.
  */
 import { descriptionsOf } from "../../backend/copies.ts"
 import { denied, hasCode, unavailable } from "../../backend/errors.ts"

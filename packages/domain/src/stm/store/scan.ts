@@ -26,7 +26,7 @@ import type { Past } from "../past/Past.ts"
 import { refusalBy } from "./restoreMarker.ts"
 import { StepLimit } from "./StepLimit.ts"
 
-/** Most entries of a page. */
+/** The maximum number of entries in a page. */
 export const pageItems = 1024
 
 /**
@@ -65,7 +65,7 @@ interface PageReply extends ReadReply {
 /** How a scan goes through each range. */
 interface Course {
   readonly reverse?: boolean | undefined
-  /** Most entries of the first page, for a reader that may need no more. */
+  /** The maximum number of entries in the first page, for a reader that may need no more. */
   readonly firstPageItems?: number | undefined
 }
 

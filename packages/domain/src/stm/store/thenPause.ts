@@ -1,4 +1,4 @@
-/** Paces long work that runs beside an application, such as a migration. */
+/** Paces long work that runs concurrently with an application, such as a migration. */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"

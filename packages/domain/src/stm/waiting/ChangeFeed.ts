@@ -31,8 +31,8 @@ const idleMillis = 500
 
 /**
  * A transaction may begin to wait after the feed has passed its snapshot. The feed remembers the keys of the latest
- * commits, so that such a waiter needn't ask the store what it has missed. Beyond so many commits or keys, the feed
- * forgets the older half.
+ * commits, so that such a waiter needn't ask the store what it has missed. Beyond this many commits or keys, the feed
+ * evicts the older half.
  */
 const maxRecentCommits = 512
 const maxRecentKeys = 16_384
@@ -94,7 +94,7 @@ export class ChangeFeed {
   /** Number of keys in `recent`. */
   private recentKeys = 0
 
-  /** Number of the feed's waiters. `wasAwaited` says whether a waiter has come since `untilIdle` last looked. */
+  /** Number of the feed's waiters. `wasAwaited` says whether a waiter has come since `untilIdle` last checked. */
   private waiting = 0
   private wasAwaited = false
   /** Open while the feed has no waiter. */

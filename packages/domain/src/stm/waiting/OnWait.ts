@@ -3,7 +3,10 @@ import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 
-/** Asks the store when a wait ends: 0 if something that it has read has changed, and else its time or `Infinity`. */
+/**
+ * Asks the store when a wait ends. Returns 0 if the transaction's read set has changed, and otherwise its wake-up time,
+ * or `Infinity` if it has none.
+ */
 export type EndOfWait = Effect.Effect<number, StoreError>
 
 /** Called each time before a transaction of the fiber waits for a change. */

@@ -1,7 +1,7 @@
 /**
  * Keeps a change from waking all transactions that wait for the same thing, such as an item of a queue. All would run,
  * one would get the item, and the others would wait again. So they form a wait queue, and only its first transaction
- * waits for a change of the store. When that transaction has found something, the next transaction looks.
+ * waits for a change of the store. When that transaction has found something, the next transaction tries.
  *
  * Measured on a store in memory: 200 idle takers make 602 attempts with wait queues, and 20,201 without.
  */

@@ -1,6 +1,7 @@
 /**
- * Tells a subscriber when its stream listens. A stream that begins "now" asks its store where that is, which takes round
- * trips. What others commit meanwhile may lie before its start. Browsers load this, so it imports nothing of the engine.
+ * Lets a subscriber wait until its stream listens, so that it misses no later commit. A stream that begins "now" asks
+ * its store for the current position, which takes round trips. What others commit meanwhile may lie before its start.
+ * Browsers load this, so it imports nothing of the engine.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -63,7 +64,7 @@ const untilAllListen = /* @__PURE__ */ Effect.fnUntraced(function* (starting: Re
   } while (starting.size > 0)
 })
 
-/** So many elements wait for the consumer. Then the stream pauses, and later ones stay in the store. */
+/** This many elements are buffered for the consumer. Then the stream pauses, and later ones stay in the store. */
 const bufferElements = 16
 
 /**

@@ -45,7 +45,10 @@ export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<v
   return Effect.raceFirst(wait, sleepUntil(engine.backend, attempt.wakeMillis, attempt.clockMillis))
 }
 
-/** The result also works after the wait was interrupted. */
+/**
+ * Returns an effect that finds out when an attempt's wait ends (`OnWait.ts`). It also works after the wait was
+ * interrupted.
+ */
 export const endOfWait = ({ reader }: Engine, attempt: Attempt): EndOfWait => {
   const isChanged = AsyncReader.is(reader)
     ? Effect.map(reader.check(attempt), (version) => version === undefined)
@@ -107,7 +110,7 @@ const waitForReportedCommit = (
 ): Effect.Effect<void, StoreError> =>
   Effect.flatMap(untilTouched(engine, attempt), (isTouched) => {
     if (isTouched) return Effect.void
-    // The feed has forgotten some commits since the snapshot. So the store checks the read set once. If nothing has
+    // The feed has evicted some commits since the snapshot. So the store checks the read set once. If nothing has
     // changed, that moves the snapshot forward, and the wait begins again.
     return Effect.flatMap(reader.check(attempt), (version) =>
       version === undefined ? Effect.void : waitForReportedCommit(engine, reader, attempt)

@@ -48,7 +48,7 @@ export interface JobsForClients<A, B> extends Pick<ClientItemLeases<HeldJob, Act
    * Does the work of the scheduler, such as making due jobs ready (`Scheduler.ts`), on behalf of a client's worker.
    */
   readonly schedule: Effect.Effect<never, StoreError, any>
-  /** Waits until the queue has work, for a client's worker that rests (`Parker.ts`). */
+  /** Waits until the queue has work, for a client's parked worker (`Parker.ts`). */
   readonly park: (isNew: boolean) => Effect.Effect<void, StoreError, any>
   /** Waits until a declared set of schedules is replaced or challenged. */
   readonly untilContested: (set: string, digest: string) => Effect.Effect<void, StoreError, any>

@@ -137,8 +137,8 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
 }, Tx.transact)
 
 /**
- * Lets the transaction of a caller wait, unless the execution has been deleted since the caller started or found it.
- * The journal is read outside, so that the caller does not watch it.
+ * Calls `Tx.retry`, unless the execution has been deleted since the caller started or found it. The journal is read
+ * outside the transaction, so that its changes don't wake the caller.
  */
 const retryUnlessGone = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref) {
   if (yield* Tx.outside(executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
@@ -163,7 +163,7 @@ const dieIfUnknown = Effect.fnUntraced(function* ({ executions }: Shared, ref: R
 })
 
 /**
- * Effect's `resume` has no result, so this logs a resume that repeats nothing. In a workflow, it logs a refusal, too.
+ * Effect's `resume` has no result, so this logs a warning if the resume repeats nothing, or is refused in a workflow.
  */
 const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
   const run = yield* CurrentRun

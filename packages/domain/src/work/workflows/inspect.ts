@@ -257,7 +257,7 @@ const jobsPerPage = 500
 
 /**
  * Returns the ids of all executions in a state, each with the id of its failure. Read all before you change any. An
- * execution that fails again goes to the end of its list, so a reader that resumes each would never get there.
+ * execution that fails again goes to the end of its list, so a caller that resumes each as it reads would never finish.
  */
 export const failureIds = Effect.fnUntraced(function* (found: Found, state: keyof typeof filters, error?: string) {
   const [queue, nowMillis] = [found.executions.queue(found.tag), yield* now]
@@ -328,7 +328,7 @@ export const show = Effect.fnUntraced(function* (found: Found, id: string) {
  * Interrupts or aborts an execution. Returns `false` if the execution has ended or does not exist.
  *
  * `abort` ends the execution immediately, as interrupted. That needs no worker, and no code that can read the
- * execution. But it runs no compensation. `show` then lists the work that was not undone, as `owed`.
+ * execution. But it runs no compensation. `show` then lists the work that was not compensated, as `owed`.
  */
 export const stop = Effect.fnUntraced(function* (
   { executions, tag }: Found,

@@ -1,4 +1,4 @@
-/** Lets programs do what `weft workflow` does. `WeftWorkflow.ts` exports these functions. */
+/** Lets applications do what `weft workflow` does. `WeftWorkflow.ts` exports these functions. */
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -70,7 +70,7 @@ export const receiveReadIndexReply = (s: State, message: ReadIndexReply): void =
   }
 }
 
-/** The request for an index was not sent. */
+/** Refuses a batch of reads, because its request to the leader was dropped or has timed out. */
 export const refuseBatch = (s: State, id: number): void => {
   for (const requestId of s.batches.get(id)?.reads ?? []) refuseRead(s, requestId)
   s.batches.delete(id)

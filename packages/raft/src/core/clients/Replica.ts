@@ -33,7 +33,7 @@ const MAX_FAILED_MESSAGE_CHARS = 1000
 
 /**
  * The code of this process is too old for an entry or a snapshot. Any other error of a state machine only fails the
- * command. This one stops the node, because nodes with newer code do apply the entry, and this node's state would
+ * command. This error stops the node, because nodes with newer code do apply the entry, and this node's state would
  * differ from theirs. Its data is intact.
  */
 export class ProgramTooOld extends Error {

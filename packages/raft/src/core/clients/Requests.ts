@@ -29,7 +29,7 @@ export const refuse = (s: State, requestId: number, reason: RefusedReason): void
   s.replies.push({ _tag: "Refused", requestId, reason, leader: s.leader })
 }
 
-/** Returns why every leader refuses a proposal, if so. */
+/** Returns the reason if every leader would refuse this proposal. */
 const permanentRefusal = (s: State, proposal: Proposal): RefusedReason | undefined => {
   if (!isWellFormed(proposal)) return "Malformed"
   return proposal.data.length > s.limits.maxCommandBytes ? "TooLarge" : undefined
@@ -166,7 +166,7 @@ export const receiveForwardReply = (s: State, message: ForwardReply): void => {
   handleAppended(s, message.index, message.entryTerm, message.requestId, atAppend)
 }
 
-/** The leader has the proposal in its log. Replies immediately if that is enough. */
+/** The leader has the proposal in its log. With `atAppend`, replies immediately. Otherwise waits for the commit. */
 const handleAppended = (s: State, index: Index, term: Term, requestId: number, atAppend: boolean): void => {
   if (atAppend) s.replies.push({ _tag: "Appended", requestId, index, term })
   else awaitCommit(s, index, term, requestId)

@@ -146,7 +146,7 @@ export class Writer {
  */
 const SEPARATE_BYTES = 4096
 
-/** What a writer has written for an object that never changes. */
+/** The bytes that `repeatable` has written for an immutable object, cached for the next message. */
 interface Written {
   readonly source: object
   readonly bytes: Uint8Array
@@ -174,7 +174,7 @@ export class ChunkWriter extends Writer {
   private from: number
   private written = shared.written
 
-  /** Leaves `headBytes` free at the beginning. */
+  /** Leaves `headerBytes` free at the beginning. */
   constructor(sizeHint: number, headBytes: number) {
     super(0, shared.bytes)
     this.from = this.length = shared.used
@@ -182,7 +182,7 @@ export class ChunkWriter extends Writer {
     this.length += headBytes
   }
 
-  /** Continues in new memory. Only what is not in a chunk yet must move. */
+  /** Continues in a new buffer. Only the bytes of the current, incomplete chunk are copied. */
   protected override grow(size: number): void {
     const begun = this.bytes.subarray(this.from, this.length)
     this.bytes = new Uint8Array(Math.max(sharedBytes, 2 * (begun.length + size)))

@@ -2,7 +2,8 @@
  * Encodes the messages between Raft nodes as bytes, and decodes them. The transport adds checksums and the version of
  * its protocol.
  *
- * The format is stable: add new fields and kinds only at the end, under new numbers.
+ * The format is stable. Add a new kind of message only at the end of `messageTags`. Fields have no tags, so their order
+ * is fixed, and `decodeMessage` refuses extra bytes.
  */
 import { ChunkWriter, Reader, Writer } from "./Bytes.ts"
 import { itemAt, readEntries, readMeta, readProposal, writeEntries, writeMeta, writeProposal } from "./EntryCodec.ts"
@@ -36,7 +37,7 @@ const MESSAGE_SIZE_HINT = 128
 /** Bit of the first byte: the name of a cluster follows. */
 const HAS_CLUSTER = 128
 
-/** Bit of the first byte: `Message.stamp`, which has the identity of the cluster, follows after the name. */
+/** Bit of the first byte: the identity of the cluster (`Message.stamp`, see `Identity.ts`) follows after the name. */
 const HAS_STAMP = 64
 
 /** Serializes a message for a transport. `decodeMessage` reads it back. */
@@ -48,7 +49,7 @@ export const encodeMessage = (message: Message): Uint8Array => {
 
 /**
  * Like `encodeMessage`, but returns the bytes in several arrays. Long data is not copied, so it must not change until
- * the arrays have been sent. The first array begins with `headBytes` free bytes, where the transport puts its header.
+ * the arrays have been sent. The first array begins with `headerBytes` free bytes, where the transport puts its header.
  */
 export const encodeMessageChunks = (message: Message, headBytes = 0): ReadonlyArray<Uint8Array> => {
   const writer = new ChunkWriter(MESSAGE_SIZE_HINT, headBytes)

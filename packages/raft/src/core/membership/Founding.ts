@@ -1,16 +1,20 @@
 /**
- * Decides when empty nodes may found a cluster. An empty node can't tell its first start from a lost disk. If a majority
- * of such nodes were enough, they would serve an empty state while the node with the data is unreachable. So the first
- * leader needs the votes of all first members, and a node with data never gives that vote (`Identity.ts`).
+ * Decides when nodes with empty logs may found (bootstrap) a cluster. An empty node can't tell its first start from a
+ * lost disk. If a majority of such nodes were enough, they would serve an empty state while the node with the data is
+ * unreachable. So the first leader needs the votes of all first members, and a node with data never gives that vote
+ * (`Identity.ts`).
  *
- * The first entry of that leader proposes the identity. A log with this entry shows that all have met, so its node needs
- * only a majority. Nothing else is stored: after a crash before that entry, the nodes meet again.
+ * The first entry of that leader proposes the identity. A log with this entry shows that all first members have voted,
+ * so its node needs only a majority. Nothing else is stored: after a crash before that entry, the nodes meet again.
  */
 import type { VoteResult } from "../election/Quorum.ts"
 import type { State } from "../State.ts"
 import type { Configuration } from "../Types.ts"
 
-/** True if this node would found a cluster by winning an election. Without identities, no node can tell. */
+/**
+ * True if this node would found a cluster by winning an election. Always false without `newIdentity`, because a node
+ * then can't tell.
+ */
 export const wouldFound = (s: State): boolean => {
   const { configuration, index } = s.configurations.inForce
   return s.newIdentity !== undefined && index === 1 && s.log.lastIndex === 1 && configuration.lineage === undefined
@@ -26,7 +30,7 @@ export const foundingResult = (s: State): VoteResult => {
   return votes.includes(undefined) ? "pending" : "won"
 }
 
-/** A hash of the voters' names (FNV-1a, 32 bits). Addresses don't count, because each node may know others. */
+/** A hash of the voters' names (FNV-1a, 32 bits). Addresses don't count, because each node may know different ones. */
 export const hashOfVoters = ({ voters }: Configuration): number => {
   let hash = 0x811c9dc5
   for (const char of JSON.stringify(voters)) hash = Math.imul(hash ^ (char.codePointAt(0) ?? 0), 0x01000193)

@@ -53,8 +53,8 @@ export const settledLineage = (s: State): Lineage | undefined => {
 /**
  * Runs after each input, and acts only on a leader. Once the identity is committed, it appends the configuration that
  * settles it. That configuration lists the *absent* founders: those that have never had the log. Later, it takes each
- * founder off that list when it has got the log. The list tells whether a node with an empty disk is new, or has lost
- * its data.
+ * founder off that list when it has received the log. The list tells whether a node with an empty disk is new, or has
+ * lost its data.
  */
 export const recordPresence = (s: State): void => {
   const { configuration, index } = s.configurations.inForce
@@ -63,7 +63,7 @@ export const recordPresence = (s: State): void => {
   if (s.role !== "leader" || s.commit < s.termStart || index > s.commit || s.transfer !== undefined) return
   const absent = (lineage.absent ?? lineage.founders).filter((id) => {
     const peer = s.progress.get(id)
-    // A founder that is no member does not stay on the list, except after a recovery. The lost nodes are no members
+    // A founder that is not a member does not stay on the list, except after a recovery. The lost nodes are not members
     // then, but are expected to return with empty disks.
     return peer === undefined ? lineage.predecessors !== undefined : peer.match < s.termStart
   })

@@ -46,7 +46,7 @@ const refusal = (s: State, input: ChangeMembership): RefusedReason | undefined =
 
 /**
  * True if a node would refuse every vote, because it is still recovering its log. As a voter, it could block the
- * cluster for ever: no leader can be elected without it, and only a leader can end its recovery. A new node that has
+ * cluster forever: no leader can be elected without it, and only a leader can end its recovery. A new node that has
  * not reported yet counts as recovering.
  */
 const castsNoVotes = (s: State, configuration: Configuration, id: NodeId): boolean => {

@@ -183,7 +183,7 @@ export const receiveHeartbeat = (s: State, message: Heartbeat): void => {
     else {
       commitTo(s, Math.min(message.commit, message.match))
       const hole = Repair.firstHole(s)
-      // Report the corruption here, too: a leader with nothing to append would not hear of it.
+      // Report the corruption here, too: a leader with nothing to append would not learn of it.
       if (hole !== undefined) refuseForCorruption(s, message, hole)
     }
     Repair.updateRecovery(s, message)

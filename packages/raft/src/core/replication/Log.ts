@@ -41,7 +41,10 @@ export class Log {
   /** Term of that entry; `TERM_UNKNOWN` if it is not known after a restart. */
   compactedTerm: Term
   lastIndex: Index
-  /** Term of the last entry. Stored apart, because it may be known although the entry is corrupted (`Restored.tail`). */
+  /**
+   * Term of the last entry. Stored separately, because it may be known although the entry is corrupted
+   * (`Restored.tail`).
+   */
   lastTerm: Term
   /** Bytes of all entries in memory, `ENTRY_OVERHEAD_BYTES` included. */
   bytes = 0

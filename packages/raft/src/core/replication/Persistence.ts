@@ -19,7 +19,7 @@ export const sendOnceLogDurable = (s: State, message: Message): void => void s.n
 
 export const sendOnceVoteDurable = (s: State, message: Message): void => void s.newForHardState.push(message)
 
-/** Drops held messages on a new term. They speak for the old term and must not be sent any more. */
+/** Drops held messages on a new term. They belong to the old term and must not be sent any more. */
 export const dropHeldMessages = (s: State): void => {
   s.heldForLog.clear()
   s.heldForHardState.clear()
@@ -115,9 +115,9 @@ const withRepairedEntries = (
 
 /**
  * Collects what has not been given to the disk yet into one write. Many entries are split over several writes, so that
- * a slow disk reports progress and is not taken for hung. There are exceptions. A new term, a vote or the end of a
- * recovery must become durable together with all entries so far. So must repaired entries. And before a snapshot is
- * installed, all entries must have been given to the disk.
+ * a slow disk reports progress and is not mistaken for a hung one. There are exceptions. A new term, a vote or the end
+ * of a recovery must become durable together with all entries so far. So must repaired entries. And before a snapshot
+ * is installed, all entries must have been given to the disk.
  */
 export const takePersistWork = (s: State): PersistWork | undefined => {
   if (!hasPersistWork(s)) return undefined

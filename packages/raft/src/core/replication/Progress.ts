@@ -133,9 +133,9 @@ export class Progress {
   }
 
   /**
-   * Called when the peer reports that it has lost entries after `match`, which it had acknowledged. It has got them
-   * back up to `filled`, but only in memory. The leader continues after `filled`, or after the end of its own log if
-   * that is shorter. `late` says that the report responds to a message that was sent before the current probe.
+   * Called when the peer reports that it has lost entries after `match`, which it had acknowledged. It has received
+   * them again up to `filled`, but only in memory. The leader continues after `filled`, or after the end of its own log
+   * if that is shorter. `late` says that the report responds to a message that was sent before the current probe.
    */
   handleLoss(match: Index, filled: Index, lastIndex: Index, late: boolean): void {
     this.match = Math.min(this.match, match)

@@ -85,7 +85,7 @@ export const replicateAll = (s: State): void => {
 }
 
 const noteReply = (s: State, peer: Progress, message: AppendReply | HeartbeatReply): void => {
-  // What was sent while the peer was away is probably lost.
+  // What was sent while the peer was unreachable is probably lost.
   if (peer.transfer !== undefined && !isActive(s, peer)) resendChunks(s, peer)
   peer.heardAt = s.now
   peer.ackedSentAt = Math.max(peer.ackedSentAt, message.sentAt)
@@ -125,9 +125,9 @@ export const receiveAppendReply = (s: State, message: AppendReply): void => {
 }
 
 /**
- * Handles a peer that has lost entries. It may have got all of this leader's log back, and still have a hole beyond
- * that. The missing entries there might be of this leader's term, so the peer must not simply truncate them. The leader
- * then appends a no-op. Each no-op fills one more index, until the peer's hole is closed.
+ * Handles a peer that has lost entries. It may have received all of this leader's log again, and still have a hole
+ * beyond that. The missing entries there might be of this leader's term, so the peer must not simply truncate them. The
+ * leader then appends a no-op. Each no-op fills one more index, until the peer's hole is closed.
  */
 const handleCorruptedPeer = (s: State, peer: Progress, message: AppendReply): void => {
   const { lastIndex, lastTerm } = s.log

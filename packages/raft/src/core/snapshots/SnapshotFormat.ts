@@ -1,6 +1,6 @@
 /**
- * Encodes and decodes a snapshot of a Raft node as a sequence of sections: a head, the client sessions, and the state
- * of the user's state machine. Before each section stands its length (8 bytes). So a restore gets the same sections
+ * Encodes and decodes a snapshot of a Raft node as a sequence of sections: a header, the client sessions, and the state
+ * of the user's state machine. Each section is prefixed with its length (8 bytes). So a restore gets the same sections
  * again, even if the disk or the network returns the bytes in chunks of other sizes.
  */
 import { joinBytes, MalformedBytes, Reader, Writer } from "../encoding/Bytes.ts"

@@ -1,6 +1,6 @@
 /**
- * The data that all checks of `weft problems` share in one *look*, that is one pass over a store. Each part is read at
- * most once, however many checks need it.
+ * The data that all checks of `weft problems` share in one pass over a store. Each part is read at most once, however
+ * many checks need it.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
 import type { InspectHistory } from "@weft/domain/internal"
@@ -17,6 +17,6 @@ export interface Look {
   readonly day: Read<InspectHistory.History | undefined>
   readonly lostWorkers: Read<LostWorkers | undefined>
   readonly processNames: Read<NameOf | undefined>
-  /** Names the processes that hold these cells in flight. Each call reads. */
+  /** Names the processes that have leased the items with these keys. Not cached. */
   readonly holders: (keys: ReadonlyArray<Key>) => Read<ReadonlyMap<Key, string> | undefined>
 }

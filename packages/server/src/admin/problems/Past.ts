@@ -56,8 +56,8 @@ export class Past {
 }
 
 /**
- * Returns what is usual, from the worst figure of each day: the highest of these. One bad day must not make the next
- * bad day look usual, so from three days on it is the second highest.
+ * Returns the baseline, given the worst figure of each day. This is the highest figure, or the second highest if there
+ * are at least three days, so that one bad day doesn't make the next one look usual.
  */
 const usual = (byDay: ReadonlyArray<number>): number | undefined =>
   byDay.toSorted((a, b) => b - a)[byDay.length < 3 ? 0 : 1]
@@ -75,9 +75,10 @@ export const gapsOf = ({ days }: Track): ReadonlyArray<number> =>
   )
 
 /**
- * Returns the longest of these waits that has recurred, or 0. An outage must not make the next one look usual. So a wait
- * must have come three times, and once for every three days. A track with few calls needs only `chances` times.
- * Waits of days can't come that often, so two that fill a week are enough.
+ * Returns the longest of these waits that has recurred, or 0. An outage must not make the next one look usual. So a
+ * wait must have occurred at least three times, and at least once per three days of the track. `chances` lowers that
+ * count for a track with few calls. Waits that last days can't occur that often, so two of at least half a week each
+ * are enough.
  */
 const recurring = ({ days }: Track, waits: ReadonlyArray<number>, chances = Infinity): number => {
   const times = Math.min(chances, Math.max(3, Math.ceil(days.length / 3)))
@@ -89,7 +90,10 @@ const dayOf = ({ course }: Stats): number => Math.floor(course!.firstMillis / da
 
 const isWeekApart = (earlier: Stats, later: Stats): boolean => dayOf(later) - dayOf(earlier) === 7
 
-/** Returns the longest wait of over a day that has come again a week later, or 0. Two weeks have only two weekends. */
+/**
+ * Returns the longest wait of over a day that has recurred a week later, or 0. The two weeks of reports have only two
+ * weekends, which is too few for `recurring`.
+ */
 const weekendWait = ({ days }: Track): number => {
   const waits = days.flatMap((day) =>
     days
@@ -101,7 +105,7 @@ const weekendWait = ({ days }: Track): number => {
 
 /**
  * Returns how long jobs or messages usually wait for their handler, in milliseconds. They may wait for a worker that
- * cron starts, which shows in the stalls, or behind a daily backlog.
+ * cron starts (`stallsMillis`), or behind a daily backlog.
  *
  * Today's backlog does not count. If it grew, it would raise the usual wait, and so never look late.
  */

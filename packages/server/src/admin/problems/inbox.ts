@@ -11,7 +11,7 @@ import type { Look } from "./Look.ts"
 import { usualWaitIn } from "./jobs.ts"
 import { about, isLate, overdue } from "./questions.ts"
 
-/** Refused jobs that are counted for each queue. Each is read. */
+/** The maximum number of refused jobs that are counted for each queue. Counting one costs a read. */
 const maxRefused = 20
 
 const see = "See `weft inbox list`"
@@ -54,7 +54,8 @@ export const inboxProblems = Effect.fnUntraced(function* (
   const known = new Set(queues.map(({ name }) => name))
   const listed = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.undefined)
   const isCut = listed !== undefined && listed.length >= InspectInbox.maxQueues
-  // A client with a user's token may ask only for the queues that it can name. A calm queue has no rows.
+  // A client with a user's token may ask only for the queues that it can name. A queue that the survey has found idle
+  // (`calm`) has no rows in the inbox.
   const unlisted = listed === undefined || isCut ? queues.filter(({ calm }) => calm === undefined) : []
   const names = new Set([...(listed ?? []), ...unlisted.map(({ name }) => name)])
   const readable = [...names].filter((name) => mayRead(viewer, name))

@@ -25,14 +25,14 @@ import {
 } from "./questions.ts"
 
 /**
- * So many recent reads of unreadable values are a problem. Fewer are normal during a deploy, when old processes meet a
- * few values that new ones have written.
+ * This many recent reads of unreadable values are a problem. Fewer are normal during a deploy, when old processes read
+ * a few values that new ones have written.
  */
 const manyUnreadable = 4
 
 /**
- * So many old tuples of one kind count as a backlog. Fewer may be tuples that serve as locks or permits, and are meant
- * to stay in their space.
+ * This many old tuples of one kind count as a backlog. Fewer may be tuples that serve as locks or permits, and are
+ * meant to stay in their space.
  */
 const manyTuples = 10
 
@@ -73,7 +73,7 @@ const ageOf = Effect.fnUntraced(function* (
 })
 
 /**
- * Finds a lease that has lasted too long. The reports of handlers can't tell, if the handler runs in a client of a
+ * Finds a lease that has lasted too long. The reports of handlers don't show this if the handler runs in a client of a
  * server, or if its process has died.
  */
 const heldTooLong = Effect.fnUntraced(function* (
@@ -153,7 +153,7 @@ export const queueProblems = Effect.fnUntraced(function* (look: Look, collection
  */
 export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string, isEmpty: boolean) {
   const items = isEmpty ? InspectItems.none : yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
-  // A tuple that has had a backoff is work, whatever its kind.
+  // A tuple that is delayed for a retry is a work item and not mere data, whatever its kind.
   const delayed = items.waiting.find(({ dueMillis }) => dueMillis !== undefined)
   const overdueRetry = delayed && (yield* lateItems(look, collection, delayed, "tuple"))
   const problems = [

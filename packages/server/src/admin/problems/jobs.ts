@@ -33,28 +33,28 @@ export interface JobFacts extends Look {
 }
 
 /**
- * One failure is no problem. Jobs "keep failing" if one job has failed `failures` times, or if `jobs` jobs are waiting
- * for a retry at the same time.
+ * One failure is not a problem. Jobs "keep failing" if one job has failed `failures` times, or if `jobs` jobs are
+ * waiting for a retry at the same time.
  */
 const keepsFailing = { failures: 3, jobs: 10 }
 
-/** Once one job has failed so many times, the problem is an error instead of a warning. */
+/** Once one job has failed this many times, the problem is an error instead of a warning. */
 const manyFailures = 5
 
-/** So many recent crashes of workers are a problem. Fewer are normal, because a deploy may kill a worker or two. */
+/** This many recent crashes of workers are a problem. Fewer are normal, because a deploy may kill a worker or two. */
 const manyCrashes = 3
 
 /**
- * A job that is at least an hour old is overdue if its handlers have postponed it so many times. For a younger job, it
- * takes ten times as many.
+ * A job that is at least an hour old is overdue if its handlers have postponed it this many times. For a younger job,
+ * it takes ten times as many.
  */
 const manyPostponements = 10
 
 const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata }) => metadata.name === name)
 
 /**
- * Words the number of jobs with one name, as in "at least 3 dead jobs". `own` are those with that name in `sample`, and
- * `sample` may have only some of the `total` jobs in that state.
+ * Formats the number of jobs with one name, as in "at least 3 dead jobs". `own` are those with that name in `sample`,
+ * and `sample` may have only some of the `total` jobs in that state.
  */
 const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
   if (own.length === sample.length && own[0]!.metadata.name === undefined)
@@ -132,7 +132,7 @@ const putOff = ({ nowMillis }: Look, { id, metadata: { added, postponements = 0 
 }
 
 /**
- * Words why no job runs although some are late. If all of these are blocked, their groups are the probable cause.
+ * Explains why no job runs although some are late. If all of these are blocked, their groups are the probable cause.
  * Otherwise a worker would have taken one, so a worker is missing or a limit holds it back.
  */
 const whyIdle = ({ nowMillis, past, queue: { counts, name } }: JobFacts): string => {
@@ -217,7 +217,7 @@ const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metadata 
   })
 })
 
-/** Reports the oldest job in the queue's outbox if it is late. A job that can't be relayed stays there for ever. */
+/** Reports the oldest job in the queue's outbox if it is late. A job that can't be relayed stays there forever. */
 const ofOutbox = ({ nowMillis, sample }: JobFacts): Finding | undefined => {
   const late = sample.sent.filter(({ sentMillis }) => isLate(nowMillis - sentMillis))
   const [job] = late.toSorted((a, b) => a.sentMillis - b.sentMillis)
@@ -236,7 +236,8 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const problems: Array<Problem> = []
   for (const schedule of sample.schedules)
     problems.push(...about({ subject: "schedule", collection, name: schedule.id }, yield* ofSchedule(facts, schedule)))
-  // Avoid reporting one trouble twice. `told` has the active jobs that the problem of a schedule names already.
+  // Avoid reporting the same cause twice. `reportedJobs` has the active jobs that the problem of a schedule names
+  // already.
   const told = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [runOf(facts, name!)] : [])))
   // If nothing but schedules is late, their own problems say so, and the queue needs no line about late jobs.
   const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0

@@ -44,7 +44,8 @@ export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Reque
   const late = oldestOf(waiters.filter(isOld))
   const ofWaiters = late.flatMap((first) => {
     const near = holders.filter((each) => overlap(each, first))
-    // The person on call may end the session that is named. A reader keeps no other reader waiting.
+    // An operator may end the session that the message names, so name a holder that really blocks. A read lock does not
+    // block another read lock.
     const holder = near.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first.mode) !== "read")
     const count = waiters.filter((each) => overlap(each, first)).length
     const message = `has kept ${some(count, "request")} waiting for up to ${minutes(ageOf(first))}`
@@ -55,7 +56,8 @@ export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Reque
     const skips = past.of("skip", lockName(holder.tree, holder.path))?.total.course
     return skips !== undefined && isLate(skips.lastMillis - holder.since!, usualOf(holder))
   }
-  // A lock that was never released, and that nobody wants, may be meant for the life of its process.
+  // A lock that was never released before, and that nobody else requests, may be held on purpose for the lifetime of
+  // its process.
   const stuck = holders.filter(
     (each) => isOld(each) && (causesSkips(each) || isLong(ageOf(each), usualOf(each), Infinity))
   )

@@ -1,10 +1,13 @@
-/** Warns of an application that makes a collection for each entity, before that hurts. */
+/**
+ * Warns if a store has very many collections or dropped names, as when an application makes a collection for each
+ * entity.
+ */
 import * as Effect from "effect/Effect"
 import { InspectCollections } from "@weft/domain/internal"
 import { some } from "../words.ts"
 import { about, type Finding } from "./questions.ts"
 
-/** So many collections, or so many dropped names, are a warning. They take about 4 MB, in each backup too. */
+/** This many collections, or this many dropped names, cause a warning. They take about 4 MB, in each backup too. */
 export const manyNames = 10_000
 
 const useOneMap = "Instead of a collection per entity, use one map with the entity in its key"

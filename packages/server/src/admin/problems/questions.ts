@@ -7,7 +7,7 @@
  * call that has failed.
  *
  * The same rules must suit what runs each millisecond and what runs once a day. So a subject counts as failing until
- * later calls have worked, however long that takes. And it is overdue only by comparison with its own usual times.
+ * later calls have succeeded, however long that takes. And it is overdue only by comparison with its own usual times.
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
@@ -20,7 +20,7 @@ export type Finding = Omit<Problem, keyof Subject>
 
 /**
  * Turns the findings about one subject into problems. Of several findings of one kind ("failing", "overdue" or
- * "paused"), only the first counts, so that one trouble gives one line.
+ * "paused"), only the first counts, so that one cause gives one line.
  */
 export const about = (
   subject: Subject,
@@ -33,8 +33,8 @@ export const about = (
 // Does it fail? --------------------------------------------------------------------------------------------------------
 
 /**
- * The most characters of a stored error that are shown. Weft stores fewer, but a user who may write a queue can store
- * anything.
+ * The maximum number of characters of a stored error that are shown. Weft stores fewer, but a user who may write a
+ * queue can store anything.
  */
 const maxFailureCharacters = 1_000
 
@@ -47,7 +47,7 @@ export const causeOf = (failure: string | undefined, where?: string): Pick<Probl
 /** How many faults a subject may have before it counts as failing. `noun` is the word for a call in messages. */
 interface Tolerance {
   readonly noun: string
-  /** The subject is failing after so many faults in a row. */
+  /** The subject is failing after this many faults in a row. */
   readonly streak: number
   /** Replaces `streak` once the subject has had no call for `recentMillis`. */
   readonly lastStreak: number
@@ -65,7 +65,7 @@ const retried = { noun: "run", streak: 10, lastStreak: 1, faults: 10, share: 1 /
 /**
  * The tolerance for each kind of subject. Transactions have the strictest, because their caller sees each fault.
  * Handlers are retried, so they may fail more often. A job may have a long backoff, so one fault that is followed by a
- * pause is no problem yet.
+ * pause is not a problem yet.
  */
 export const tolerances = {
   transaction: { noun: "call", streak: 1, lastStreak: 1, faults: 3, share: 0, healMillis: recentMillis },
@@ -98,7 +98,7 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
   }
   const { calls, course } = (isOver ? undefined : sumOf(track.recent)) ?? track.days.at(-1)!
   const faults = course?.faults ?? 0
-  // If the last run of a handler has worked, and none has followed, the retries have done their work.
+  // If the last run of a handler has succeeded, and none has followed, the retries have recovered from the faults.
   const isHealed = lastMillis - fault.atMillis >= tolerance.healMillis || (isOver && tolerance.share > 0)
   if (isHealed || faults < Math.max(tolerance.faults, tolerance.share * calls)) return undefined
   return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${some(calls, noun)} failed` }

@@ -60,7 +60,7 @@ const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem
       )
     }
     case "lock": {
-      // A leader is meant to lose its lock some day.
+      // It is normal for the leader of an election to lose its lock.
       if (name.startsWith(`${electionTree}/`)) return []
       // If callers have tried the lock well after its last use, and have given up, the work is still being started. So
       // it is not reported as work that has stopped running.

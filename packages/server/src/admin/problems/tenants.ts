@@ -1,13 +1,17 @@
-/** Words the problems that only a tenant can have, for `weft problems --module`. */
+/**
+ * Describes the problems that only a tenant can have, for `weft problems --module`. An idle tenant's store is closed,
+ * and a scheduled wake-up opens it again when work is due.
+ */
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
 import { minutes } from "../words.ts"
 
-/** The subjects whose work a wake-up gets done. */
+/** The subjects whose overdue work runs when the tenant is woken. */
 const woken: ReadonlySet<Problem["subject"]> = new Set(["job", "schedule", "workflow", "inbox"])
 
 /**
- * Rewords a problem of a closed tenant whose wake-up is due in so many milliseconds. Such a tenant has no worker, and
- * lacks none. If no process takes its wake-up, that is a problem of the directory's store.
+ * Rewords a problem of a closed tenant whose wake-up is due in `inMillis`. A closed tenant is expected to have no
+ * worker, so the error becomes a warning. If no process runs the wake-up, that is reported for the store of the tenant
+ * directory.
  */
 export const whileClosed = (problem: Problem, inMillis: number): Problem => {
   if (problem.kind !== "overdue" || problem.level !== "error" || !woken.has(problem.subject)) return problem
@@ -15,7 +19,7 @@ export const whileClosed = (problem: Problem, inMillis: number): Problem => {
   return { ...problem, level: "warning", detail }
 }
 
-/** Names a `create` or `remove` that has not ended. It may still run, so this is only a warning. */
+/** Reports a `create` or `remove` of a tenant that has not finished. It may still run, so this is only a warning. */
 export const unfinished = (state: "refused" | "creating" | "removing" | "removed"): ReadonlyArray<Problem> => {
   if (state === "refused" || state === "removed") return []
   const message = state === "creating" ? "has not been created yet" : "is closed, but some of its data may remain"

@@ -17,17 +17,20 @@ const lateAttempt = 9
 /** Nothing retries an execution that has ended. So this many defects in a row are an error, as for a transaction. */
 const manyDefects = tolerances.transaction.faults
 
-/** People respond to signals, at very different speeds. Until so many waits have ended, one may take a long weekend. */
+/**
+ * People respond to signals, at very different speeds. Until `least` waits have ended, the usual time is unknown, and a
+ * wait may take `firstMillis`: a long weekend.
+ */
 const signals = { least: 5, firstMillis: 3 * dayMillis }
 
-/** An execution that waits without a time limit, and for far longer than others did. */
+/** Reports an execution that waits without a time limit, and for far longer than others did. */
 const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
   const track = past.of("signal", queue.name)
   const usual = (track?.total.calls ?? 0) < signals.least ? undefined : usualRun(track)
   const endless = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
   const [job] = endless.toSorted((a, b) => a.metadata.added - b.metadata.added)
   if (job === undefined || !isLong(nowMillis - job.metadata.added, usual, signals.firstMillis)) return undefined
-  // A child may sleep for a month. If it is stuck, its own workflow says so.
+  // A child may sleep for a month. If it is stuck, that is reported for its own workflow.
   const waits = (yield* Workflows.waitsFor(found, job.id)).filter(({ kind }) => kind !== "child")
   if (waits.length === 0) return undefined
   const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")
@@ -37,7 +40,10 @@ const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   })
 })
 
-/** A run that sleeps in its worker does not hang. Its progress says when its last sleep ends (`RunStorage.ts`). */
+/**
+ * Counts a run's time from the end of its last sleep, because a run that sleeps in its worker is not stuck. The job's
+ * progress has that time (`RunStorage.ts`).
+ */
 const sinceLastSleep = ({ id, metadata }: JobFacts["sample"]["active"][number]) => {
   const { progress, started = 0 } = metadata
   return {

@@ -38,11 +38,11 @@ const take = Command.make(
     wait: toggle("wait", "Waits for an item")
   },
   Effect.fnUntraced(function* ({ json, name, wait }) {
-    // The store will no longer have the item, so a mask would lose its secrets.
+    // Reveal the secrets. The take removes the item from the store, so masked ones would be lost.
     const { handle, toJson } = yield* openQueue(name).pipe(revealIf(true))
     const item: Option.Option<unknown> = yield* wait ? Effect.asSome(handle.take) : handle.poll
     if (Option.isNone(item)) return yield* new NothingThere({ message: `${name} is empty.` })
-    // Before the store closes, which may take long. An interruption would lose the item.
+    // Print before the store closes. Closing may take long, and an interruption during it would lose the item.
     yield* printValue(json, toJson(item.value))
   }, inStore)
 ).pipe(Command.withDescription("Removes the next item and prints it, with its secrets"))

@@ -41,7 +41,7 @@ const openWork = (name: string) =>
 const fields = (description: string, least = 1) =>
   Argument.String("field").pipe(Argument.withDescription(description), Argument.atLeast(least))
 
-/** JSON stays as it is, so that no number is rounded. Any other text becomes a JSON text. */
+/** Valid JSON is returned unchanged, so that no number is rounded. Any other text is quoted as a JSON string. */
 const jsonTextOf = (field: string): string => (parse(field) === field ? JSON.stringify(field) : field)
 
 const out = Command.make(
@@ -70,7 +70,7 @@ const take = Command.make(
     const asked = yield* templateOf(template)
     const found: Option.Option<unknown> = yield* wait ? Effect.asSome(space.take(asked)) : space.takeIfPresent(asked)
     if (Option.isNone(found)) return yield* new NothingThere({ message: `${name} has no such tuple.` })
-    // Before the store closes, which may take long. An interruption would lose the tuple.
+    // Print before the store closes. Closing may take long, and an interruption during it would lose the tuple.
     yield* printLine(json, toJson(tuple, found.value))
   }, inStore)
 ).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it with its secrets"))

@@ -1,4 +1,7 @@
-/** What `weft queue` and `weft tuple` share: the lists of leased work and of dead letters, and the commands for those. */
+/**
+ * What `weft queue` and `weft tuple` share: the lists of leased work and of dead letters, and the commands that retry
+ * and remove dead letters.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Argument from "effect/cli/Argument"
@@ -27,7 +30,10 @@ export type Filter = (json: unknown) => boolean
 /** How many items or tuples a search reads in one page, after its first page. */
 const pageSize = 256
 
-/** Reads pages until it has `limit` that are wanted, or has seen all. The first page checks the limit. */
+/**
+ * Reads pages until it has `limit` matches, or has seen all items. The first read gets `limit` as its size, and so
+ * validates it.
+ */
 const search = Effect.fnUntraced(function* <A>(
   pageOf: (limit: number, last: A | undefined) => Read<ReadonlyArray<A>>,
   isWanted: (each: A) => boolean,

@@ -72,7 +72,7 @@ const filterOf = (
   return Object.fromEntries(Object.entries(filter).filter(([, condition]) => condition !== undefined))
 }
 
-/** Most jobs that `list` asks for at a time. */
+/** The maximum number of jobs that `list` reads at a time. */
 const pageJobs = 1_000
 
 export const list = Command.make(

@@ -154,7 +154,7 @@ const lookAt = Effect.fnUntraced(function* (workflow: Workflows.Found, text: str
   return { text, found, failureId: found && (yield* Workflows.readFailureId(workflow, found)) }
 })
 
-/** Applies an action to executions, and prints the id of each one that it has changed. Fails if there are others. */
+/** Applies an action to executions, and prints the id of each one that it has changed. Fails if any was not changed. */
 const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
   executions: ReadonlyArray<string>,
@@ -163,7 +163,8 @@ const change = Effect.fnUntraced(function* (
   request?: Parameters<typeof changeExecution>[3]
 ) {
   const [left, refusals]: [Array<string>, Array<string>] = [[], []]
-  // Look at all first. Otherwise a long command would resume a failure that came after its start.
+  // Read the failures of all executions first. Otherwise a long command could resume a failure that occurred after its
+  // start.
   const seen = yield* Effect.forEach(new Set(executions), (text) => lookAt(workflow, text))
   for (const { failureId, found, text } of seen) {
     const changed = found ? changeExecution(workflow, found, action, { ...request, failureId }) : Effect.succeed(false)
@@ -175,7 +176,8 @@ const change = Effect.fnUntraced(function* (
     else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
   }
   const message = `There is no execution ${left.join(", ")}${action === "remove" ? "" : ", or it has already ended"}.`
-  // The commands in a refusal name no store, and another store may have the same id. An address may have a password.
+  // The commands that a refusal suggests have no `--store`, and the default store may have an execution with the same
+  // id. So remind the user, but don't print the address, which may have a password.
   if (refusals.some((text) => text.includes("weft workflow")) && store !== (yield* Effect.orDie(defaultStore)))
     refusals.push("Add the same --store as you gave here.")
   if (refusals.length > 0) return yield* refuse([...refusals, ...(left.length > 0 ? [message] : [])].join("\n"))

@@ -1,13 +1,14 @@
 /**
- * Says how close the numbers of an expression are to PostgreSQL's, for `comparisons.ts`. Pure.
+ * Tracks the floating-point error of a SQL expression in `weft query`: how close DuckDB's result is to PostgreSQL's.
+ * `comparisons.ts` uses this to refuse queries that could return wrong rows. Pure.
  *
- * `/` and `avg` of exact numbers give a double. That does no harm if it is the double nearest to the exact result: equal
- * numbers then have equal doubles. One operation on whole numbers gives that double. But 3.27 / 3 rounds twice, first
- * the dividend and then the result, so it may differ from 1.09.
+ * In DuckDB, `/` and `avg` of exact numbers give a double. That does no harm if it is the double nearest to the exact
+ * result: equal numbers then have equal doubles. One operation on whole numbers gives that double. But 3.27 / 3 rounds
+ * twice, first the dividend and then the result, so it may differ from 1.09.
  */
 
 export interface Accuracy {
-  /** A `quotient` is exact in PostgreSQL, and a double here. A `double` is one in both. All else is `exact`. */
+  /** A `quotient` is exact in PostgreSQL, and a double here. A `double` is a double in both. All else is `exact`. */
   readonly kind: "exact" | "double" | "quotient"
   /** Whether its double is the nearest to PostgreSQL's number, so that it can be compared with any other such number. */
   readonly isNearest: boolean
@@ -15,7 +16,10 @@ export interface Accuracy {
   readonly keepsTies: boolean
   /** Whether it can be compared with zero. */
   readonly keepsSign: boolean
-  /** Whether, although not `isNearest`, it is exact in the rows in which it is a whole number, or a half, a quarter and so on of one. */
+  /**
+   * Whether, although not `isNearest`, it is exact whenever its true value is a whole number or a binary fraction, such
+   * as 2.75.
+   */
   readonly keepsWholes: boolean
   readonly isWhole: boolean
   /** About how many digits it has before the point, by the literals and the stored decimals that it comes from. */
@@ -68,7 +72,9 @@ const isExactAt = (number: Accuracy, other: Accuracy): boolean =>
 export const areComparable = (a: Accuracy, b: Accuracy): boolean =>
   ![a, b].some(isQuotient) || areNearest([a, b]) || isExactAt(a, b) || isExactAt(b, a)
 
-/** Returns the result of an operation. If that is a quotient, it has only the qualities that `kept` names. */
+/**
+ * Returns the accuracy of an operation's result. If that is a quotient, it has only the qualities that `kept` names.
+ */
 export const resultOf = (operands: ReadonlyArray<Accuracy>, kept: Partial<Accuracy> = {}): Accuracy => {
   const result: Accuracy = {
     ...exact,
@@ -77,7 +83,7 @@ export const resultOf = (operands: ReadonlyArray<Accuracy>, kept: Partial<Accura
     isConstant: kept.isConstant ?? (operands.length > 0 && operands.every(({ isConstant }) => isConstant))
   }
   const quotients = operands.filter(isQuotient)
-  // Where a decimal meets a double, PostgreSQL takes the nearest double, too.
+  // PostgreSQL also converts a decimal to the nearest double if the other operand is a double.
   if (operands.some(({ kind }) => kind === "double") && areNearest(quotients)) return { ...result, kind: "double" }
   const { isNearest = false, keepsSign = false, keepsTies = false, keepsWholes = false } = kept
   if (quotients.length === 0 && kept.kind !== "quotient")
@@ -87,7 +93,7 @@ export const resultOf = (operands: ReadonlyArray<Accuracy>, kept: Partial<Accura
     : { ...result, kind: "quotient", isNearest, keepsSign, keepsTies, keepsWholes }
 }
 
-/** Returns what is one of several numbers, as in a CASE or a UNION. */
+/** Returns the accuracy of a value that may be any of several numbers, as in a CASE or a UNION. */
 export const oneOf = (all: ReadonlyArray<Accuracy>): Accuracy => {
   const present = [...new Set(all)].filter(({ literal }) => literal !== null)
   if (present.length === 1) return present[0]!
@@ -103,7 +109,7 @@ export const oneOf = (all: ReadonlyArray<Accuracy>): Accuracy => {
   })
 }
 
-/** Returns the result of an operator. `/` is that of doubles. */
+/** Returns the accuracy of an operator's result. `/` is floating-point division. */
 export const arithmetic = (operator: "+" | "-" | "*" | "/" | "%", a: Accuracy, b: Accuracy): Accuracy => {
   const areWhole = a.isWhole && b.isWhole
   const scales = operator === "*" || operator === "/"
@@ -131,7 +137,7 @@ export const average = (each: Accuracy, scale: number): Accuracy =>
     keepsWholes: !isQuotient(each) && each.isNearest
   })
 
-/** Returns the result of a rounding macro of `dialect.ts`, to `scale` digits after the point. */
+/** Returns the accuracy after a rounding macro of `dialect.ts`, to `scale` digits after the point. */
 export const rounded = (number: Accuracy, scale = maxRoundedScale): Accuracy =>
   resultOf([number], {
     isNearest: scale <= Math.min(maxRoundedScale, doubleDigits - number.wholeDigits),

@@ -1,5 +1,6 @@
 /**
- * Chooses the types of columns from the stored Schemas. Pure.
+ * Chooses the SQL types of the columns of `weft query` from the stored Schemas. A `Member` is one of the types that a
+ * value can have (`members.ts`). Pure.
  *
  * DuckDB's own types for mixed values, `JSON`, `UNION` and `VARIANT`, may compare a number as text. So a field with
  * several types becomes one field for each kind of value, such as `size_number` and `size_text`.
@@ -49,7 +50,10 @@ export const kindOf = (value: Plain): string => {
 
 export const isShown = ({ type }: Field): boolean => type.is !== "hidden"
 
-/** Gives the fields of a struct or a table distinct names. A field that is named after a type gives way. */
+/**
+ * Gives the fields of a struct or a table distinct names. In a collision, a generated name such as `size_text` changes,
+ * and the application's own name is kept.
+ */
 export const withDistinctNames = <F extends Field>(fields: ReadonlyArray<F>): ReadonlyArray<F> => {
   const isOwn = ({ name, source }: F) => name === source
   const own = fields.filter(isOwn).map(({ name }) => name)
@@ -83,7 +87,7 @@ export const fieldsFor = (
   })
 }
 
-/** Returns the type for members of one kind, and whether all that is nested in them is direct. */
+/** Returns the type for members of one kind, and whether `isDirect` holds for everything nested in them. */
 const typeOf = (kind: string, members: ReadonlyArray<Member>, above: ReadonlyArray<Member>): [SqlType, boolean] => {
   if (kind === "bigint" || kind === "decimal") return [{ is: kind, whole: 0, scale: 0 }, true]
   const inUse = members.filter(({ isRetired }) => !isRetired)
@@ -100,10 +104,10 @@ const typeOf = (kind: string, members: ReadonlyArray<Member>, above: ReadonlyArr
   return [{ is: kind === "list" ? "list" : "map", of: fields.length === 1 ? fields[0]!.type : struct }, isDirect]
 }
 
-/** Each integer of so many digits fits into a `BIGINT`. */
+/** Each integer of this many digits fits into a `BIGINT`. */
 export const bigintDigits = 18
 
-/** The most digits of DuckDB's `DECIMAL`. */
+/** The maximum number of digits of DuckDB's `DECIMAL`. */
 export const maxDigits = 38
 
 /**

@@ -94,7 +94,8 @@ export class Table {
 
   /**
    * Returns a function that gives the values of `columns` for an entry of this Schema. That function throws if the entry
-   * can't be decoded. It makes the entry's JSON only if a column is not direct, because JSON costs several times more.
+   * can't be decoded. It makes the entry's JSON only if a column needs it (not `isDirect`), because JSON costs several
+   * times more.
    */
   rowsOf(columns: ReadonlyArray<Column>, schema: Entries.StoredSchema, partition: number) {
     const keys = ValueReader.of(this.schemas.at(-1)!.key)

@@ -1,5 +1,6 @@
 /**
- * Writes the entries of a map or a set into DuckDB, and counts what the reader of a result must know about them.
+ * Writes the entries of a map or a set into DuckDB, and counts older Schemas and irregular values for the warnings of
+ * `notes.ts`.
  *
  * The digits of a decimal are known only after the last entry. So decimals and nested values are stored as text, and the
  * table that a query sees is a view, which casts them.
@@ -21,7 +22,7 @@ export type Oddity = "long" | "unfit" | "hidden"
 
 const increment = <K>(counts: Map<K, number>, key: K): void => void counts.set(key, (counts.get(key) ?? 0) + 1)
 
-/** The kind of value that each type takes, unless that has the name of the type. */
+/** The kind of value (`kindOf`) that each type accepts. Omitted if it has the same name as the type. */
 const kinds: Partial<Record<SqlType["is"], string>> = { integer: "number", real: "number", map: "struct" }
 
 const isNested = (type: SqlType): boolean => "of" in type || "fields" in type
@@ -44,7 +45,7 @@ export class TableCopy {
   readonly entries = new Map<number, number>()
   /** How many odd values each column has, at any depth. */
   readonly oddities: ReadonlyMap<Column, Map<Oddity, number>>
-  /** About the most bytes that DuckDB must hold to work on these rows. */
+  /** An estimate of the bytes in the largest vector (`rowsInVector` rows), which DuckDB must hold in memory. */
   vectorBytes = 0
   private rows = 0
   private bytes = 0
@@ -84,7 +85,10 @@ export class TableCopy {
     increment(this.entries, schema)
   }
 
-  /** The appender would hold 200,000 rows by itself, however large. Flushing each page costs a twentieth of a query. */
+  /**
+   * Flushes by bytes. DuckDB's appender would buffer 200,000 rows, however large, and flushing after each page costs 5
+   * % of a query's time.
+   */
   flushIfFull(): void {
     if (this.unflushedBytes < maxUnflushedBytes) return
     this.unflushedBytes = 0

@@ -1,6 +1,6 @@
 /**
- * Returns what a value means to SQL. It reads the JSON that `JsonCodec` has made, or a decoded value that is direct
- * (`members.ts`). Pure.
+ * Converts stored values to SQL values for `weft query`. It reads the JSON that `JsonCodec` has made, or the decoded
+ * value itself if that needs no JSON (`isDirect` in `members.ts`). Pure.
  *
  * That JSON has dates and large numbers as strings. It wraps an `Option` in an object. It also wraps a member of a
  * union that could be mistaken for another one, as `{ "$weft": NAME, value }`. A query could compare none of these, so
@@ -69,7 +69,7 @@ const withTags = (member: Member): Tagged => ({
     .map(([name, literal]) => [name, literal.replace(/^(-?\d+)n$/, '"$1"')])
 })
 
-/** A field of another member of the union may be anything. */
+/** Returns the JSON text of a possible tag. In another member of the union, that field may have any type. */
 const textOfTag = (value: unknown) =>
   typeof value === "bigint" ? `"${value}"` : Predicate.isObjectOrArray(value) ? "" : JSON.stringify(value)
 
@@ -181,7 +181,7 @@ export class ValueReader {
     return this.readFields(object, structs, matching.map((struct) => this.structs.indexOf(struct)).join(), only)
   }
 
-  /** `choice` names the `structs` among all of this reader. */
+  /** `choice` identifies this subset `structs` of the reader's structs. It is part of the cache keys in `below`. */
   private readFields(
     object: Schema.JsonObject,
     structs: ReadonlyArray<Member>,

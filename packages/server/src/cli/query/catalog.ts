@@ -1,4 +1,4 @@
-/** Finds the maps and sets of a store, or of all its partitions. */
+/** Finds the tables of `weft query`: the maps and sets of a store, or of all its partitions. */
 import * as Effect from "effect/Effect"
 import { Store } from "@weft/domain"
 import * as Entries from "@weft/domain/internal/Entries"
@@ -21,7 +21,10 @@ const hasTable = (kind: string): boolean => kind === "DMap" || kind === "DSet"
 
 export const shapesOf = ({ key, value }: Entries.StoredSchema): string => JSON.stringify([key, value])
 
-/** Each partition numbers its Schemas itself, and may lack the newest. This numbers all anew, from old to current. */
+/**
+ * Each partition numbers its Schemas itself, and may lack the newest. This merges their lists and renumbers the
+ * Schemas, from oldest to current.
+ */
 const merged = (lists: ReadonlyArray<ReadonlyArray<Entries.StoredSchema>>): ReadonlyArray<Entries.StoredSchema> => {
   if (lists.length === 1) return lists[0]!
   const older = lists.flatMap((list) => list.slice(0, -1))

@@ -1,4 +1,7 @@
-/** The values that go into a cell of a table or come out of one, and their text. Pure. */
+/**
+ * The values in the SQL tables and results of `weft query`, and their text. A cell here is one of a SQL table, not of
+ * the store. Pure.
+ */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Option from "effect/Option"
 import { maskText } from "@weft/domain/core/values/Secrets"
@@ -14,7 +17,7 @@ export type Plain = Cell | Date | typeof hidden | ReadonlyArray<Plain> | Readonl
 
 export const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64")
 
-/** `BigDecimal.format` would use an exponent for some. */
+/** Formats a decimal in plain notation. `BigDecimal.format` would use an exponent for some values. */
 export const digitsOf = (decimal: BigDecimal.BigDecimal): string => {
   const { scale, value } = BigDecimal.scale(decimal, Math.max(0, BigDecimal.normalize(decimal).scale))
   const digits = String(value < 0n ? -value : value).padStart(scale + 1, "0")

@@ -1,5 +1,6 @@
 /**
- * Finds where a query compares, groups or sorts a quotient whose double may give other rows than PostgreSQL. Pure.
+ * Finds where a query of `weft query` compares, groups or sorts a quotient of decimals. DuckDB computes it as a double,
+ * so the query could return other rows than in PostgreSQL. Pure.
  *
  * A quotient may be far from its comparison, behind an alias, a subquery or a CTE. So this follows the `Accuracy` of
  * each column through the operators of the plan. An expression there names a column by its position in the input.
@@ -122,7 +123,7 @@ class PlanWalk {
     }
   }
 
-  /** Its results, as those of `unnest`, may come from any of its arguments. */
+  /** The results of a table function, such as `unnest`, may come from any of its arguments. */
   private ofTableFunction(operator: Node, input: Columns): Columns {
     const given = input.slice(0, operator["input_table_types"]?.length)
     const results = operator["column_indexes"].map(({ index }: Node) => {
@@ -151,7 +152,7 @@ class PlanWalk {
     const both = this.scopeOf([...left, ...right])
     if (join["condition"]) accuracyOf(join["condition"], both)
     for (const condition of join["conditions"] ?? []) {
-      // A condition that is no comparison of the two sides has only `left`.
+      // A condition that is not a comparison of the two sides has only `left`.
       const a = accuracyOf(condition.left, both)
       if (!condition.right) continue
       const b = accuracyOf(condition.right, this.scopeOf(right))
@@ -179,7 +180,10 @@ class PlanWalk {
     })
   }
 
-  /** Each round may pass a quotient on to a further column, so there are as many rounds as columns, and two to compare. */
+  /**
+   * Iterates a recursive CTE to a fixed point. Each round may carry a quotient to one more column, so it runs one round
+   * per column, and two more to check the comparisons.
+   */
   private ofRecursion(cte: Node): Columns {
     const [start, step] = cte["children"]
     let columns = this.columnsOf(start)

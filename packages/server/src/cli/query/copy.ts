@@ -1,4 +1,4 @@
-/** Copies maps and sets into DuckDB, and from there into files. */
+/** Copies maps and sets into DuckDB for `weft query`, and from there into files. */
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -21,7 +21,10 @@ const writing = <A>(database: Database, step: () => Promise<A>) =>
     )
   )
 
-/** Returns the table's Schema for each number of a store. `undefined` if a deploy or a drop has come in between. */
+/**
+ * Maps each schema number of a store to the table's Schema. `undefined` if a deploy or a drop has changed the Schemas
+ * since the catalog was read.
+ */
 const schemasIn = (table: Table, stored: ReadonlyArray<Entries.StoredSchema>) => {
   const pairs = stored.map((schema) => {
     const same = table.schemas.filter(
@@ -32,7 +35,10 @@ const schemasIn = (table: Table, stored: ReadonlyArray<Entries.StoredSchema>) =>
   return pairs.length > 0 && pairs.every(([, own]) => own !== undefined) ? new Map(pairs) : undefined
 }
 
-/** Returns a function that adds the entries of one store to a copy. It returns why there is no result, if there is none. */
+/**
+ * Returns a function that adds the entries of one store to a copy. That function returns an error message if they can't
+ * be copied.
+ */
 const adderOf = (copy: TableCopy, stored: ReadonlyArray<Entries.StoredSchema>, partition: number, reveal: boolean) => {
   const { columns, table } = copy
   const schemas = schemasIn(table, stored)

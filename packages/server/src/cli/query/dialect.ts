@@ -1,15 +1,16 @@
 /**
- * Makes DuckDB give PostgreSQL's results, and refuses what both accept with different meanings. Pure.
- * `docs/operations/query.md` lists the differences that remain.
+ * Makes DuckDB give PostgreSQL's results in `weft query`, and refuses SQL that both accept with different meanings.
+ * Pure. `docs/operations/query.md` lists the differences that remain.
  */
 import { folded } from "./names.ts"
 import { calledBy, type Node, nodesOf } from "./trees.ts"
 
 /**
- * Returns a macro that makes a rounding function go by the first 15 digits of a double. `/` and `avg` of decimals give
- * one, so 19.99 / 2 is 9.99499…, but those digits are the exact result's.
+ * Returns a macro that makes a rounding function use only 15 significant digits of a double. `/` and `avg` of decimals
+ * give a double, so 19.99 / 2 is 9.99499…, but rounded to 15 digits it equals the exact result.
  *
- * DuckDB can't choose a typed overload for an aggregate. So a CASE chooses, and `cast_to_type` keeps a decimal one.
+ * DuckDB can't choose a typed overload for an aggregate. So a CASE chooses, and `cast_to_type` keeps the result a
+ * decimal if the argument is one.
  */
 const roundingMacro = (name: string): string => {
   const own = `system.main.${name}`
@@ -76,7 +77,7 @@ const isCompoundJson = (expression: Node): boolean =>
   hasJson(expression) &&
   /^\s*[[{].*[:,]/s.test(expression["children"][0].value?.value ?? "")
 
-/** Returns a refusal if a plan takes `JSON` for text, at any depth. */
+/** Returns a refusal if a plan compares or sorts `JSON` as text, at any depth. */
 export const jsonAsTextIn = (plan: Node): string | undefined => {
   const nodes = nodesOf(plan)
   if (nodes.flatMap(orderedBy).some(hasJson))

@@ -51,7 +51,7 @@ const options = {
   threads: "1"
 }
 
-/** Must come before DuckDB sees a query, because it reads files already when it prepares one. */
+/** Disables file access. Must run before DuckDB sees a query, because it reads files already when it prepares one. */
 export const seal = "SET enable_external_access = false"
 
 /** Opens an empty database until the scope closes. What exceeds its memory goes to a private folder. */

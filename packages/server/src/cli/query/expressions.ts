@@ -1,4 +1,7 @@
-/** Finds the `Accuracy` of an expression in a plan, and the quotients that it can't compare, for `comparisons.ts`. Pure. */
+/**
+ * Computes the floating-point accuracy (`Accuracy.ts`) of an expression in a DuckDB query plan, for `comparisons.ts`.
+ * Calls `scope.refuse` where the expression compares, groups or sorts an inexact quotient. Pure.
+ */
 import {
   type Accuracy,
   areComparable,
@@ -71,7 +74,10 @@ export const groupBy = (keys: ReadonlyArray<Accuracy>, scope: Scope): void => {
   if (!keys.every((key) => key.keepsTies || scope.isParameter(key))) scope.refuse("group by")
 }
 
-/** Rows that tie in the last key may come in any order. So that key may split ties, unless they count, as for `rank`. */
+/**
+ * Rows that tie in the last key may come in any order. So that key may be inexact and split ties, unless ties affect
+ * the result, as for `rank`.
+ */
 export const sortBy = (orders: ReadonlyArray<Node> | undefined, scope: Scope, countsTies = false): void => {
   const keys = (orders ?? []).map(({ expression }) => accuracyOf(expression, scope))
   if (!(countsTies ? keys : keys.slice(0, -1)).every(({ keepsTies }) => keepsTies)) scope.refuse("sort by")

@@ -40,7 +40,9 @@ const refuseExisting = (path: string) =>
     return taken ? refuse(`${taken} already exists and is unchanged. Remove it, or choose another name.`) : Effect.void
   })
 
-/** Returns a temporary path beside `path`, and the step that moves the complete file or folder from there to `path`. */
+/**
+ * Returns a temporary path next to `path`, and the step that moves the complete file or folder from there to `path`.
+ */
 export const newFile = Effect.fnUntraced(function* (path: string, isFolder: boolean) {
   yield* refuseExisting(path)
   const partial = join(yield* privateFolder(dirname(path)), "copy")

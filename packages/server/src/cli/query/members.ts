@@ -1,5 +1,5 @@
 /**
- * Says which types the values of a stored Schema can have, and how their JSON looks. Pure.
+ * Determines for `weft query` which types the values of a stored Schema can have, and how their JSON looks. Pure.
  *
  * The store keeps only the shape of a Schema, not its code. So a value that the application transforms is known here
  * only in its encoded form. But the shape still names the decoded type. So if the application decodes a string or a
@@ -23,7 +23,7 @@ export type Type =
   | "nested"
   | "any"
 
-/** What a member has from the Schema around it. */
+/** What a member inherits from the Schema around it. */
 export interface Context {
   readonly layouts: Layouts
   readonly reveal: boolean
@@ -34,7 +34,7 @@ export interface Context {
   readonly isDirect: boolean
 }
 
-/** One of the types that a value can have: a member of a union. A Schema that is no union has a single member. */
+/** One of the types that a value can have: a member of a union. A Schema that is not a union has a single member. */
 export interface Member extends Context {
   readonly type: Type | "null" | "option"
   /** The type of its JSON. */
@@ -174,7 +174,10 @@ const shapesBelow = (shape: Shape): ReadonlyArray<Shape> => {
 export const membersBelow = (members: ReadonlyArray<Member>): ReadonlyArray<Member> =>
   withoutNull(members.flatMap((each) => shapesBelow(each.shape).flatMap((shape) => membersOf(each, shape))))
 
-/** Returns the names of the fields if all these members are structs. A `Schema.Record` has no fixed fields, and is none. */
+/**
+ * Returns the names of the fields if all these members are structs. A `Schema.Record` has no fixed fields, so it does
+ * not count as a struct.
+ */
 export const fieldsOf = (members: ReadonlyArray<Member>): ReadonlyArray<string> | undefined => {
   if (!members.every(({ shape }) => shape.t === "struct" && shape.index.length === 0)) return undefined
   const fields = new Set(members.flatMap(({ shape }) => Object.keys((shape as ShapeOf<"struct">).fields)))

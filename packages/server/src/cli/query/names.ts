@@ -8,7 +8,7 @@ export const written = (name: string): string => (/^[a-z_]\w*$/i.test(name) ? na
 /** DuckDB ignores the case of ASCII letters in names, also within quotes. */
 export const folded = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
 
-/** Returns `name`, with as many `_` before it as make it differ from all of `taken`. */
+/** Prefixes `name` with `_` until it differs from all of `taken`. */
 export const freeName = (name: string, taken: ReadonlyArray<string>): string =>
   taken.some((other) => folded(other) === folded(name)) ? freeName(`_${name}`, taken) : name
 

@@ -1,4 +1,7 @@
-/** Words what the reader of a result must know about a copied table: older Schemas, and values that DuckDB lacks. Pure. */
+/**
+ * Builds the warnings that `weft query` prints about a copied table: entries in older Schemas, and values that the copy
+ * lacks. Pure.
+ */
 import type { Use } from "./plan.ts"
 import { isShown, maxDigits } from "./SqlType.ts"
 import type { Oddity, TableCopy } from "./TableCopy.ts"

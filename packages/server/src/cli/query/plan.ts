@@ -1,4 +1,7 @@
-/** Checks a query on empty tables before anything is copied. DuckDB's parser says which tables and columns it names. */
+/**
+ * Checks a query of `weft query` on empty tables before anything is copied. DuckDB's parser says which tables and
+ * columns it names.
+ */
 import * as Predicate from "effect/Predicate"
 import type { Catalog } from "./catalog.ts"
 import { jsonAsTextIn, otherMeaningIn } from "./dialect.ts"
@@ -57,7 +60,10 @@ const hiddenUseIn = (nodes: ReadonlyArray<Node>, tables: ReadonlyArray<Table>): 
   return undefined
 }
 
-/** Returns what a query names, or else why it is refused. `database` must be empty, and can reach no file afterwards. */
+/**
+ * Returns the tables and columns that a query uses, or else why it is refused. `database` must be empty, and can reach
+ * no file afterwards.
+ */
 export const plan = async (database: Database, catalog: Catalog, sql: string): Promise<ReadonlyArray<Use> | string> => {
   const { connection } = database
   await connection.run(`${seal}; BEGIN`)
@@ -84,7 +90,7 @@ export const plan = async (database: Database, catalog: Catalog, sql: string): P
   return tables.map((table) => ({ table, needed: seesAll(nodes) ? table.columns : table.columns.filter(isNamed) }))
 }
 
-/** The most tables that an error names. */
+/** The maximum number of tables that an error names. */
 const maxNamed = 30
 
 /** Adds the right names and types to an error of DuckDB. */

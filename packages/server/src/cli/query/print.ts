@@ -1,4 +1,4 @@
-/** Runs a query on the copy, and prints its rows no faster than the reader of stdout takes them. */
+/** Runs the SQL of `weft query` on the copy in DuckDB, and prints its rows with backpressure from stdout. */
 import type * as DuckDb from "@duckdb/node-api"
 import * as Arr from "effect/Array"
 import * as BigDecimal from "effect/BigDecimal"
@@ -19,7 +19,7 @@ import { unaskedRoundingIn } from "./rounding.ts"
 import type { Table } from "./Table.ts"
 import { planOf, syntaxOf } from "./trees.ts"
 
-/** Few enough that one string can hold the lines of large values. */
+/** Lines per write. Few enough that they fit into one string, even with large values. */
 const linesInWrite = 64
 
 /** Prints pages of rows. There must be at least one page, which may be empty. */
@@ -37,7 +37,7 @@ export const print = Effect.fnUntraced(function* (
     Stream.encodeText
   )
   yield* Effect.catch(Effect.scoped(writeStdout(bytes)), (error) =>
-    // A reader such as `head` has closed the pipe, because it has all that it wants. That is no error.
+    // A reader such as `head` has closed the pipe, because it has all that it wants. That is not an error.
     Predicate.hasProperty(error, "code") && error.code === "EPIPE"
       ? Effect.void
       : refuse(`The query failed: ${error.message}. Rows that were printed are not the whole result.`)

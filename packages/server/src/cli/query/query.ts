@@ -107,7 +107,8 @@ export const query = Command.make(
       const copyFrom = Effect.fnUntraced(function* (stores: ReadonlyArray<Store["Service"]>) {
         const catalog = yield* readCatalog(stores, { reveal: options.reveal, isPartitioned })
         if (database === undefined) return catalog.tables
-        // A database that has seen the query can't write the file any more.
+        // With `--to`, check the query in a second database, because `plan` disables file access in the one that it
+        // gets.
         const uses = yield* Option.isNone(sql)
           ? allTables(catalog)
           : usesOf(file ? yield* open : database, catalog, sql.value)

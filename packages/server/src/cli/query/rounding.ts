@@ -1,9 +1,11 @@
 /**
- * Finds where DuckDB would round a number although the query does not ask for it. Pure.
+ * Finds where DuckDB would round a number although the query does not ask for it. `weft query` refuses such a query.
+ * Pure.
  *
- * If two decimals have no common type of 38 digits, DuckDB cuts the fraction. That happens to sums and products, which
- * have all 38. It also casts a quoted number, the default of `lag`, and the rows of a recursive query to the type that
- * it has already. Each of these is a cast in the plan. The digits of a column are known only after the copy.
+ * If two decimals have no common type of 38 digits, DuckDB cuts the fraction. That happens to sums and products, whose
+ * types use all 38. DuckDB also casts a quoted number, the default of `lag`, and the rows of a recursive query to the
+ * type of the other operand or of the first rows. Each of these is a cast in the plan. The digits of a column are known
+ * only after the copy.
  */
 import { folded } from "./names.ts"
 import { maxDigits } from "./SqlType.ts"
@@ -53,8 +55,8 @@ const names = (written: Node, type: Node): boolean => {
 }
 
 /**
- * Returns the casts that the query has where the plan has one. An alias there, as in `WHERE cents > 0`, stands for its
- * cast in the same SELECT, unless the operand is a column of that name.
+ * Returns the casts that are written in the query at the location of a cast in the plan. An alias there, as in
+ * `WHERE cents > 0`, stands for its cast in the same SELECT, unless the operand is a column of that name.
  */
 const castsAt = (cast: Node, syntax: ReadonlyArray<Node>): ReadonlyArray<Node> => {
   const here = syntax.filter((node) => node["query_location"] === cast["query_location"])
@@ -90,7 +92,7 @@ const roundingCast = (cast: Node, syntax: ReadonlyArray<Node>): string | undefin
   for (const [from, to] of pairsOf(typeOf(operand), cast["return_type"])) {
     const needed = scaleOfLiteral(operand) ?? scaleOf(from)
     if (!isExact(to) || needed <= scaleOf(to)) continue
-    // A cast goes by all bits of a double, so it would make 9.99 of 19.99 / 2. SUMMARIZE's casts have no location.
+    // A cast uses all bits of a double, so it would round 19.99 / 2 to 9.99. SUMMARIZE's casts have no location.
     if (from["id"] === "DOUBLE" && rounding === undefined && Number.isSafeInteger(cast["query_location"]))
       return "DuckDB would cast a double, such as the result of / or avg, to a decimal or an integer, and may round it the wrong way. Use round instead of the cast, as in round(avg(x), 2), or before it, as in round(x / 2)::int. If the query has no such cast, cast all numbers involved to ::double precision."
     if (isAskedFor(cast, to, syntax)) continue

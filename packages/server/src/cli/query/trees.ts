@@ -16,7 +16,7 @@ export const calledBy = (node: Node): string => node["qname"]?.path.at(-1) ?? ""
 const serialized = async (connection: DuckDb.DuckDBConnection, serializer: string, sql: string): Promise<string> =>
   String((await connection.runAndReadAll(`SELECT ${serializer}($1::VARCHAR)`, [sql])).value(0, 0))
 
-/** Only parses, and takes only SELECT. */
+/** Parses a query without running it. Accepts only SELECT. */
 export const syntaxOf = async (connection: DuckDb.DuckDBConnection, sql: string): Promise<Node> =>
   JSON.parse(await serialized(connection, "json_serialize_sql", sql))
 

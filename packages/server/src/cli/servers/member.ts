@@ -26,7 +26,7 @@ import {
 import { json, optional, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
 
-/** Asks the server that the options name. */
+/** Runs `use` with a `Members` client for the server that the options name. */
 const onMembers = <A, E, R>(
   { store, ...credentials }: Target,
   use: (members: Members.Members) => Effect.Effect<A, E, R>

@@ -1,6 +1,6 @@
 /**
  * Loads the user's module for `weft serve --module`, and picks out the collections, locks, tuple spaces and functions
- * that the server shall offer, and the Layer with their services.
+ * that the server offers, and the Layer with their services.
  */
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"

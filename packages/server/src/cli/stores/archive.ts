@@ -63,7 +63,7 @@ const handleOf = (entry: Catalog.Entry | Catalog.Unreadable): Effect.Effect<Name
   )
 }
 
-/** How often an export of all collections begins again because another one has appeared. */
+/** How often an export of all collections may restart because a new collection has appeared. */
 const maxRestarts = 10
 
 /**
@@ -110,7 +110,8 @@ const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | Platform
 const textOf = (error: Error): string => (StoreError.is(error) ? error.reason.message : error.message)
 
 /**
- * Writes to a temporary file beside `path`, syncs it, and renames it. So `path` is either complete or as it was before.
+ * Writes to a temporary file next to `path`, syncs it, and renames it. So `path` is either complete or as it was
+ * before.
  */
 const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream.Stream<Uint8Array, E, R>) {
   const fs = yield* FileSystem.FileSystem
@@ -182,7 +183,7 @@ export const exported = Command.make(
 ).pipe(Command.withDescription("Writes collections as JSON lines, from one snapshot"))
 
 /**
- * Fails if an export was cut off, for example by a full disk. With `--replace`, the import would delete the data that
+ * Fails if an export was truncated, for example by a full disk. With `--replace`, the import would delete the data that
  * the missing part had.
  */
 const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) {

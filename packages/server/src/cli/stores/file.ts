@@ -1,4 +1,4 @@
-/** The commands `weft check` and `weft compact`, which look after the file of a store. */
+/** The commands `weft check` and `weft compact`, which verify and shrink the file of a store. */
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import * as Command from "effect/cli/Command"

@@ -51,7 +51,10 @@ const open = Effect.fnUntraced(function* (target: Target) {
   return yield* backendOf({ ...target, store: yield* completeUrl(target.store) })
 })
 
-/** Opens the source of `copyFrom`. The name keeps it from cancelling a move, whose copy nobody could delete afterwards. */
+/**
+ * Lifts the fence that `copyFrom` has put on its source store. Passing `copyName` keeps this from cancelling a real
+ * move, whose copy nobody could delete afterwards.
+ */
 const reopen = Effect.fnUntraced(function* (target: Target, json: boolean) {
   yield* refuseUnusedTls([target.store], target)
   const cancelled = yield* Move.cancel({ from: yield* open(target), name: copyName })

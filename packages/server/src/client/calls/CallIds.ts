@@ -36,7 +36,7 @@ export class CallIds {
     return { series: last.series, sequence: last.sequence + 1 }
   }
 
-  /** The call has ended, and the client needs its result no more. */
+  /** The call has ended, and the client no longer needs its result. */
   release(id: CallId): void {
     this.unreleased--
     this.ended.push(id)

@@ -15,7 +15,7 @@ import { steadyMillis } from "../callTimeouts.ts"
 import type { Call, Connected } from "./connection.ts"
 import { noResponse } from "./retry.ts"
 
-/** One write in steps. */
+/** The state of one multi-step write. */
 export interface Steps {
   /** Set by its first step. Lets the later writes continue. */
   end?: (isInOutage: boolean) => void
@@ -40,23 +40,23 @@ interface Write extends Pick<Call, "cutOff" | "isMutation"> {
 }
 
 interface Waiter {
-  /** Whether it is a write in steps, which stays in the queue until it ends. */
+  /** Whether it is a multi-step write, which stays in the queue until it ends. */
   readonly holds: boolean
-  /** Does nothing the second time. */
+  /** Idempotent. */
   readonly resume: () => void
   readonly failIfLate: () => void
 }
 
 export class HeldWrites {
   private readonly connection: Connected<any>
-  /** For each pipeline with a write in steps: that write, and those behind it. */
+  /** For each pipeline with a multi-step write: that write, and those behind it. */
   private readonly queues = new Map<string, Set<Waiter>>()
 
   constructor(connection: Connected<any>) {
     this.connection = connection
   }
 
-  /** Runs a call when the writes in steps that are before it have ended. */
+  /** Runs a call once the earlier multi-step writes of its pipeline have ended. */
   inTurn<A>(
     pipeline: string,
     tag: string,
@@ -92,9 +92,9 @@ export class HeldWrites {
   }
 
   /**
-   * Resumes the waiting writes, up to the next one in steps. Each reaches the send queue before `resume` returns. In an
-   * outage, those that have waited for their whole `timeout` fail. Otherwise each would wait for the time limits of all
-   * before it.
+   * Resumes the waiting writes, up to the next multi-step one. Each reaches the send queue before `resume` returns. In
+   * an outage, those that have waited for their whole `timeout` fail. Otherwise each would wait for the time limits of
+   * all before it.
    */
   private advance(pipeline: string, isInOutage: boolean): void {
     const queue = this.queues.get(pipeline) ?? new Set()

@@ -1,6 +1,6 @@
 /**
- * Limits the bytes that are on their way to the server. A connection is one queue, so a heartbeat waits behind all that
- * was sent before it. On a slow link, a burst of calls would cost the client its session.
+ * Flow control for a client: limits the bytes in flight to the server. A connection is one queue, so a heartbeat waits
+ * behind all that was sent before it. On a slow link, a burst of calls would cost the client its session.
  *
  * A response shows that its call has arrived. But calls may wait on the server. So when half of the window is in use, the
  * client sends a probe, to which the server responds immediately. The window grows while probes return in time. The
@@ -11,10 +11,13 @@
 const minBytes = 64 * 1024
 const maxBytes = 8 * 1024 * 1024
 
-/** The window doubles if a probe takes less than this beyond the fastest one, and halves beyond twice as much. */
+/**
+ * The target queueing delay: a probe's time minus that of the fastest probe. Below it, the window doubles. Above twice
+ * as much, it halves.
+ */
 const targetMillis = 100
 
-/** A window that has not been full for so long shrinks to `minBytes`, because the link may have changed. */
+/** A window that has not been full for this long shrinks to `minBytes`, because the link may have changed. */
 const quietMillis = 1000
 
 export class SendWindow {

@@ -19,8 +19,8 @@ interface Client {
 }
 
 /**
- * The most comparisons that one client has in flight. It is low, because after a deploy all browser clients ask
- * together.
+ * The maximum number of comparisons that one client has in flight. It is low, because after a deploy all browser
+ * clients ask together.
  */
 const concurrency = 4
 
@@ -42,7 +42,7 @@ export class Signatures {
     for (const { signature, tag } of members) if (signature !== undefined) this.own.set(tag, signature())
   }
 
-  /** Returns the signature that a call of a member must take along now. */
+  /** Returns the signature that a call of a member must carry now. */
   textFor(tag: string): string | undefined {
     return this.accepted.has(tag) ? undefined : this.own.get(tag)?.text
   }

@@ -1,7 +1,7 @@
 /**
- * Copies a payload. A browser client keeps it for as long as a call waits or a query is open, and a form may change its
- * object meanwhile. Instances of other classes stay as they are. `structuredClone` would drop their class, and refuses
- * the proxies of Vue and Svelte.
+ * Deep-copies a payload. A browser client keeps it for as long as a call waits or a query is open, and a form may
+ * change its object meanwhile. Instances of classes other than `Map`, `Set`, `Date` and `Uint8Array` are not copied.
+ * `structuredClone` would drop their class, and refuses the proxies of Vue and Svelte.
  */
 export const copyOf = <A>(payload: A): A => {
   // A field that the Schema does not have may lead to a cycle.

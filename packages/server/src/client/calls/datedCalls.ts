@@ -1,8 +1,9 @@
 /**
  * Gives each call that writes the time at which it began, by the server's clock (`protocol/calls/callId.ts`). A server
- * forgets old outcomes. It needs this time to refuse a late copy of a call, which it would otherwise run a second time.
+ * evicts the stored outcomes of old calls. It needs this time to refuse a late copy of a call, which it would otherwise
+ * run a second time.
  *
- * The client uses its own clock at first. If that clock is too far off, a server refuses the call and tells its own
+ * The client uses its own clock at first. If that clock is too far off, a server refuses the call and sends its own
  * time. The client remembers the difference, and retries the call like any other, so the call keeps its position in its
  * pipeline.
  *
@@ -48,7 +49,8 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
       isExpired,
       corrects: (error) => {
         if (!isClockSkew(error)) return false
-        // No copy has run whose time is still in the future, and the queue would refuse a late one.
+        // A mutation whose time is still in the server's future can't have run, so it may get a new time. If an earlier
+        // copy arrives late, the order of the mutations' pipeline refuses it.
         if (isMutation && atMillis > error.serverMillis) isFrozen = false
         const now = clock.currentTimeMillisUnsafe()
         // A call may be refused because it really is old, and not because the clock is wrong. It must not get a new

@@ -27,7 +27,10 @@ export class UnencodablePayload extends Data.TaggedError("UnencodablePayload")<{
 
 export const isUnencodable = (defect: unknown): defect is UnencodablePayload => isTagged(defect, "UnencodablePayload")
 
-/** Returns a payload for the call `tag` that later changes of the given one don't reach. Idempotent. */
+/**
+ * Returns a snapshot of the payload for the call `tag`, which later changes of the given object don't affect.
+ * Idempotent.
+ */
 export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, payload: unknown): unknown => {
   // Only a `checkedPayload` has values of the application.
   const encode = requests.get(tag)?.payloadSchema.ast.annotations?.encodePayload

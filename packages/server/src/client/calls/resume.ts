@@ -15,7 +15,7 @@ export interface Resumption<P, A> {
   readonly resume: Resume<P, A>
   /**
    * Whether the stream outlasts any outage once it has had an element. Otherwise it fails after the time limit of a call,
-   * and as soon as its only server refuses it. That suits the engine, which has retries of its own.
+   * and as soon as its only server refuses it. `false` suits the engine, which has retries of its own.
    */
   readonly keepsTrying: boolean
 }

@@ -3,11 +3,11 @@
  *
  * The feed opens one stream, and tells the server of added and removed queries by `change` calls. Each frame of the
  * stream has patches for the results that have changed. It also names the client's own writes that these results
- * include: such a write has *arrived* (`OwnCall`).
+ * include: such a write has *arrived* (`PendingWrite`), that is, it is visible.
  *
  * While the client can't tell which of its mutations a frame includes (`SentMutations.ts`), it *holds back* that frame,
- * and the snapshot keeps the earlier results. If the reason is that their partition is down, the queries of other
- * partitions continue, because they include no mutation.
+ * and the snapshot keeps the earlier results. If the reason is that the partition of the mutations is down, the queries
+ * of other partitions continue, because they include no mutation.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -54,12 +54,15 @@ export interface Entry {
   id: number
   readonly query: FedQuery
   subscribers: number
-  /** Whether the server has been told of this query, for the present stream. The message may still be on its way. */
+  /**
+   * Whether this query has been registered with the server, for the present stream. The message may still be on its
+   * way.
+   */
   isTold: boolean
   /** The last result as JSON text. The server's next patch applies to this. */
   text: string
   shown: Shown | undefined
-  /** See `storeIsSilent`. */
+  /** Whether the server has said that this query's store does not respond (`storeIsSilent`). */
   isSilent?: boolean | undefined
   /** Its result in the last frame that the client has held back. */
   heldExit?: Shown["exit"] | undefined
@@ -76,17 +79,20 @@ const withoutHeld = ({ heldExit, shown }: Entry, before: Shown | undefined): Sho
     : shown
 
 /**
- * A write of this client that waits until the snapshot has its change. A stream of results that begins also uses one,
- * to wait until the snapshot has all earlier commits.
+ * A write of this client that waits until the snapshot includes its change (read-your-writes). A stream of results that
+ * begins also uses one, to wait until the snapshot has all earlier commits.
  */
 export class OwnCall {
   readonly number: number
   /** Ends the optimistic update of a mutation. `undefined` for other calls. */
   readonly onArrival: (() => void) | undefined
-  /** Opens after the listeners have heard of the snapshot with the change. */
+  /** Opens after the listeners have been notified of the snapshot with the change. */
   readonly arrived = Latch.makeUnsafe()
   hasResponse = false
-  /** The name of the stream for which the server knows of this call already, so that the client need not tell it. */
+  /**
+   * The name of the stream on which the server already knows to report this call, so that the client need not register
+   * it.
+   */
   knownTo: string | undefined
 
   constructor(number: number, onArrival: (() => void) | undefined) {
@@ -153,7 +159,7 @@ export class LiveFeed {
 
   /**
    * Adds this feed's results to `results`, for the next snapshot. `earlier` are the results of the last snapshot, which
-   * stay while a frame is held back. A result is marked as not current unless the client knows which mutations it
+   * are kept while a frame is held back. A result is marked as not current unless the client knows which mutations it
    * includes.
    */
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
@@ -210,7 +216,7 @@ export class LiveFeed {
     if (call.knownTo !== this.name || this.state !== "open") this.schedule()
   }
 
-  /** Forgets a call whose caller no longer waits for it. */
+  /** Removes a call whose caller no longer waits for it. */
   end(call: OwnCall): void {
     if (this.forget(call)) this.publish([call])
   }
@@ -300,7 +306,7 @@ export class LiveFeed {
 
   /**
    * Returns the queries and the completed calls that the server does not know for the present stream, and marks them as
-   * told.
+   * registered.
    */
   private news(): Omit<Change, "removed"> {
     const { name } = this

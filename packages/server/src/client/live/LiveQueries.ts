@@ -1,5 +1,6 @@
 /**
- * Keeps the snapshot of a client's live queries, and lets each write wait until the snapshot has its change.
+ * Keeps the snapshot of a client's live queries, and gives it read-your-writes: each write waits until the snapshot
+ * includes its change. The write has then arrived.
  *
  * A `LiveFeed` for each store receives the results from the server. This class joins them into the one `Snapshot` that
  * a browser client reads, with the state of the connection. `Remote.ts` sends each write through `write`, so a caller
@@ -39,13 +40,13 @@ const tooManyMutations = (max: number): StoreError =>
     { limit: "maxPendingMutations", max }
   )
 
-/** What a query depends on in the connection that sends it. */
+/** The parts of a connection that are needed to check and encode a query. */
 interface Sender {
   readonly api: ApiIdentity
   readonly schemaContext: SchemaContext
 }
 
-/** Returns the failure of a query that this connection never sends. */
+/** Returns the error if a query can't be sent on this connection: it is for another API, or its payload is invalid. */
 const refusalOf = ({ "~request": request }: LiveQuery<unknown, unknown>, { api, schemaContext }: Sender) =>
   belongsTo(request, api) ? request.codedIn(schemaContext).refusal : Exit.fail(ofOtherConnection(request.tag))
 
@@ -98,7 +99,7 @@ export class LiveQueries implements LiveClient {
     client.signatures.onChange = this.showConnection
   }
 
-  /** Ends the streams and the waits of writes. */
+  /** Ends the streams, and releases the writes that wait for the snapshot. */
   close(): void {
     this.isClosed = true
     this.servers.onConnect.delete(this.onConnection)
@@ -143,7 +144,10 @@ export class LiveQueries implements LiveClient {
       return Effect.flatMap(Effect.forkDetach(ended, { startImmediately: true }), (fiber) => restore(Fiber.join(fiber)))
     })
 
-  /** Streams the results of a query, up to its first error. Each pull takes the newest one. Run it only once. */
+  /**
+   * Streams the results of a query, up to its first error. Each pull takes the newest one. Run it only once, because
+   * all runs would share its state.
+   */
   stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
     const { codedIn, store, tag } = query["~request"]
     const { refusal } = codedIn(this.sender.schemaContext)
@@ -178,8 +182,8 @@ export class LiveQueries implements LiveClient {
 
   /**
    * Sends a write through `send`, with a header that names the stream of live queries. Then waits until the snapshot
-   * has the write's change. If the data has made the server refuse the write, it waits until the snapshot shows that
-   * data.
+   * includes the write's change. If the server rejects the write because of the current data, waits until the snapshot
+   * includes that data.
    */
   write<A, E>(
     store: string | undefined,
@@ -200,7 +204,7 @@ export class LiveQueries implements LiveClient {
       const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
-    // A write may be refused because another user was faster. If the caller heard of that immediately, the UI would
+    // A write may be refused because another user was faster. If the caller got the error immediately, the UI would
     // show the old state until that user's change arrives. So the failure waits for the snapshot, too. The same holds
     // for a mutation that has failed, and may have taken effect.
     const onFailure = (error: E) => {
@@ -214,8 +218,8 @@ export class LiveQueries implements LiveClient {
   }
 
   /**
-   * Waits until the snapshot has the change of a call. Returns `false` if the client's `timeout` has passed first. A
-   * mutation waits without a time limit.
+   * Waits until the snapshot includes the change of a call. Returns `false` if the client's `timeout` has passed first.
+   * A mutation waits without a time limit.
    */
   private untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
     if (this.isClosed || call.arrived.isOpen()) return Effect.succeed(!this.isClosed)
@@ -284,13 +288,13 @@ export class LiveQueries implements LiveClient {
     const snapshot = (this.latestSnapshot = snapshotOf(this.sender, results, this.connection()))
     for (const { onArrival } of arrived) this.tell(onArrival)
     this.tell(onEnd)
-    // A listener may cause another `publish`, which tells all listeners of a newer snapshot. The remaining ones must
+    // A listener may cause another `publish`, which notifies all listeners of a newer snapshot. The remaining ones must
     // not get this older snapshot after that.
     for (const listener of this.listeners) if (this.latestSnapshot === snapshot) this.tell(() => listener(snapshot))
     for (const call of arrived) call.arrived.openUnsafe()
   }
 
-  /** A listener that throws must not end the stream of the others. */
+  /** Calls a listener. If it throws, the error is only logged, so that the other listeners keep working. */
   private tell(listener: (() => void) | undefined): void {
     try {
       listener?.()

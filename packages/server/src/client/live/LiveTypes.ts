@@ -29,13 +29,13 @@ export interface LiveQuery<out A, out E> {
   }
 }
 
-/** A query whose connection is chosen, so that its API no longer matters. */
+/** A query as a `LiveFeed` gets it: already encoded for its connection. */
 export interface FedQuery {
   readonly key: string
   readonly "~request": { readonly tag: string } & ReturnType<LiveQuery<unknown, unknown>["~request"]["codedIn"]>
 }
 
-/** The result of a query, and whether it holds at the version of the snapshot. */
+/** The result of a query, and whether it is current at the version of the snapshot. */
 export interface Shown {
   readonly exit: Exit.Exit<unknown, unknown>
   readonly isCurrent: boolean
@@ -57,8 +57,8 @@ export interface Snapshot {
   /** Like `get`. For a blocked query it returns the last result, which may be from an older version than the others. */
   latest<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
   /**
-   * The results stay while the client reconnects. `"denied"`: the server has refused the client, usually because its login
-   * is missing or has expired. All queries then fail, until a later attempt to connect succeeds.
+   * Results are kept while the client reconnects. `"denied"`: the server has refused the client, usually because its
+   * login is missing or has expired. All queries then fail, until a later attempt to connect succeeds.
    *
    * `"unavailable"`: the server has lost its store, so results may be stale. Only a WebSocket learns of that.
    *

@@ -3,7 +3,7 @@
  *
  * A browser client shows an optimistic update for each mutation until the results have the real change. If it dropped
  * the update too early, the edit would flicker. If it dropped it too late, it would show the change twice. The store
- * records how far the client's mutations have come (`Progress`). So while mutations are in flight, the client follows
+ * records which of the client's mutations have ended (`Progress`). So while mutations are in flight, the client follows
  * that progress as one more live query, which has the same version as all other results.
  */
 import * as Effect from "effect/Effect"
@@ -15,7 +15,7 @@ import type { Fork } from "../background.ts"
 import type { FedQuery, Shown } from "./LiveTypes.ts"
 
 /**
- * The client keeps following the `Progress` for so many milliseconds after a mutation. The next mutation often comes
+ * The client keeps following the `Progress` for this many milliseconds after a mutation. The next mutation often comes
  * soon, and then needs no new subscription.
  */
 const lingerMillis = 10_000

@@ -1,5 +1,5 @@
 /**
- * Keeps the identity of the unchanged parts of a live query's result.
+ * Structural sharing for live queries: keeps the identity of the unchanged parts of a result.
  *
  * Each result is decoded anew, so all its objects are new, and React would render all rows when one has changed. These
  * functions put the objects of the earlier result in the place of equal new ones. Libraries for that, such as
@@ -11,12 +11,12 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { isSameValue } from "@weft/domain/internal/client"
 
-/** Rows with one hash that are compared. More could make the search quadratic. */
+/** The maximum number of rows that are compared for one hash. More could make the search quadratic. */
 const maxCandidates = 8
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null
 
-/** Whether an object is no more than its visible fields. */
+/** Whether an object is plain data, fully described by its enumerable fields. */
 const isRecord = (value: object): boolean =>
   Object.getPrototypeOf(value) === Object.prototype || Option.isOption(value) || Schema.isSchema(value.constructor)
 
@@ -51,7 +51,7 @@ const indexesByHash = (rows: ReadonlyArray<unknown>): Map<number, Array<number>>
 
 /** Returns a value that was just decoded, with all its unchanged parts taken from `earlier`. It changes `decoded`. */
 export const withUnchangedParts = <A>(earlier: unknown, decoded: A, visited = new Set<unknown>()): A => {
-  if (isSame(earlier, decoded)) return earlier as A // it is the same
+  if (isSame(earlier, decoded)) return earlier as A // equal values have the same type
   if (!isObject(earlier) || !isObject(decoded) || visited.has(decoded)) return decoded
   visited.add(decoded)
   // `Reflect.set` leaves a frozen object as it is.

@@ -20,8 +20,8 @@ const maxLoginMillis = 30_000
 
 /**
  * Thousands of idle browser clients must not each ask twice a second, nor all return together to a server that has just
- * started. So a browser client waits for this share of the outage so far, up to `maxBrowserMillis`. A short outage then
- * ends as soon as for others.
+ * started. So a browser client waits for this share of the outage so far, up to `maxBrowserMillis`. After a short
+ * outage, it still reconnects as quickly as other clients.
  */
 const shareOfOutage = 1 / 4
 const maxBrowserMillis = 10_000
@@ -32,7 +32,7 @@ const browserEvents = ["online", "visibilitychange"]
 export class Backoff {
   /** See `Transport`. */
   private readonly browser: Partial<EventTarget> | undefined
-  /** Attempts since a connection has lasted, and the time between them. */
+  /** The attempts since the last stable connection, and the total time waited between them. */
   private attempts = 0
   private waitedMillis = 0
   private readonly isWanted = Latch.makeUnsafe()
@@ -41,7 +41,7 @@ export class Backoff {
     this.browser = browser
   }
 
-  /** Called when a connection has lasted. Returns whether anything has hurried since the last time. */
+  /** Called when a connection has proved stable. Returns whether `hurry` was called since the last time. */
   reset(): boolean {
     this.attempts = this.waitedMillis = 0
     return this.isWanted.closeUnsafe()
@@ -50,7 +50,7 @@ export class Backoff {
   /** Cuts the present or the next wait down to the usual backoff. */
   readonly hurry = (): void => void this.isWanted.openUnsafe()
 
-  /** Hurries at the events of a browser, until the scope ends. */
+  /** Calls `hurry` on each of `browserEvents`, until the scope ends. */
   get listen(): Effect.Effect<void, never, Scope.Scope> {
     return Effect.acquireRelease(
       Effect.sync(() => browserEvents.forEach((name) => this.browser?.addEventListener?.(name, this.hurry))),

@@ -63,8 +63,8 @@ export class ClientLogin {
   }
 
   /**
-   * Refuses a call beyond the server's `maxRequestBytes` before it is sent. The server would close the connection for
-   * it, and again for each retry.
+   * Refuses a call beyond the server's `maxRequestBytes` before it is sent. The server would close the connection
+   * because of it, and again for each retry.
    */
   readonly layerLimit: Layer.Layer<RpcSerialization, never, RpcSerialization> = Layer.effect(
     RpcSerialization,

@@ -32,7 +32,8 @@ export interface Link {
 /** How a client reaches its servers: by TCP or by WebSockets. */
 export interface Transport<L extends Link> {
   /**
-   * The window, if this is a browser client. These are many, so they back off further in a long outage (`Backoff.ts`).
+   * The `window` object, if this is a browser client. Browser clients are many, so they back off further in a long
+   * outage (`Backoff.ts`).
    */
   readonly browser?: Partial<EventTarget> | undefined
   /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
@@ -67,7 +68,7 @@ export interface Connection<L extends Link> extends ServerState {
   readonly roundTripMillis?: number
 }
 
-/** Says that a new connection replaces one that was silent for `millis`. */
+/** Logs that a new connection replaces one that was silent for `millis`. */
 export const logSilence = ({ host, port }: Server, millis: number): Effect.Effect<void> =>
   Effect.logWarning(
     `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, the server is overloaded, or the network loses packets.`
@@ -85,10 +86,10 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
   triesTwice: boolean
 ) {
   const clock = yield* Clock.Clock
-  /** The start, and each time at which the server was heard. */
+  /** The start, and each time at which the server has responded. */
   const times = [steadyMillis(clock)]
   const connected = connect(Effect.sync(() => void times.push(steadyMillis(clock))))
-  // Ends once the server has not been heard for `millis`.
+  // Ends once the server has been silent for `millis`.
   const silence = Effect.fnUntraced(function* (millis: number) {
     for (let seen = 0; seen < times.length;) {
       seen = times.length

@@ -54,7 +54,7 @@ const factorWhenAlone = 2
 const factorInBrowser = 5
 
 /**
- * An idle browser client with one address skips its pings for so many checks, which is 10 seconds by default. With a
+ * An idle browser client with one address skips its pings for this many checks, which is 10 seconds by default. With a
  * ping after each silent check, 1,000 idle clients kept their server busy for 30 ms of each second.
  */
 const idleChecksInBrowser = 8
@@ -63,13 +63,14 @@ const idleChecksInBrowser = 8
 const maxDoublings = 4
 
 /**
- * DNS, TCP, TLS and the upgrade to a WebSocket may take so many round trips, during which the client sees no progress.
+ * DNS, TCP, TLS and the upgrade to a WebSocket may take this many round trips, during which the client sees no
+ * progress.
  */
 const roundTripsToOpen = 6
 
 /**
  * Before its first connection, a client does not know its round trip, and so can't tell a slow link from an outage. So
- * after an attempt to connect has timed out, the next one gets so many times as long.
+ * after an attempt to connect has timed out, the next one gets this many times as long.
  */
 const factorAfterTimeout = 3
 
@@ -83,13 +84,13 @@ class Failover<L extends Link> {
   readonly backoff: Backoff
   /**
    * How many silent servers the client has left in quick succession. From the second on, each one doubles the silence
-   * that it tolerates. Otherwise a call that blocks every server for long would make the client move on for ever, and
+   * that it tolerates. Otherwise a call that blocks every server for long would make the client fail over forever, and
    * never get its response.
    */
   #departures = 0
   /**
-   * Above 0 after the server has said that it is late. For so many more checks, its bytes are ignored, so it counts as
-   * silent.
+   * Above 0 after the server has said that it is late. For this many more checks, its bytes are ignored, so it counts
+   * as silent.
    */
   #lateChecks = 0
   /** How many attempts to connect have timed out since the last connection. */
@@ -182,8 +183,8 @@ class Failover<L extends Link> {
     // With one address, the checks are further apart. That factor shrinks if the lease is shorter than the default,
     // because the client must then notice a dead connection sooner.
     const factor = Math.max(1, (slowdown * leaseMillis) / timeoutsOf().leaseMillis)
-    // On a slow link, the response to a ping could take several checks. A browser client would take that for silence,
-    // reconnect and log in again. So its checks are at least half a round trip apart.
+    // On a slow link, the response to a ping could take several checks. A browser client would mistake that for
+    // silence, reconnect and log in again. So its checks are at least half a round trip apart.
     const minCheckMillis = this.#transport.browser === undefined ? 0 : roundTripMillis / 2
     const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))

@@ -49,7 +49,10 @@ export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<
   return where === undefined ? Effect.succeed(criteria) : Effect.fail(invalidInput(message))
 }
 
-/** With `onProgress`, an action holds up nothing, because that callback may take any time, or wait for a later write. */
+/**
+ * Makes the client's later writes wait until all steps of an action are done. Not with `onProgress`, because that
+ * callback may take any time, or wait for a later write.
+ */
 const inOrder = <M extends (filter: any, options?: BulkOptions<any, any>) => Effect.Effect<number, any, any>>(
   method: M
 ) =>

@@ -44,7 +44,7 @@ import { closedError } from "@weft/domain/internal/errors"
 export type Failure = Lock.LockError | StoreError
 
 /**
- * Something in a store that has a wait queue of requests: a lock tree, a lock with modes, or a barrier. It is no
+ * Something in a store that has a wait queue of requests: a lock tree, a lock with modes, or a barrier. It is not a
  * `DQueue`.
  */
 export interface Queue {
@@ -94,7 +94,7 @@ const end = ({ kind, release }: Queue, { id, remote, session }: Requester): Fibe
 /** The releases of each connection that have no response yet. */
 const releasing = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
 
-/** Sends the release of what a request has got. */
+/** Sends the release of the lock that a request has acquired. */
 export const release = (queue: Queue, requester: Requester): Effect.Effect<void> =>
   Effect.sync(() => {
     const pending = releasing.get(requester.remote) ?? new Set()

@@ -38,7 +38,7 @@ interface Calls extends Pick<Stub<CoordinationTable>, "connection" | "send"> {
 
 /**
  * Makes a lock with modes. Only the client has the functions that say which modes are compatible. So the server may
- * respond to a request with a question: may this mode be granted beside these holders? The client then sends the
+ * respond to a request with a question: is this mode compatible with these holders? The client then sends the
  * request again, with the answer added (`modeAnswers.ts`).
  */
 const modeLock = <M extends string>(
@@ -199,7 +199,7 @@ export interface CoordinationKind extends KindTypes {
               ? Of<C.Barrier<Remote>, R>
               : this["handle"] extends C.Election<infer R>
                 ? Of<C.Election<Remote>, R>
-                : // A lock on paths is no member. Its tree is.
+                : // A lock on paths can't be a member of an API. Only its tree can.
                   this["handle"] extends Lock.Lock<never, any>
                   ? never
                   : this["handle"] extends Lock.AnyLock<infer R>

@@ -14,7 +14,7 @@ const semaphore = { name, permits: Schema.Number }
 const latch = { name, count: Schema.Number }
 const barrier = { name, parties: Schema.Number }
 
-/** Most modes of a lock. The server's work for each decision grows with their number. */
+/** The maximum number of modes of a lock. The server's work for each decision grows with their number. */
 const maxModes = 256
 
 const modes = { name, modes: Schema.Array(Schema.String).check(Schema.isMaxLength(maxModes)) }
@@ -51,7 +51,7 @@ export const coordinationTable = (d: CoordinationDescription) => {
     waiting: rpc("read", barrier, Schema.Int, by("waiting"), withOwnPermissions),
     lead: rpc("wait", { name, ...requestFields }, Elected, by("lead"), requesting),
     leader: rpc("read", { name }, Schema.Option(Term), by("leader"), withOwnPermissions),
-    /** Waits until the term is another one than `last`: a number, 0 for no leader, or -1. */
+    /** Waits until the term differs from `last`: a term's number, 0 for no leader, or -1 to get the current term. */
     nextTerm: rpc("wait", { name, last: Schema.Int }, Schema.Option(Term), by("nextTerm"), withOwnPermissions)
   }
 }

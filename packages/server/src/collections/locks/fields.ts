@@ -5,7 +5,7 @@ import { Name, RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
 
 export const RequestId = Schema.Struct({ series: Name, sequence: Schema.Int })
 
-/** Most characters of a request's owner. Everybody who waits behind the request may read that text. */
+/** The maximum length of a request's owner. Everybody who waits behind the request may read that text. */
 const maxOwnerLength = 1_000
 
 /** A request for a lock. It is sent under a session, and any number of times with the same `id`. */

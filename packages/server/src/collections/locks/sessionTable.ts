@@ -30,7 +30,7 @@ const sessionTable = () => ({
     (p, { sessions }) => sessions.renew(p.session, p.version),
     keepAlive
   ),
-  /** `isStopped`: the client ends in good order, so its jobs and items lose no attempt. */
+  /** `isStopped`: the client shuts down gracefully, so its jobs and items lose no attempt. */
   close: rpc(
     "read",
     { session: Name, isStopped: Schema.optional(Schema.Boolean) },
@@ -59,7 +59,7 @@ export const handlersIn =
     // `Handler<H[N]>` has the payload and the result of that function, and is `never` if the member is no function.
     ((payload: unknown, { locks }: ServerCall) => (find(locks)[name] as any)(payload)) as Handler<H[N]>
 
-/** Returns a member without a handle for each store of some members. */
+/** Returns a built-in member, which has no handle, for each store that `members` use. */
 export const sessionMembers = (
   members: ReadonlyArray<readonly [tag: string, member: Member]>
 ): ReadonlyArray<readonly [tag: string, member: Member]> => {

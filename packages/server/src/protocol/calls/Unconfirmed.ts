@@ -1,4 +1,7 @@
-/** What client and server exchange for a write that returns stored values (`collections/readFirst.ts`). */
+/**
+ * The messages by which a client confirms that it can decode the result of a write, before the server commits that
+ * write (`collections/readFirst.ts`).
+ */
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -22,6 +25,6 @@ export interface Confirmation {
   isExpected: boolean
   /** Returns the fields that the first copy of a call adds to its payload. */
   readonly first: () => ReaderFields
-  /** Returns those of the copy that follows the `count`th refusal. Fails if the client can't read the result. */
+  /** Returns the fields for the copy that follows the `count`th refusal. Fails if the client can't read the result. */
   readonly next: (name: string, refusal: Unconfirmed, count: number) => Effect.Effect<object, StoreError>
 }

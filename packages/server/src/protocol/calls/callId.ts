@@ -4,8 +4,8 @@
  * A client numbers its calls within a series. It begins the next call of a series when it no longer needs the outcome of
  * the last one. So a server keeps only one outcome for each series.
  *
- * Servers forget outcomes, and a client can't tell how long it has slept. So an id also says when the call began, by
- * the server's clock. A server does not run a copy that is so old that the outcome of an earlier copy may be forgotten.
+ * Stored outcomes expire, and a client can't tell how long it has slept. So an id also says when the call began, by
+ * the server's clock. A server does not run a copy that is so old that the outcome of an earlier copy may have expired.
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"

@@ -5,7 +5,7 @@ import * as Stream from "effect/Stream"
 import { overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** Calls that one connection may have in flight, if nothing else is said. */
+/** The default limit of calls that one connection may have in flight. */
 export const defaultMaxCalls = 10_000
 
 type Refuse = (error: StoreError) => Effect.Effect<never, StoreError>

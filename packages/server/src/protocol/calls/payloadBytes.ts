@@ -3,7 +3,7 @@
  * results by this.
  */
 
-/** Bytes of a number, and of a string beside its characters. An object takes twice as many. */
+/** The bytes of a number, and the overhead of a string. An object takes twice as many. */
 const valueBytes = 16
 
 /** Returns roughly how many bytes `value` has. Stops counting beyond `max`. */

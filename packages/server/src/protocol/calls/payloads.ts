@@ -76,7 +76,7 @@ export const structOf = (payload: Payload): Schema.Top =>
 
 /**
  * Returns the Schema by which a payload is sent. `Schema.Struct({})` lets any field pass unnoticed. So a payload
- * without fields gets one that no value has, and is then checked like other structs.
+ * without fields gets an optional dummy field that accepts no value, and is then checked like other structs.
  */
 export const argumentsOf = (payload: Payload): Schema.Constraint => {
   const isEmpty = Object.keys(fieldsOf(payload)).length === 0

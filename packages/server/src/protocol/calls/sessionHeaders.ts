@@ -32,8 +32,8 @@ export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
 export const defaultStoreKey = "@weft/Store/default"
 
 /**
- * The name under which a server offers the calls that open, renew and close the sessions in a store. It stands beside
- * the names in the application's API, and equals none of them.
+ * The name under which a server offers the calls that open, renew and close the sessions in a store. It shares a
+ * namespace with the application's API, and equals none of its names.
  */
 export const sessionsTag = (store: string): string => `sessions of ${store}`
 

@@ -48,7 +48,7 @@ const ServerState = Schema.Struct({
     })
   )
 })
-/** What a server tells a client that it accepts. */
+/** What a server tells a client when it accepts the connection. */
 export type ServerState = typeof ServerState.Type
 export const FromServer = Schema.fromJsonString(
   Schema.Struct({
@@ -131,8 +131,8 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
   })
 
 /**
- * The error for a connection that has ended during the handshake. Unlike `noWeft`, it is no sign of another protocol: a
- * visitor may leave a page at any time, and a server may stop.
+ * The error for a connection that has ended during the handshake. Unlike `notWeftError`, it does not indicate another
+ * protocol: a visitor may leave a page at any time, and a server may stop.
  */
 export const endedEarly = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({

@@ -15,8 +15,8 @@ import { maxChunkBytes } from "./webSocketFrames.ts"
 export const maxPushes = 64
 
 /**
- * The most characters of these pushes together. A character takes at most 3 bytes, so a push is always one WebSocket
- * message.
+ * The maximum number of characters in these pushes together. A character takes at most 3 bytes, so a push is always one
+ * WebSocket message.
  */
 const maxPushedLength = Math.floor(maxChunkBytes / 3)
 

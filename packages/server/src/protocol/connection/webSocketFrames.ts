@@ -7,12 +7,15 @@ import * as Layer from "effect/Layer"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { limitMessages, maxFrameBytes } from "../messageSize.ts"
 
-/** Most bytes of a WebSocket message. So a server buffers little for an unauthenticated client. */
+/**
+ * The maximum size of a WebSocket message. It is small, so that a server buffers little for an unauthenticated client.
+ */
 export const maxChunkBytes = 64 * 1024
 
 /**
- * Most bytes of a message with a part of a response. A browser shows only whole messages, so on a slow link a longer
- * one would look like silence. A link of 160 kbit/s carries one within the second that a client waits by default.
+ * The maximum size of a message with a part of a response. A browser shows only whole messages, so on a slow link a
+ * longer one would look like silence. A link of 160 kbit/s carries one within the second that a client waits by
+ * default.
  */
 export const maxResponseChunkBytes = 16 * 1024
 

@@ -1,5 +1,5 @@
 /**
- * What a client and a server say about live queries. A client has one stream of frames for each store. After each frame,
+ * The messages of the protocol for live queries. A client has one stream of frames for each store. After each frame,
  * its results are those of one version of the store. docs/internals/LIVE.md explains the protocol.
  */
 import * as Schema from "effect/Schema"
@@ -41,7 +41,7 @@ const common = {
   /** The random name of the stream. It is a secret, and each stream has a new one. */
   name: Name,
   added: listOf(Wanted),
-  /** The numbers of calls that have got their response. The next frame must include their changes. */
+  /** The numbers of calls that have received their response. The next frame must include their changes. */
   answered: Numbers
 }
 
@@ -64,8 +64,9 @@ export type Change = typeof Change.Type
 export type Patch = ReadonlyArray<number | string>
 
 /**
- * The id of a query, then 1 if its result holds at the frame's version or else 0 or `storeIsSilent`, then the patch of
- * the result's text. Without a patch, the text stays. The text is `valuePrefix` or `errorPrefix`, and then JSON.
+ * `[id, status, ...patch]` for one query. The status is 1 if its result is valid at the frame's version, and otherwise
+ * 0 or `storeIsSilent`. Without a patch, the result's text is unchanged. The text is `valuePrefix` or `errorPrefix`,
+ * and then JSON.
  */
 export type Update = ReadonlyArray<number | string>
 

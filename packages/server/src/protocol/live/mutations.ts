@@ -1,13 +1,16 @@
 /**
- * What a browser client and a server say about mutations. The client's mutations in one store form one pipeline
- * (`callOrder.ts`), the client's queue. docs/internals/LIVE.md has the design.
+ * The limits and types of mutations that browser clients and servers share. The client's mutations in one store form
+ * one pipeline (`callOrder.ts`), the client's queue. docs/internals/LIVE.md has the design.
  */
 
-/** A mutation that was sent longer ago than this never runs, because the store may have forgotten it. In milliseconds. */
+/**
+ * A mutation that was sent longer ago than this never runs, because its stored outcome may have expired. In
+ * milliseconds.
+ */
 export const mutationExpiryMillis = 86_400_000
 
 /**
- * Mutations of one queue that are sent and have no response. After an overload, the client sends at most so many again.
+ * Mutations of one queue that are sent and have no response. After an overload, the client resends at most this many.
  */
 export const maxSentMutations = 100
 
@@ -18,11 +21,11 @@ export const maxWaitingMutations = 50
 export interface Progress {
   /** The number of the last mutation that the server has tried, or 0. */
   readonly last: number
-  /** Those that have begun to wait for data when they were tried, and may still take effect. */
+  /** The mutations that began to wait for data when they were tried, and may still take effect. */
   readonly waiting: ReadonlyArray<number>
 }
 
-/** Whether that version has all that the mutation with this number will ever change. */
+/** Whether the version with this progress includes all changes that mutation `number` will ever make. */
 export const includes = ({ last, waiting }: Progress, number: number): boolean =>
   number <= last && !waiting.includes(number)
 

@@ -1,8 +1,8 @@
 /**
  * Returns the length of a text and a hash of 64 bits. When a browser client opens a stream of live queries again, it
- * names the results that it has by this, so that the server need not resend them. Web Crypto won't do, because it is
- * asynchronous, and missing without HTTPS. This hash is not cryptographic. So `salt` must be random, and unknown to the
- * writers of the text.
+ * identifies its cached results by this hash, so that the server need not resend them. Web Crypto won't do, because it
+ * is asynchronous, and missing without HTTPS. This hash is not cryptographic. So `salt` must be random, and unknown to
+ * the writers of the text.
  */
 export const textHash = (salt: string, text: string): string => {
   let [low, high] = [1, 2]

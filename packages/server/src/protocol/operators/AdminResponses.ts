@@ -6,10 +6,10 @@ import * as Schema from "effect/Schema"
 
 const { Array: List, Boolean: Flag, Json, Literals, Number: Num, optional, String: Text, Struct } = Schema
 
-/** Most rows of one page. */
+/** The maximum number of rows on one page. */
 export const pageRows = 50
 
-/** Most rows of a list that has no pages. */
+/** The maximum number of rows in a list that has no pages. */
 export const maxRows = 200
 
 // What is wrong ------------------------------------------------------------------------------------------------------
@@ -33,7 +33,7 @@ export const Problem = Struct({
     "process",
     "store"
   ]),
-  /** `warning`: it may be intended, or pass by itself. */
+  /** `warning`: it may be intended, or go away by itself. */
   level: Literals(["error", "warning"]),
   collection: optional(Text),
   /** The name of the transaction, jobs, schedule, subscription, tuples or lock. For a key, a description for people. */
@@ -264,7 +264,7 @@ export type Execution = typeof Execution.Type
 export const Executions = Struct({ rows: List(Execution), next: optional(Text) })
 export type Executions = typeof Executions.Type
 
-/** Something that an execution has done, has got, or waits for. */
+/** Something that an execution has done, has received, or waits for. */
 export const ExecutionEvent = Struct({
   kind: EventKind,
   name: Text,
@@ -288,7 +288,9 @@ export const ExecutionDetail = Struct({
   steps: optional(List(Text)),
   /** Set if a child's payload was refused, so that a resume may keep the stored one. */
   canKeepPayload: optional(Flag),
-  /** Tells this failure from the next. Pass it to a resume. It is "" unless the execution's job has failed. */
+  /**
+   * Distinguishes this failure from a later one. Pass it to a resume. It is "" unless the execution's job has failed.
+   */
   failureId: Text,
   isInterrupting: Flag,
   /** The compensations that a failure would run. After the execution has ended, those that never ran. */

@@ -1,5 +1,5 @@
 /**
- * RPCs for people who look after a store: what is wrong, its jobs and its data, who holds locks, and its load. The
+ * RPCs for the operators of a store: what is wrong, its jobs and its data, who holds locks, and its load. The
  * dashboard uses them. `AdminResponses.ts` has the responses about the contents of a store.
  *
  * Values are shown as JSON. The store has a description of their Schemas, so the server can decode them without the
@@ -143,7 +143,7 @@ export class AdminRpcs extends RpcGroup.make(
     },
     Schema.Boolean
   ),
-  /** Returns the number of executions that were resumed. Leaves those that need the name of a step. */
+  /** Returns the number of executions that were resumed. Skips those that need the name of a step. */
   call("Admin.resumeFailed", { queue }, Schema.Number),
 
   /** The sizes and sections of at most `pageRows` collections. Leaves out those that the caller may not read. */

@@ -21,7 +21,7 @@ export type Span = typeof Span.Type
 export const WorkKind = Literals(["transaction", "queue", "snapshot", "turn"])
 export type WorkKind = typeof WorkKind.Type
 
-/** One name in a whole span. */
+/** The statistics of one transaction, queue or job name over a whole span. */
 export const NameStats = Struct({
   name: Text,
   calls: Num,
@@ -32,7 +32,7 @@ export const NameStats = Struct({
   expectedErrors: Num,
   /** The tag or name of the latest error. If a transaction has failed, the cause of its latest failure. */
   error: optional(Text),
-  /** The step since which each step with calls had errors, up to the last one that had any. */
+  /** When the latest streak of steps with errors began. Steps without calls don't end a streak. */
   errorsSinceMillis: optional(Num),
   /** The calls, and the attempts that have had a conflict. */
   attempts: Num,
@@ -64,7 +64,7 @@ export const HotKey = Struct({
   /** In the user's words, such as `stock: apples`. */
   key: Text,
   collection: optional(Text),
-  /** What helps, the simplest first. Code is between backticks. */
+  /** Suggested remedies, the simplest first. Code is between backticks. */
   cures: List(Text),
   lost: Num,
   lostByStep: List(Num),

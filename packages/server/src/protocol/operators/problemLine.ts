@@ -5,7 +5,7 @@ const nouns: Partial<Record<Problem["subject"], string>> = { job: "jobs", space:
 
 /** Says what is wrong with what: `mails: 2 dead jobs`, or `backups, schedule "nightly": has skipped 3 times`. */
 export const headline = ({ collection, message, name, subject }: Problem): string => {
-  // The names of these two say their collection.
+  // The name of a key or a workflow already includes its collection.
   const scope = subject === "key" || subject === "workflow" ? undefined : collection
   const what = [scope ?? [], name === undefined ? [] : `${nouns[subject] ?? subject} ${JSON.stringify(name)}`].flat()
   return what.length === 0 ? message : `${what.join(", ")}: ${message}`

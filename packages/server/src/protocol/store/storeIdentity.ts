@@ -17,7 +17,7 @@ export const seenIn = (headers: Readonly<Record<string, string | undefined>>): S
   return { identity, place, version: Number(version) || 0, atMillis: Number(atMillis) || 0 }
 }
 
-/** What a server has now, and what has happened to that which the client had seen. */
+/** The server's current store and version (`seen`), and how they compare with what the client had seen (`verdict`). */
 export const Identified = Schema.Struct({
   seen: Schema.Struct({
     identity: Schema.String,

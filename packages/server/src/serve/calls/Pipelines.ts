@@ -1,5 +1,5 @@
 /**
- * The pipelines of each connection: which calls are open, and which have failed and may come again. `PipelinedCall.ts`
+ * The pipelines of each connection: which calls are open, and which have failed and may be retried. `PipelinedCall.ts`
  * commits the open calls in their order.
  */
 import * as Effect from "effect/Effect"
@@ -25,21 +25,21 @@ const mayComeAgain = (error: unknown): boolean => {
 const setbackOf = (exit: Exit.Exit<unknown, unknown>): Setback | undefined => {
   if (Exit.isSuccess(exit)) return undefined
   const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-  // The calls of a refused batch come again, one by one.
+  // The client retries the calls of a refused batch one by one.
   return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : mayComeAgain(error) ? "store" : undefined
 }
 
 interface Connection {
   readonly pipelines: Map<string, Pipeline>
-  /** How many of its calls have failed and may come again. */
+  /** How many of its calls have failed and may be retried. */
   failures: number
 }
 
 /**
- * A call is *owed* if it has failed, and its client may send it again. The server remembers each such call. A client
- * could make calls fail, by a wrong time, and never send them again, to fill the server's memory. So after each so many
- * failures, the server forgets all owed calls of a connection that has more than that. A copy that still comes may then
- * be refused as overtaken.
+ * The server remembers each failed call that its client may retry. To fill the server's memory, a client could make
+ * calls fail with a wrong timestamp, and never retry them. So each time a connection has had this many failures, the
+ * server evicts all its remembered calls if they exceed this number. A copy that still comes may then be refused as
+ * overtaken.
  */
 const maxOwedCalls = 2 * defaultMaxCalls
 

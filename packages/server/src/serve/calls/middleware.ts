@@ -41,13 +41,16 @@ export interface Call {
 interface GuardedTarget extends Target {
   /** Whether its calls only read. */
   readonly isRepeatable?: boolean | undefined
-  /** Set if each of its calls is a batch. Returns as how many calls that counts. */
+  /** Set if each of its calls is a batch. Returns the number of calls in the batch. */
   readonly sizeOf?: ((payload: any) => number) | undefined
   /** The key of its member's store. */
   readonly storeKey?: string | undefined
   /** Whether its calls may run while the server has lost its own store. */
   readonly isApart?: boolean | undefined
-  /** Set if its calls run in partitions. Returns `undefined` if a call has none, which the handler then refuses. */
+  /**
+   * Set if its calls run in partitions. Returns the outage detector of a call's partition, or `undefined` if the call
+   * has no partition. The handler then refuses it.
+   */
   readonly watchOf?: ((payload: any) => Effect.Effect<PartitionWatch | undefined, never, any>) | undefined
 }
 
@@ -123,8 +126,8 @@ const streamPermitOf =
   }
 
 /**
- * Admits a call under the limits of its store. The function that finds a partition is the application's, so a call counts
- * during that, too, as if for a store of its own.
+ * Admits a call under the limits of its store. Finding the partition runs code of the application, so that step is
+ * limited too, under the placeholder store `unknown`.
  */
 const inStoreOf = <A>(
   workload: Workload,

@@ -49,7 +49,7 @@ export const readEntry = (
   })
 }
 
-/** The entry then stays for at least `keepMillis`. No server may run a call that is so old. */
+/** Writes the entry, which is then kept for at least `keepMillis`. No server may run a call that is older than that. */
 export const writeEntry = (
   store: StoreKey<any>,
   { key, last, renewMillis, waiting }: PipelineEntry,

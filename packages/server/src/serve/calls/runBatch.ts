@@ -56,12 +56,16 @@ const isOfCall = (cause: Cause.Cause<unknown>): boolean => {
 }
 
 /**
- * Whether a batch has failed in a way that its calls may not, such as by a limit of the store. Such a failure is the
- * stored outcome, so no other copy takes effect. A denial may not be stored, and holds for each of the calls.
+ * Whether a batch has failed for a reason that its calls might avoid if sent alone, such as a limit of the store. Such
+ * a failure is the stored outcome, so no other copy takes effect. A denial does not count: it might not be stored, and
+ * it applies to each of the calls.
  */
 const isRefusal = (cause: Cause.Cause<unknown>): boolean => Option.exists(finalErrorOf(cause), (e) => !isDenial(e))
 
-/** Makes the reports count the transaction of a batch of writes as its calls. After a refusal, these count by themselves. */
+/**
+ * Makes the reports count a batch of writes as `calls` calls, not as one. A refused batch counts as none, because its
+ * calls are counted when they are sent alone.
+ */
 const countingCalls = (calls: number, work: AnyEffect): AnyEffect =>
   Effect.withFiber((fiber) => {
     const isRefused = (cause: Cause.Cause<unknown>) => isRefusal(cause) || isContended(Cause.squash(cause))
@@ -155,7 +159,8 @@ const inBranches = (store: StoreKey<any>, writes: ReadonlyArray<AnyEffect>): Any
 
 /**
  * Runs writes concurrently and discards them, so that they fetch together. Then runs one after the other. This is for
- * jobs, which are ordered by a time that they draw. A branch that runs again after a conflict would lose its position.
+ * jobs, which are ordered by a timestamp that they take. A branch that runs again after a conflict would lose its
+ * position.
  */
 const afterDryRun: typeof inBranches = (store, writes) => {
   const dryRun = (write: AnyEffect) =>

@@ -25,7 +25,7 @@ export interface LastCall {
   readonly renewMillis: number
   /** What the call took, and from which member. Empty if nothing. */
   readonly taken: string
-  /** The text of `outcomes.ts`, or `left`. */
+  /** The text of `outcomes.ts`, or the marker `left`. */
   readonly outcome: string
 }
 

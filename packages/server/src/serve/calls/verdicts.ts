@@ -4,7 +4,8 @@
  * can work, only some, or none.
  *
  * If the Schema of one side includes that of the other, a value that both accept means the same to both. It is then enough
- * to refuse single values. The result of a function is the exception, because it comes after the commit.
+ * to refuse single values. The result of a function is the exception: the client decodes it after the commit, when it
+ * is too late to refuse.
  */
 import * as Effect from "effect/Effect"
 import { memoize } from "effect/Function"

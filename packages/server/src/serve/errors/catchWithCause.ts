@@ -1,4 +1,4 @@
-/** Like `Effect.catch`, but the handler also gets the cause, which has the frames of the error. */
+/** Like `Effect.catch`, but the handler also gets the cause, which has the stack frames of the error. */
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 

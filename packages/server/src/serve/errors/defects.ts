@@ -59,8 +59,8 @@ export const closedAsUnavailable = <E>(error: E): E | StoreError =>
   StoreError.is(error) && error.reason._tag === "Closed" ? unavailable(`On the server: ${error.reason.message}`) : error
 
 /**
- * For the calls of a store and for keep-alive calls, whose callers are parts of Weft, and can wait for a server that
- * works.
+ * Turns a defect into `Unavailable` or `CommitUnknown`. For calls of the raw store and keep-alive calls, whose callers
+ * are parts of Weft, and can wait for a server that works.
  */
 export const withoutDefects = <A, R>(
   name: string,
@@ -72,7 +72,7 @@ export const withoutDefects = <A, R>(
     return died === undefined ? Effect.failCause(Cause.map(cause, closedAsUnavailable)) : failed(name, died, commit)
   })
 
-/** For the calls of an application, which should see a bug as a bug. */
+/** Turns a defect into `ServerDefect`. For the calls of an application, which should see a bug as a bug. */
 export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E, R>) =>
   Effect.catchCause(call, (cause): Effect.Effect<never, E | ServerDefect> => {
     const died = defectOf(cause)
@@ -81,7 +81,7 @@ export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E
 
 /**
  * A function may interrupt itself, for example by joining an interrupted fiber. A browser client would take that for a
- * shutdown, and retry the mutation for ever. If the server interrupts the call, its fiber skips this handler.
+ * shutdown, and retry the mutation forever. If the server interrupts the call, its fiber skips this handler.
  */
 export const ownInterruptionAsDefect = <A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.catchCauseIf(call, Cause.hasInterruptsOnly, () => Effect.die(new Error("it interrupted itself")))

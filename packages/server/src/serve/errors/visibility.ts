@@ -1,7 +1,8 @@
 /**
  * Decides who may see the details of a failure. A function or a query runs with the server's permissions, so its errors
  * may quote keys and values that its caller can't read: in a message of a Schema or a migration, or as the other entry
- * of a unique index. No text shows where it came from, so only the tag, the code and the collection of an error decide.
+ * of a unique index. A message does not show where its data came from, so the decision uses only the error's tag, code
+ * and collection.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

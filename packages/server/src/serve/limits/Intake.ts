@@ -1,7 +1,7 @@
 /**
- * Lets the messages of each end user block the event loop only for a part of each iteration. Decoding a call, and opening a
- * stream or a live query, happen before any lane of `Workload`. Without this, 60 connections that opened streams kept
- * another user from a response for more than 30 seconds.
+ * Shares the event loop fairly: decoding one end user's messages may take only a part of each iteration. Decoding a
+ * call, and opening a stream or a live query, happen before any lane of `Workload`. Without this, 60 connections that
+ * opened streams delayed another user's response by more than 30 seconds.
  *
  * So each end user has one more lane, its *intake*, and a connection needs a permit of it for each few kilobytes that
  * the server decodes. The lane has no limit of concurrency. It only pauses when it has used up its time.

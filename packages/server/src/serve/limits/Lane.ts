@@ -1,6 +1,7 @@
 /**
- * Runs one kind of calls of one user, as many concurrently as the store can do in time. The others wait, and their
- * connections are served round-robin. A call that has waited too long is refused before it has done anything.
+ * An adaptive concurrency limit with load shedding, for one kind of calls of one user. It runs as many calls
+ * concurrently as the store can do in time. The others wait, and their connections are served round-robin. A call that
+ * has waited too long is refused before it has done anything.
  *
  * The number of calls that may run concurrently adapts by itself. `Backlog` counts the calls that have ended within the
  * last `targetMillis`, the time that a call should take at most. If exactly that many run concurrently, each takes
@@ -9,8 +10,8 @@
  * who compete for a store end up with equal shares of it. FAST TCP shares a link in the same way.
  *
  * Calls that a slow function holds up (`calls/PipelinedCall.ts`) don't load the store. So they count only against the
- * limit of their own pipeline. Its later calls get a queue of their own, which the other calls of the connection pass.
- * The time that they lose there is no sign of overload.
+ * limit of their own pipeline. That pipeline's later calls get a queue of their own, so the connection's other calls
+ * can overtake them. Their time in that queue does not count as overload.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -162,8 +163,8 @@ export class Lane {
   }
 
   /**
-   * Starts the time in the queue of a pipeline that was held up. Also call this when its calls turn out to conflict.
-   * Some of those may always be held up, and then the queued ones would never be refused.
+   * Restarts the waiting time of the queued calls of a pipeline that was held up. Also call this when its calls turn
+   * out to conflict. Some of those may always be held up, and then the queued ones would never be refused.
    */
   restartTime({ pipeline }: Permit): void {
     const queue = pipeline && this.queues.get(pipeline)

@@ -27,7 +27,7 @@ export interface MemoryLimits {
   readonly maxLiveBytes?: number | undefined
 }
 
-/** What several connections may hold, such as the result of a shared query. Its size never changes. */
+/** Data that several connections may share, such as the result of a shared query. Its size never changes. */
 export interface Shared {
   readonly bytes: number
 }

@@ -64,7 +64,9 @@ const callBytes = 2048
  */
 const smallCallBytes = 64 * 1024
 
-/** A connection with fewer calls in a lane is *quiet*. The lane lets its calls pass a flood from other connections. */
+/**
+ * A connection with fewer calls in a lane is *quiet*. The lane lets its calls overtake a flood from other connections.
+ */
 const quietCalls = 4
 
 const perLane = (): Record<LaneName, number> => ({ read: 0, write: 0, wait: 0, keepAlive: 0 })
@@ -107,7 +109,7 @@ export interface Work {
   readonly bytes: number
   /** How many calls it counts as. */
   readonly weight: number
-  /** For a batch of typed calls, how many they are. Each counts towards `maxCalls`, and as a refusal. */
+  /** For a batch of typed calls, their number. Each counts towards `maxCalls`, and as a refusal. */
   readonly calls?: number | undefined
 }
 
@@ -162,7 +164,7 @@ export class Workload {
         resume: undefined
       }
       // The counting is inside `suspend`, so that it happens only after the finalizer below is in place. Otherwise an
-      // interruption between the two would leave the call counted for ever.
+      // interruption between the two would leave the call counted forever.
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
         const own = this.laneOf(work, fiber)
         const error = this.count(work, own, fiber)

@@ -19,8 +19,8 @@ import type { Account } from "./Memory.ts"
 export const maxUnreadBytes = 16 * 1024 * 1024
 
 /**
- * Returns an effect that waits until the client has read enough of its responses, or `undefined` if there is room now.
- * `kept` is the result that the waiting call holds in memory, which is counted during the wait.
+ * Returns an effect that waits until the client has read enough of its responses, or `undefined` if there is no need to
+ * wait. `kept` is the result that the waiting call holds in memory, which is counted during the wait.
  */
 type UntilRead = (kept?: unknown) => Effect.Effect<void> | undefined
 

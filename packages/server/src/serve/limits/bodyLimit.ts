@@ -1,8 +1,8 @@
 /**
- * Limits the body of a server function that has no `timeout`. A browser client's mutations run in order and have no
- * time limit, so a body that hangs would block all later ones.
+ * Puts a time limit on the body of a server function that has no `timeout`. A browser client's mutations run in order
+ * and have no time limit, so a body that hangs would block all later ones.
  *
- * Each run of the body has the whole time. `Tx.retry` ends a run, so a wait for data does not count.
+ * The limit starts anew with each run of the body. `Tx.retry` ends a run, so a wait for data does not count.
  */
 import * as Effect from "effect/Effect"
 import type { StoreKey } from "@weft/domain/unstable"

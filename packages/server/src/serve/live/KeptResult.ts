@@ -1,5 +1,5 @@
 /**
- * Counts what the server keeps for one live query of one client.
+ * Counts the memory that the server uses for one live query of one client.
  *
  * The bytes go to the account of the client's connection (`limits/Memory.ts`): the subscription itself, the newest
  * result, and the text that the client has. A result that would exceed `maxLiveBytes` ends its query.
@@ -10,7 +10,7 @@ import type { Wanted } from "../../protocol/live/liveFrames.ts"
 import type { Account, Shared } from "../limits/Memory.ts"
 import type { Result, SharedQuery } from "./SharedQuery.ts"
 
-/** A subscription with its fibers, and a query that it shares with no other. */
+/** The memory of a subscription with its fibers, and of a query that it does not share. */
 const subscriptionBytes = 18 * 1024
 
 /** A payload is kept as JSON, in keys, and decoded. */
@@ -21,7 +21,7 @@ const bytesOf = (result: Result | undefined): number => (result?.bytes ?? 0) + (
 export class KeptResult {
   private readonly account: Account
   private readonly ownBytes: number
-  /** Of the query, and of its step `authorize`. */
+  /** The newest result of the query, and of its step `authorize`. */
   private readonly newest = new Map<SharedQuery | undefined, Result | undefined>()
   private sent: Shared | undefined
 

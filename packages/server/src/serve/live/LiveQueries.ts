@@ -182,7 +182,8 @@ export class LiveQueries {
   }
 
   /**
-   * Runs a call that writes. If it succeeds, the client's subscriber names it in the next frame that has its change.
+   * Runs a call that writes. If it succeeds, the client's subscriber reports it in the next frame that reflects the
+   * write (read-your-writes).
    */
   reporting<A, E, R>({ headers }: Call, write: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     const named = liveCallOf(headers[liveHeader])
@@ -274,7 +275,7 @@ export class LiveQueries {
     return this.watches !== undefined || store !== Store.key
   }
 
-  /** See `Surroundings`. `watch` is that of the store with the permissions. */
+  /** Implements `Surroundings.checkOf`. `watch` detects outages of the store that has the permissions. */
   private checkOf(served: ServedQuery, own: Context.Context<never>, isApart: boolean, watch?: PartitionWatch) {
     const caller = callerOf({ context: own })
     if (caller._tag === "Administrator" || this.ofProgress.has(served)) return undefined

@@ -10,12 +10,12 @@ import type { Patch } from "../../protocol/live/liveFrames.ts"
 const maxItemLength = 1024
 
 /**
- * A patch copies a part of the earlier text only if it has at least so many characters. A shorter part costs less as a
- * string than as two numbers.
+ * A patch copies a part of the earlier text only if it has at least this many characters. A shorter part costs less as
+ * a string than as two numbers.
  */
 const minCopyLength = 12
 
-/** What a piece takes in memory beside its characters. */
+/** The memory overhead of a piece, in bytes. */
 const pieceBytes = 40
 
 const split = (json: unknown, pieces: Array<string>, texts?: Items["texts"]): void => {
@@ -40,7 +40,7 @@ const split = (json: unknown, pieces: Array<string>, texts?: Items["texts"]): vo
   pieces.push(isList ? "]" : "}")
 }
 
-/** The first searches scan the list. Building a `Map` of it pays off only after so many. */
+/** The first searches scan the list. Building a `Map` of it pays off only after this many. */
 const maxSearches = 8
 
 /** Returns a function that finds the index of a value, or -1 if the list has it more than once or not at all. */
@@ -106,7 +106,7 @@ export class ResultText {
     return this.starts.at(-1)!
   }
 
-  /** Its memory at most, in bytes. */
+  /** An upper bound of its memory, in bytes. */
   get bytes(): number {
     return 2 * this.length + pieceBytes * this.pieces.length
   }

@@ -43,8 +43,8 @@ export type Open = (
 ) => Effect.Effect<Context.Context<Store> | undefined, StoreError>
 
 /**
- * The most characters of a result. A frame escapes the text, which can double its length. A frame that is too long
- * would end all queries of its client, so a longer result fails only its own query.
+ * The maximum number of characters in a result. A frame escapes the text, which can double its length. A frame that is
+ * too long would end all queries of its client, so a longer result fails only its own query.
  */
 const maxTextLength = maxFrameBytes / 2
 
@@ -124,7 +124,8 @@ export class ServedQuery {
         const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
         return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)
       })
-      // The partition may depend on the user. The result does not for that reason, so the users of a partition share it.
+      // The partition may depend on the user. That alone does not make the result personal, so the users of a partition
+      // share it.
       const services = Effect.flatMap(
         Effect.suspend(() => this.query.locatePartition?.(input) ?? Effect.undefined),
         open

@@ -40,13 +40,13 @@ import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 const maxAgeForNewSubscriberMillis = 1000
 
 /**
- * A run that has been late for so many milliseconds is started again. Each restart doubles this limit, so a query that
- * is merely slow ends eventually. Later runs get at least twice the time that the last one has taken.
+ * A run that has been late for this many milliseconds is started again. Each restart doubles this limit, so a query
+ * that is merely slow ends eventually. Later runs get at least twice the time that the last one has taken.
  */
 export const firstRestartMillis = 30_000
 
 /**
- * Each query warns of restarts only once in so many milliseconds, because an outage restarts it for all its payloads.
+ * Each query warns of restarts only once in this many milliseconds, because an outage restarts it for all its payloads.
  */
 const warningPauseMillis = 600_000
 const quietUntilMillis = new WeakMap<object, number>()
@@ -67,7 +67,7 @@ export class Result {
   isOutdated = false
   /** The run with its read set, which is needed to raise `until`. `undefined` if `until` can't rise any more. */
   run: QueryResult<unknown> | undefined
-  /** Closed while the store is asked whether the result still holds. */
+  /** Closed while a request to the store checks whether the result is still valid. */
   asked: Latch.Latch | undefined
 
   /** `version` is -1 if the result does not depend on the store. */
@@ -92,7 +92,7 @@ export interface Follower {
   readonly user: string | undefined
   /** As in `Setting`. */
   readonly watch: PartitionWatch | undefined
-  /** Lets a run wait among the reads of this follower's user. */
+  /** Queues a run in the read lane of this follower's user. */
   readonly withPermit: (label: string, setting: Setting) => WithPermit
   /** Called when the query may have another result. */
   readonly wake: () => void
@@ -104,14 +104,14 @@ export interface Follower {
 
 export interface Setting {
   readonly store: StoreKey<any>
-  /** On a server with partitions, the watch of the store that `context` has as `store`. */
+  /** On a server with partitions, the outage detector of the store that `context` has as `store`. */
   readonly watch: PartitionWatch | undefined
   /** The context of the transactions. */
   readonly context: Context.Context<never>
   /** The context of the one subscriber for which the query runs. `undefined`: it runs for many, and for no identity. */
   readonly personal: Context.Context<never> | undefined
   /**
-   * The lane for a run that serves several users. It is not that of one of them, who could otherwise delay the others
+   * The lane for a run that serves several users. It belongs to none of them, because that user could delay the others
    * by filling its own lane.
    */
   readonly withCommonPermit: (label: string, query: SharedQuery) => WithPermit

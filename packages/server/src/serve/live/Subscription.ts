@@ -1,4 +1,8 @@
-/** One live query of one client: what it follows, and what the client has of it. `Subscriber.ts` explains its life. */
+/**
+ * One live query of one client, on the server: the shared query that it follows, and the result that the client has.
+ * `Subscriber.ts` explains its lifecycle. Its admission is the check of the user's permission and the payload, and an
+ * `Agreement` is the set of results for one frame (`agreement.ts`).
+ */
 import type * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
@@ -22,7 +26,7 @@ export interface Admission {
   readonly subscription: Subscription
   /** Runs for as long as the user has the permission. */
   readonly follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
-  /** Called after an outage. Frames go without the subscription until `follow` runs again. */
+  /** Called after an outage. Frames omit the subscription until `follow` runs again. */
   readonly postpone: () => void
 }
 
@@ -33,9 +37,9 @@ export class Subscription implements Follower {
   readonly wake: () => void
   /** Opens when there is a `query`, an `authorization` or a `refusal`, or when it is postponed. */
   readonly admitted = Latch.makeUnsafe()
-  /** Whether frames go without it, because its admission waits for a store. */
+  /** Whether frames omit it, because its admission waits for a store. */
   isPostponed = false
-  /** On a server with partitions, the watch of its store, once the admission has found that. */
+  /** On a server with partitions, the outage detector of its store, once the admission has found that store. */
   watch: PartitionWatch | undefined
   fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** The query that it follows. Not set while `authorization` refuses the subscriber, so that it causes no runs. */
@@ -54,9 +58,9 @@ export class Subscription implements Follower {
   text: ResultText | undefined
   /** The error whose `details` the client may have. */
   seesDetailsOf: ResultText | undefined
-  /** What the client was last told of `text` (`Update`). */
+  /** The status of `text` that the client last received (`Update`). */
   private state: number | undefined
-  /** The client must not get a result that is older. */
+  /** The client must not get a result that is older than this version. */
   minVersion: number | undefined
   /** Whether this is the built-in query by which a browser client follows its mutations (`progressQuery`). */
   isProgress = false
@@ -165,8 +169,8 @@ export class Subscription implements Follower {
   }
 
   /**
-   * Returns the update for a frame that goes without this query. That frame may report a write, so the next result must be
-   * from the version of a later frame.
+   * Returns the update for a frame that omits this query's result. That frame may report a write, so the next result
+   * must be from the version of a later frame.
    */
   updateWithout(isSilent = this.watch?.isDown === true): Update | undefined {
     this.minVersion = undefined

@@ -66,7 +66,8 @@ export class JointRuns {
 const byKey = (a: SharedQuery, b: SharedQuery): number => (a.key < b.key ? -1 : 1)
 
 /**
- * `agree` needs at most one pass for each query, plus so many. It uses them all only if the store's version goes back.
+ * `agree` needs at most one pass for each query, plus this many. It uses them all only if the store's version goes
+ * back.
  */
 const sparePasses = 8
 

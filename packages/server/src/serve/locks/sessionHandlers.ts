@@ -67,7 +67,8 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
   for (let start = prefix; ;) {
     const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
     const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
-    // Read the permissions after the actions. Older permissions could lack one that the user has just got and used.
+    // Read the permissions after the actions. Older permissions could lack one that the user has just received and
+    // used.
     const permissions = Option.getOrElse(yield* permissionsOf(caller), () => noPermissions)
     if (!page.every(({ value }) => mayHold(permissions, value))) return yield* ClientSessions.close(store, id)
     if (page.length < actionsPerRead) return

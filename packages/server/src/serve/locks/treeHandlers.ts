@@ -24,7 +24,7 @@ import { grantOf } from "./requestHandlers.ts"
  */
 const maxTicketBytes = 2 ** 22
 
-/** What a ticket counts beside its path. So a request has at most about 10,000. */
+/** The bytes that a ticket counts in addition to its path. So a request has at most about 10,000 tickets. */
 const bytesPerTicket = 400
 
 const tooDeep = (actual: number): StoreError =>

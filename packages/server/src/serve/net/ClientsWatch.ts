@@ -1,4 +1,7 @@
-/** What the connections of a server use of `StoreWatch`. `store/storeWatch.ts` explains the members. */
+/**
+ * The part of `StoreWatch`, which detects outages of the server's store, that the connections use.
+ * `store/storeWatch.ts` explains the members.
+ */
 import type * as Effect from "effect/Effect"
 
 export interface ClientsWatch {

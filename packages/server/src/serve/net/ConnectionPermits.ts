@@ -8,7 +8,7 @@ import { nobody } from "../../auth/needs.ts"
 
 export class ConnectionPermits<Connection> {
   private readonly max: number
-  /** The oldest first. No user has none. */
+  /** Each user's connections, the oldest first. No set is empty. */
   private readonly byUser = new Map<Identity, Set<Connection>>()
   /**
    * The users with each number of connections, without the administrator. The clients that a full server refuses try
@@ -17,7 +17,7 @@ export class ConnectionPermits<Connection> {
   private readonly byCount = new Map<number, Set<string>>()
   /** The highest key of `byCount`, or 0. */
   private most = 0
-  /** The connections of nobody, with their addresses in the place of users. */
+  /** The connections of `nobody` (visitors without a login), with their addresses in the place of users. */
   private visitors: ConnectionPermits<Connection> | undefined
   private readonly addresses = new Map<Connection, string>()
   size = 0
@@ -69,7 +69,7 @@ export class ConnectionPermits<Connection> {
 
   /** On a full server, returns the connection that must make room for a new one of this user, if any. */
   private evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
-    // With a difference of one, two users would take the permit from each other for ever.
+    // With a difference of one, two users would take the permit from each other forever.
     const min = user === undefined ? 1 : (this.byUser.get(user)?.size ?? 0) + 2
     if (this.most >= min) return this.newestOfLargest()
     const other = user === nobody ? this.visitors && this.visitors.evictedFor(keyOf(address), "") : undefined
@@ -84,5 +84,5 @@ export class ConnectionPermits<Connection> {
   }
 }
 
-/** A forged address must not look like the name of nobody. */
+/** A forged address must not look like the user name `nobody`. */
 const keyOf = (address: string): string => `@${address}`

@@ -5,10 +5,10 @@
 import { Duplex, type DuplexOptions } from "node:stream"
 import type { Account } from "../limits/Memory.ts"
 
-/** What a message takes in memory beside its bytes. */
+/** The memory overhead of a message, in bytes. */
 const messageBytes = 256
 
-/** The account is exact to so many bytes. Most messages are smaller, and then cost no work. */
+/** The account is exact to within this many bytes. Most messages are smaller, and then cost no work. */
 const stepBytes = 16 * 1024
 
 /** An incoming byte may take two in a string. An outgoing one may be copied once, to join it with others. */

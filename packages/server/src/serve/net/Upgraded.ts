@@ -14,7 +14,9 @@ export const Upgraded = Context.Reference<
       readonly address: string
       /** Limits each later line of JSON in bytes. */
       readonly limitLines: (maxBytes: number) => void
-      /** Sends a line as one message, past `WebSocketStream`. Does nothing and returns `false` if other bytes wait. */
+      /**
+       * Sends a line as one message, bypassing `WebSocketStream`. Does nothing and returns `false` if other bytes wait.
+       */
       readonly sendNow: (line: string) => boolean
     }
   | undefined

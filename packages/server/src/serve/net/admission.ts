@@ -53,7 +53,7 @@ export interface Options {
     claims: Claims,
     waitFor: (check: Identified) => Identified
   ) => Identified
-  /** Most bytes of a call of an end user. */
+  /** The maximum size of an end user's call, in bytes. */
   readonly maxRequestBytes: number
   /** Returns the context of a client's calls, besides its caller. */
   readonly contextOf: (caller: Caller) => Context.Context<never>
@@ -169,7 +169,7 @@ export const admitClients = (
               onFailure: (reason) => {
                 // `unauthenticated` has closed it, and has reported why.
                 if (unauthenticated.hasClosed(socket)) return Effect.void
-                // The client has left by itself, as when a page navigates away to log in. That is no refusal, so log
+                // The client has left by itself, as when a page navigates away to log in. This is not a refusal, so log
                 // nothing.
                 if (reason._tag === "Unavailable" && reason.code === "HandshakeEnded")
                   return Effect.sync(() => void socket.destroy())

@@ -26,7 +26,9 @@ export const defaultMaxConnections = 1024
 export const handshakeMillisOf = ({ handshakeTimeout = "10 seconds" }: ConnectionLimits) =>
   convertOptions(() => wholeMillis("handshakeTimeout", handshakeTimeout))
 
-/** Without TCP's keep-alive, the connection of a client that has lost its power or its network would stay open for ever. */
+/**
+ * Without TCP's keep-alive, the connection of a client that has lost its power or its network would stay open forever.
+ */
 export const keepAliveMillis = 30_000
 
 /** Returns what bounds the unauthenticated connections of one port, and reports those that it closes. */

@@ -46,8 +46,8 @@ const warnOfPlainTokens = (path: string | undefined, contents: Contents): Effect
 }
 
 /**
- * Returns the credentials, and their `updates`. `token` is an administrator's beside those of the file. Fails with
- * `InvalidInput` if a file is unreadable or malformed.
+ * Returns the credentials, and their `updates`. `token` is an administrator's token in addition to those in the file.
+ * Fails with `InvalidInput` if a file is unreadable or malformed.
  */
 export const readCredentials = Effect.fnUntraced(function* (paths: Paths, token: Redacted.Redacted | undefined) {
   const fs = yield* FileSystem.FileSystem

@@ -27,7 +27,7 @@ export const limitedHttpServer = Effect.fnUntraced(function* (
 ): Effect.fn.Return<{ readonly server: Server; readonly context: Context.Context<never> }, StoreError> {
   const unauthenticated = yield* unauthenticatedOf(limits, yield* handshakeMillisOf(limits), refusals())
   const server = createServer().on("connection", (socket) => unauthenticated.add(socket))
-  // Otherwise the time of a connection could end in the middle of a later request.
+  // Otherwise a connection's `handshakeTimeout` could expire in the middle of a later request.
   server.maxRequestsPerSocket = 1
   // This bounds the connections that were kept open, together with the unauthenticated ones. It allows one more, so
   // that a new connection can still replace an unauthenticated one.

@@ -1,5 +1,5 @@
 /**
- * Sends each client the signs of life by which it decides whether to stay (`client/transport/failover.ts`). A client
+ * Sends each client the heartbeats by which it decides whether to fail over (`client/transport/failover.ts`). A client
  * looks for another server if its own is silent.
  *
  * A healthy server must not seem silent only because it is receiving a long message, so it responds to all bytes that
@@ -49,14 +49,14 @@ const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
 })
 
 /**
- * Starts a periodic check of all connections, and returns the function that wraps each new connection. The
- * check rests while it has no connection to look at. `onLate` registers what ends that rest when the store is late.
+ * Starts a periodic check of all connections, and returns the function that wraps each new connection. The check is
+ * idle while it has no connection to look at. `onLate` registers a listener that wakes it when the store is late.
  *
  * Normally, the check sends a pong on each connection that has received bytes and sent none. It does not wait for a
  * ping, because that may be stuck behind a long message for minutes.
  *
  * While the store is late, a connection responds to no pings. If it still sends other things, such as results from
- * memory, the server adds a ping of its own. That tells the client not to take these for signs of life.
+ * memory, the server adds a ping of its own. That tells the client not to count these messages as heartbeats.
  *
  * `stream` is the `socket` itself for TCP, or else the WebSocket on top of it.
  */

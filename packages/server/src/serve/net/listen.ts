@@ -57,7 +57,7 @@ interface Options extends ListenOptions, LoginOptions, MemoryLimits {
   readonly port: number
   readonly rawStore?: boolean | undefined
   readonly webSockets?: WebSocketOptions | undefined
-  /** The watch of the server's store, if it has one. */
+  /** The outage detector of the server's store, if it has one. */
   readonly watch?: ClientsWatch | undefined
   /** Needed with a `login`. */
   readonly watchSocket?: WatchSocket | undefined
@@ -73,7 +73,8 @@ export const OpenPort: Context.Reference<typeof NodeSocketServer.make> = Context
 
 /**
  * Listens on a port. `contextOf` returns the services for the calls of each client. Fails with `Unavailable` if the port
- * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
+ * is taken, and with `InvalidInput` if there is no such port. `state` returns the server's health, which is sent to
+ * clients.
  */
 export const listen = Effect.fnUntraced(function* (
   options: Options,

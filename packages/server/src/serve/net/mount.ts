@@ -104,7 +104,7 @@ export const onUpgrades = (
   const listener: Accept = (request, socket, head) => {
     if (isWebSocketAt(path, request)) return accept(request, socket, head)
     // A Node without `shouldUpgradeCallback` passes every upgrade to the listeners. If none of them responded, the
-    // socket would stay open for ever. So the first listener refuses a request that no mount wants.
+    // socket would stay open forever. So the first listener refuses a request that no mount wants.
     if (server.listeners("upgrade")[0] === listener && isUnwanted(server, request))
       socket.on("error", () => {}).end("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n", () => socket.destroy())
   }

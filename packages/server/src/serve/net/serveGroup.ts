@@ -23,7 +23,7 @@ import { WebSocketStream } from "./webSockets.ts"
 
 type Handler = (socket: Socket.Socket) => Effect.Effect<unknown, unknown, any>
 
-/** What a call and a stream take in memory beside their request. */
+/** The memory overhead of a call and of a stream, in bytes. */
 const [callBytes, streamBytes] = [8 * 1024, 32 * 1024]
 
 /**

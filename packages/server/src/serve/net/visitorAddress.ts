@@ -1,6 +1,7 @@
 /**
- * Tells visitors apart who have not logged in. A visitor may be able to forge its address. So an address only decides
- * who goes first among such visitors, and never gives a permission or takes from a user.
+ * Finds the IP address of a visitor who has not logged in, so that limits can be shared fairly among such visitors. A
+ * visitor may be able to forge its address. So an address only decides who goes first among such visitors, and never
+ * grants a permission or takes capacity from a logged-in user.
  */
 import type { IncomingMessage } from "node:http"
 

@@ -161,12 +161,12 @@ const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
   })
 
 /**
- * The most fragments of a message, and the most socket reads for one fragment. These need their own limit, because the
- * memory account sees a message only when it is complete.
+ * The maximum number of fragments of a message, and of socket reads for one fragment. These need their own limit,
+ * because the memory account sees a message only when it is complete.
  */
 const maxParts = 256
 
-/** What an idle WebSocket takes in memory, beside its request. */
+/** The memory of an idle WebSocket without its request, in bytes. */
 const connectionBytes = 48 * 1024
 
 /** Opens the account of a socket, until that closes. */

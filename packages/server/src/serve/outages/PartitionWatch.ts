@@ -1,10 +1,11 @@
 /**
- * Notices that a partition is down, so that its calls are refused immediately, and frames go without it. Otherwise
- * these calls would fill the limits of their clients, and each frame would wait for it anew.
+ * A circuit breaker for a partition. It detects that the partition is down, so that its calls are refused immediately,
+ * and the frames of live queries omit it. Otherwise these calls would fill the limits of their clients, and each frame
+ * would wait for it anew.
  *
- * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this watch has no timer at rest. It probes only
- * when a call or a frame is slow or has failed, and now and then while live queries follow it. A partition is *down* from
- * when that probe has failed, or has had no response for `silenceMillis`, until one gets a response.
+ * A server may have hundreds of partitions. So unlike `storeWatch.ts`, this watch has no timer while it is idle. It
+ * probes only when a call or a frame is slow or has failed, and now and then while live queries follow it. A partition
+ * is *down* from when that probe has failed, or has had no response for `silenceMillis`, until one gets a response.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -20,7 +21,7 @@ import type { PartitionRef } from "../../collections/Kind.ts"
 import { servicesOf } from "../partitions/partitionOf.ts"
 import { presentOf } from "./presentOf.ts"
 
-/** Whether an error may mean that a store is gone. `Overloaded` is a response. */
+/** Whether an error may mean that a store is gone. `Overloaded` does not, because the store has responded. */
 const isSuspect = (error: unknown): error is StoreError =>
   StoreError.is(error) && isStoreFailure(error) && error.reason._tag !== "Overloaded"
 
@@ -31,8 +32,8 @@ const refusal = unavailable(
 )
 
 /**
- * A stream of changes is silent both at rest and in an outage. So a followed partition is probed after each so many
- * milliseconds, or its results would count as current for as long as nobody calls.
+ * How often a partition with live queries is probed, in milliseconds. A stream of changes is silent both when idle and
+ * in an outage. So without probes, its results would count as current for as long as nobody calls.
  */
 const followedProbeMillis = 5000
 
@@ -65,7 +66,7 @@ export class PartitionWatch {
     return this.up.await
   }
 
-  /** Counts a live query that begins or ends to follow the partition. */
+  /** Counts a live query that starts or stops following the partition. */
   countQuery(change: 1 | -1): void {
     this.queries += change
     if (this.queries > 0) this.probes ??= this.owner.fork(Effect.forever(Effect.delay(this.check, followedProbeMillis)))

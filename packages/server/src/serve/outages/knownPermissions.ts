@@ -16,8 +16,8 @@ export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/
 
 /**
  * For work in another store than `Store`. Fails while the server has lost `Store`, unless it can tell without that
- * store that the caller has these permissions. It can't for stored permissions, and must ask whether a login still
- * holds.
+ * store that the caller has these permissions. It can't tell for permissions that are kept in `Store`. For an end user,
+ * it must also confirm that the login is still valid.
  */
 export const requireKnownPermissions = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.withFiber((fiber) => {

@@ -1,5 +1,6 @@
 /**
- * Repeats one kind of probe of a store while its server has clients, and counts for how long the response is missing.
+ * A health check of a store: repeats one kind of request, the probe, while the server has clients, and counts for how
+ * long the response is missing.
  *
  * The stores of a process that share their connections take turns, so together they probe as often as one store does.
  * The others wait without a timer. If the response is late, the cause may be the connection or that one store. So each
@@ -24,7 +25,7 @@ export interface Options {
   readonly onLate: () => void
 }
 
-/** What the probes share that take turns. */
+/** The shared state of the probes that take turns. */
 class Rota {
   /** The next probe holds this while it sleeps. */
   readonly turn = Semaphore.makeUnsafe(1)
@@ -38,7 +39,7 @@ const rotas = new WeakMap<object, Map<string, Rota>>()
 export class Probe {
   /** For how many intervals of `checkMillis` the present probe has been without a response. */
   missedChecks = 0
-  /** Closed while the probe rests, and after that until it has a response or has missed a check. */
+  /** Closed while the probe is idle, and after that until it has a response or has missed a check. */
   readonly isCurrent = Latch.makeUnsafe()
   private readonly options: Options
 
@@ -46,7 +47,7 @@ export class Probe {
     this.options = options
   }
 
-  /** Probes until it is interrupted. The first probe after a rest does not wait for a turn. */
+  /** Probes until it is interrupted. The first probe after an idle period does not wait for a turn. */
   readonly run: Effect.Effect<never> = Effect.forever(
     Effect.gen({ self: this }, function* () {
       const { inUse } = this.options
@@ -57,7 +58,7 @@ export class Probe {
     })
   )
 
-  /** A store of a Redis Cluster can move to other connections, so each turn asks for the rota again. */
+  /** A store of a Redis Cluster can move to other connections, so each turn looks up its rotation again. */
   private rota(): Rota {
     const { connections, kind, timeouts } = this.options
     const shared = connections() ?? this
@@ -79,7 +80,7 @@ export class Probe {
     })
   }
 
-  /** Raises the alarm of `rota` at the first missed check. */
+  /** Raises the alarm of `rotation` at the first missed check. */
   private untilResponse(rota: Rota | undefined): Effect.Effect<void> {
     const { send, timeouts } = this.options
     const miss = Effect.suspend(() => {

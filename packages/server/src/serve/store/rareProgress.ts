@@ -2,8 +2,8 @@
  * Limits how often a stream of changes sends its client a `Progress`: a message that only says which version the store
  * has reached.
  *
- * Each commit to keys that the client does not follow causes one. While the client acknowledges it, a busy store has
- * the next one. So the stream would send a useless message in each round trip.
+ * Each commit to keys that the client does not follow causes a `Progress`. By the time the client has acknowledged it,
+ * a busy store has produced the next. So the stream would send a useless message in each round trip.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -41,7 +41,7 @@ export const changesWithRareProgress = (
   )
 }
 
-/** Returns the function that says whether to tell a client a version. `isNeeded`: it is told in any case. */
+/** Returns the function that says whether to send a version to a client. With `isNeeded`, it is sent in any case. */
 export const progressPace = ({ limits }: Capabilities, clock: Clock.Clock, from: number) => {
   let sent = { version: from, millis: Number.NEGATIVE_INFINITY }
   return (version: number, isNeeded = false): boolean => {

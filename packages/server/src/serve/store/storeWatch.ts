@@ -30,8 +30,8 @@ export interface StoreWatch {
   /** Counts a client. Returns the function to call when it has left. */
   readonly addClient: () => () => void
   /**
-   * Waits for the first probe after a rest, but at most `checkMillis`. So the handshake of a client that was added can
-   * tell it whether the store is late.
+   * Waits for the first probe after an idle period, but at most `checkMillis`. So the handshake of a client that was
+   * added can tell it whether the store is late.
    */
   readonly untilCurrent: Effect.Effect<void>
   /** Registers a listener, which is called at least when the store becomes late. */

@@ -26,7 +26,7 @@ export const integrity = (
 
 /**
  * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`
- * says what was left out. No process may have the store open, and it stays as it is.
+ * says what was left out. No process may have the store open. The original is not changed.
  *
  * Sizes in the copy count the entries that were saved. The indexes and totals of a map are built anew at their first use.
  *

@@ -36,7 +36,7 @@ export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreEr
     })
   })
 
-/** Does what a thread does at its end, after it was ended from outside. */
+/** Cleans up after a terminated thread, which could not do so itself. */
 const cleanUp = ({ tempSuffix, task }: Order, threadId: number): void => {
   try {
     leaveThread(locate(task.path), threadId)

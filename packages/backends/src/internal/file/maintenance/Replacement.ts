@@ -43,7 +43,8 @@ export class Replacement {
       if (DirtyFlag.isLogMissing(file)) db = DirtyFlag.connectWithoutLog(file)
       else {
         db = connect(file, { timeout: 0 })
-        // This ends the log of a process that has died. If the store is not replaced after all, it must still begin an epoch.
+        // This merges and deletes the write-ahead log of a crashed process. If the store is not replaced after all, it
+        // must still begin an epoch.
         DirtyFlag.lockAndClear(db)
         UnsyncedCommits.markLost(db)
         const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]

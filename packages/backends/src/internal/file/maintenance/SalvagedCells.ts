@@ -10,7 +10,7 @@ import type { Cells } from "@weft/domain/internal/salvage"
 import { CellWrite, writeCells } from "../blockWrites.ts"
 import type { Database } from "../Database.ts"
 
-/** Writes gather up to so many bytes, so that neighbours share the rewriting of their block. */
+/** Writes are buffered up to this many bytes, so that adjacent keys share one rewrite of their block. */
 const maxPendingBytes = 1024 * 1024
 
 export class SalvagedCells implements Cells {

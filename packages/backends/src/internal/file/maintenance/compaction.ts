@@ -10,7 +10,7 @@ import { packBlocks } from "../blockWrites.ts"
 import type { FileStore } from "../FileStore.ts"
 import { shrinkLog } from "../dirtyFlag.ts"
 
-/** So much of the log stays, in bytes. Then change streams that keep up with the store notice nothing. */
+/** This much of the log is kept, in bytes. Then change streams that keep up with the store notice nothing. */
 const keptLogBytes = 1024 * 1024
 
 /** About how much of the file one step changes, in bytes. */
@@ -22,7 +22,7 @@ type Step = () => boolean
 /** Returns the steps that `FileMaintenance.compact` runs, in their order. */
 export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
   const { database, log } = store
-  /** The log is trimmed up to this row. Otherwise busy writers could keep that going for ever. */
+  /** The log is trimmed up to this row. Otherwise busy writers could keep the trimming going forever. */
   let firstToKeep = 0
   let packedTo: Key = ""
 

@@ -13,10 +13,10 @@ export type Task =
   | { readonly _tag: "integrity"; readonly path: string; readonly journal: Journal }
   | { readonly _tag: "salvage"; readonly path: string; readonly to: string }
 
-/** What the thread gets. */
+/** The input of the worker thread. */
 export interface Order {
   readonly task: Task
-  /** End of the name of the unfinished copy (`unfinishedCopies.ts`). */
+  /** File name suffix of the unfinished copy (`unfinishedCopies.ts`). */
   readonly tempSuffix: string
 }
 

@@ -112,7 +112,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
     const commits = read(() => decodeBatch(corrupted.logRow(seq).body).commits) ?? []
     for (const { changes, version: at } of commits) {
       // The log row of a bulk load omits the new values, so `after` is missing. If the blocks have the cell of that
-      // load, it stays. If they have only an older cell, that one is deleted, because it is known to be outdated.
+      // load, it is kept. If they have only an older cell, that one is deleted, because it is known to be outdated.
       const isNewer = ({ key }: KeyChange): boolean => (copy.blockAt(key).find(key)?.version ?? 0) < at
       put(changes.filter(isNewer).map(({ after, key }) => ({ key, cell: after })))
     }

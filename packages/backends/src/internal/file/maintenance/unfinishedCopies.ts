@@ -13,13 +13,13 @@ import { hasEnded, processName } from "../Presence.ts"
  */
 const abandonedAfterMillis = 24 * 60 * 60 * 1000
 
-/** The end of the name of a new copy. */
+/** The file name suffix of a new copy. */
 export const newTempSuffix = (): string => `.${processName}-${randomInt(2 ** 32)}.part`
 
-/** Follows that end in the name of a copy of a corrupted store, from which another copy is made. */
+/** A further suffix, for the scratch copy of a corrupted store from which `salvage.ts` reads. */
 export const corruptedEnd = "-corrupted"
 
-/** Matches that end, and those of the files that SQLite and this package create beside a copy. */
+/** Matches the suffix of a copy, and those of the files that SQLite and this package create beside a copy. */
 const tempSuffix = /^\.(\w+-\w+-\d+-\w+)-\d+\.part(-\w+)?$/
 
 /** Removes the copies to `file` that killed processes have left. */
@@ -34,6 +34,6 @@ export const removeAbandoned = (file: string): void => {
         fs.rmSync(copy, { recursive: true, force: true })
     }
   } catch {
-    // They only take space, so they are no reason to fail.
+    // Leftover copies only take space, so they are no reason to fail.
   }
 }

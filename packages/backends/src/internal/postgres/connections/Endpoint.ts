@@ -17,7 +17,7 @@ import { maxRowBytes, wantsOtherTls } from "../postgresError.ts"
 import { newTag, openProbe } from "./probe.ts"
 import { openSocket, type Socket } from "./socket.ts"
 
-/** One way to connect, or two if TLS is optional. The second is for a server that refuses the first. */
+/** One configuration of the driver, or two if TLS is optional. The second is for a server that refuses the first. */
 export type Configs = ReadonlyArray<PgConnection.Config>
 
 export interface Connection {
@@ -41,7 +41,7 @@ export interface Endpoint {
   readonly connect: (use: Use) => Effect.Effect<Connection, SqlError, Scope.Scope>
   /** Each of these is called before a silent connection is closed. */
   readonly onSilence: Set<() => void>
-  /** Closes all connections but one. Their calls fail, as if the network had. */
+  /** Closes all connections but `except`. Their calls fail as after a network failure. */
   readonly closeAll: (except?: Connection) => void
   /** The logs of the stores that use the server. */
   readonly logs: Set<OutageLog>
@@ -53,8 +53,8 @@ export class Silence extends Error {
 }
 
 /**
- * A closed connection may leave its session running on the server, so probes end such sessions. This is the most closed
- * connections that are remembered for that.
+ * A closed connection may leave its session running on the server, so probes end such sessions. At most this many
+ * closed connections are remembered for that.
  */
 const maxAbandoned = 256
 
@@ -72,8 +72,8 @@ const importDriver = async () => {
 const loadDriver = Effect.tryPromise({ try: importDriver, catch: (error) => error as StoreError })
 
 /**
- * Connects in the first of `ways`, or in the second if the server refuses the first for its TLS. The way that has
- * worked is tried first from then on.
+ * Connects with the first configuration, or with the second if the server refuses the first one's TLS mode. The
+ * configuration that has worked is tried first from then on.
  */
 const inEitherWay = <A, R>(
   ways: Array<PgConnection.Config>,

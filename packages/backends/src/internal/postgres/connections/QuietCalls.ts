@@ -1,17 +1,16 @@
 /**
- * Lets the calls of a quiet process run one at a time, so that its pool (`Server.ts`) needs few connections. Two calls
- * *meet* if one begins while the other runs. A heartbeat that happens to meet a poll would otherwise open a second
- * connection, and a server admits only about a hundred.
+ * Serializes the calls of a mostly idle process, so that its pool (`Server.ts`) needs few connections. A heartbeat that
+ * happens to overlap a poll would otherwise open a second connection, and a server admits only about a hundred.
  *
- * Two calls run concurrently only while calls often meet another one, and three while they often meet two. A process
- * whose calls often meet three is under load, and only its pool limits them.
+ * Two calls run concurrently only while new calls often overlap one other call, and three while they often overlap two.
+ * A process whose calls often overlap three others is under load, and only its pool limits them.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 
-/** A call holds up later ones for at most so long, in milliseconds. It may wait for a lock, or be lost. */
+/** A call holds up later ones for at most this long, in milliseconds. It may wait for a lock, or be lost. */
 const maxWaitMillis = 250
 
 /** A leaky bucket that tells whether something happens more than ten times a second, or twenty times in a burst. */
@@ -37,13 +36,13 @@ interface Call {
 }
 
 export class QuietCalls {
-  /** How often a new call meets at least one, two and three others. */
+  /** How often a new call overlaps at least one, two and three others. */
   private readonly meetings = [new Frequency(), new Frequency(), new Frequency()]
   /** The last calls that may still run or wait, the newest first. */
   private newest: ReadonlyArray<Call> = []
 
   /**
-   * Returns a call that first waits for an earlier one, unless calls meet often. The call counts from now on, so the
+   * Returns a call that first waits for an earlier one, unless calls overlap often. The call counts from now on, so the
    * caller must run the result immediately.
    */
   afterOthers<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {

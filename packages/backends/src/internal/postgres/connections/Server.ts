@@ -70,7 +70,7 @@ export interface Server {
     sql: string,
     params: ReadonlyArray<unknown>
   ) => Effect.Effect<Option.Option<Response<Row>>, CallFailed>
-  /** Of the newest connection. `undefined` before the first. */
+  /** The session of the newest connection. `undefined` before the first connection. */
   readonly session: () => Session | undefined
   /** Makes later calls use new connections. */
   readonly reconnect: () => void
@@ -93,7 +93,7 @@ const maxOpenMillis = 10_000
 /** A transaction of `PostgresTx` keeps one connection of the pooler while it waits for a read, which needs another. */
 const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store its own pool"
 
-/** A connection that no call has used for so long is closed, in milliseconds. */
+/** A connection that no call has used for this long is closed, in milliseconds. */
 const maxIdleMillis = 60_000
 
 /** How often the pool looks for unused connections while it has several, in milliseconds. It closes all but one. */
@@ -182,7 +182,7 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   const retireAll = (except?: Connection): void => {
     for (const connection of open) if (connection !== except) retire(connection)
   }
-  // The server still works on an interrupted call, perhaps for ever, and the next call would wait behind it. So the
+  // The server still works on an interrupted call, perhaps forever, and the next call would wait behind it. So the
   // connection is closed unless it becomes idle soon. The driver's `pin` waits until it is idle.
   const drain = (connection: Connection) =>
     Effect.timeoutOrElse(Effect.interruptible(Effect.asVoid(Effect.scoped(connection.driver.pin))), {
@@ -204,7 +204,7 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   }
 })
 
-/** Refusals of a read-only server belong to one period if they are at most so far apart, in milliseconds. */
+/** Refusals of a read-only server belong to one period if they are at most this far apart, in milliseconds. */
 const readOnlyGapMillis = 30_000
 
 /**
@@ -250,7 +250,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       onSuccess: (session) => {
         sessions.set(connection, session)
         // The address leads to another server now, and the old one may still be running. Commits there would be lost,
-        // and a connection that listens there would hear nothing. So all other connections are closed.
+        // and a connection that listens there would get no notifications. So all other connections are closed.
         if (newest !== undefined && newest.serverName !== session.serverName) {
           pool.retireAll(connection)
           options.endpoint.closeAll(connection)
@@ -316,8 +316,8 @@ const retried = <Row>(
         sinceMillis ??= performance.now()
         if (performance.now() - sinceMillis >= outageTimeoutMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
-        // Each store has a log of outages, which tests the server when it is told of a failure. A process may have a
-        // thousand stores on this server, so only the first log is told.
+        // Each store has a log of outages, which tests the server when it is notified of a failure. A process may have
+        // a thousand stores on this server, so only the first log is notified.
         const [log] = logs
         log?.attemptFailed(`The last attempt on PostgreSQL failed: ${message}`)
         const backoff = withRealClock(Effect.sleep(backoffMillis))

@@ -1,6 +1,6 @@
 /**
  * Lets a connection listen to many names with one statement. The driver's own `listen` takes a round trip, a queue and
- * a fiber for each name, and passes on only the notifications of names that it knows. So this adds further names to the
+ * a fiber for each name, and delivers only the notifications of names that it knows. So this adds further names to the
  * driver's table of them, which is not public.
  */
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
@@ -9,7 +9,7 @@ import * as Predicate from "effect/Predicate"
 import { SqlError, UnknownError } from "effect/sql/SqlError"
 import type { Connection } from "./Endpoint.ts"
 
-/** Returns the queues of a pinned connection by the names that they listen to, unless the driver has changed. */
+/** Returns a pinned connection's queues by their `LISTEN` name, or `undefined` if the driver's internals differ. */
 const tableOf = (driver: PgConnection.PgConnection): Map<string, unknown> | undefined => {
   const base = Predicate.hasProperty(driver, "base") ? driver.base : undefined
   return Predicate.hasProperty(base, "channels") && base.channels instanceof Map ? base.channels : undefined

@@ -22,9 +22,9 @@ const asLoginRoleSql = "select set_config('role', 'none', true)"
 
 /**
  * Ends the sessions of connections that this process has closed. The server may never learn of the close. Such a
- * session would keep the lock of the store, if it has only a part of the call, or can't send its response. A commit
- * that waits for its standby is not ended, because it would become visible. Nor is one that waits for a lock, which may
- * wait for its standby a moment later. Nor is an idle session of a pooler, which serves others.
+ * session would keep the lock of the store, if it has only a part of the call, or can't send its response. Three kinds
+ * are skipped. A commit that waits for its standby would become visible. A call that waits for a lock may wait for its
+ * standby a moment later. An idle session of a pooler serves other clients.
  */
 const endAbandonedSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
 where usename = session_user and query ^@ any ($1::text[]) and wait_event_type = 'Client'
@@ -38,7 +38,7 @@ const isWorkingSql = `select not current_setting('track_activities')::bool or ex
   select from pg_stat_activity where query ^@ $1::text and state = 'active' and wait_event_type is distinct from 'Client'
 ) as is_working`
 
-/** `abandoned` has the tags of connections that this process has given up. Each question first ends their sessions. */
+/** `abandoned` has the tags of connections that this process has given up. Each check first ends their sessions. */
 export const openProbe = (
   connect: Effect.Effect<PgConnection.PgConnection, SqlError, Scope.Scope>,
   abandoned: ReadonlyArray<string>,

@@ -11,7 +11,7 @@ import * as Redacted from "effect/Redacted"
 /** A stream of the user may not count its bytes. */
 export type Socket = Duplex & { readonly bytesRead?: number; readonly bytesWritten?: number }
 
-/** Finds the server as the driver does, which has checked the settings by now. */
+/** Resolves the server's address as the driver does. The driver has already validated the settings. */
 export const openSocket = (config: PgConnection.Config): Socket => {
   if (config.stream !== undefined) return config.stream()
   const url = config.url === undefined ? undefined : new URL(Redacted.value(config.url))

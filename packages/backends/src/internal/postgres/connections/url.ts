@@ -1,9 +1,9 @@
 /**
- * Reads the URL of a PostgreSQL server as providers print it, and says how to connect. Pure.
+ * Reads the URL of a PostgreSQL server as providers print it, and chooses the TLS modes to try. Pure.
  *
- * An application has one URL for all its tools, so it has their parameters, too. Those that concern the connection mean
- * what they mean in libpq, and the others are ignored. A name that is neither is probably a misspelled setting of Weft.
- * It goes to `PostgresSettings`, which refuses it.
+ * An application shares one URL among all its tools, so the URL has their parameters, too. Those that concern the
+ * connection mean what they mean in libpq, and the others are ignored. A name that is neither is probably a misspelled
+ * setting of Weft. It goes to `PostgresSettings`, which refuses it.
  */
 import type { ConnectionOptions } from "node:tls"
 import * as Settings from "../../../Settings.ts"

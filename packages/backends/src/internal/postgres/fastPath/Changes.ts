@@ -42,7 +42,7 @@ export const changeParameters = Object.entries({
 /** Values of `assumed_versions` besides a real version: the key must be absent, must be present, or is not checked. */
 export const assumptions = { absent: 0, present: -1, nothing: -2 } as const
 
-/** What a process knows of its store. The server checks whatever follows from it. */
+/** What a process has cached of its store. The server validates each assumption that is based on it. */
 export interface Knowledge {
   readonly cache: Pick<ReadCache, "cell">
   readonly frontOf: (start: Key) => Front
@@ -80,7 +80,7 @@ export const changesOf = (
 }
 
 /**
- * Whether the requests have consecutive ids of one client. Also false if the store may forget one of their outcomes
+ * Whether the requests have consecutive ids of one client. Also false if the store may evict one of their outcomes
  * immediately.
  */
 const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): boolean => {
@@ -91,7 +91,7 @@ const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.L
   return batch.every(({ id }, i) => id?.client === first.client && id.sequence === first.sequence + i)
 }
 
-/** Returns the sequence number below which the store may forget the outcomes of this client after the batch. */
+/** Returns the sequence number below which the store may evict the outcomes of this client after the batch. */
 const watermarkOf = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): number =>
   batch.reduce(
     (max, { resolvedBelow }) => Math.max(max, resolvedBelow),

@@ -8,7 +8,7 @@
  */
 import * as Context from "effect/Context"
 
-/** The least and the most batches that skip the fast path after a failure. */
+/** The minimum and maximum number of batches that skip the fast path after a failure. */
 const minSkipped = 16
 const maxSkipped = 1024
 

@@ -3,8 +3,8 @@
  * arguments of the procedure `commit_changes`. Pure.
  *
  * The server reads the first cells of each range once, for all takes from that range. The cells that the batch may take
- * are numbered through, and each take owns a run of these *positions*, as long as its limit. For example, two takes of
- * 3 cells own the positions 1 to 3 and 4 to 6.
+ * are numbered consecutively, and each take owns a run of these *positions*, as long as its limit. For example, two
+ * takes of 3 cells own the positions 1 to 3 and 4 to 6.
  *
  * The *front* of a range is a key before which the range is known to be empty (`Fronts.ts`).
  */
@@ -19,7 +19,7 @@ export const rangeKeyFields = ["start", "end", "front", "to"] as const
 
 /**
  * For each range, in `range_numbers`: the version at which its front was valid, the position before its first cell, and
- * the most cells that are taken from it.
+ * the maximum number of cells to take from it.
  */
 export const rangeNumberFields = ["frontVersion", "offset", "limit"] as const
 

@@ -26,7 +26,9 @@ const onlyRange = field("range_keys", "1", rangeKeyFields)
 const rangeNumber = field("range_numbers", `r * ${rangeNumberFields.length} + 1`, rangeNumberFields)
 const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeFields)
 
-/** Stands in `cell_rows` for a change that a later change of the batch replaces. No real row has this address. */
+/**
+ * The placeholder in `cell_rows` for a change that a later change of the batch replaces. No real row has this address.
+ */
 const replaced = "'(0,0)'::tid"
 
 /** Gives up if the store must be opened first, or if a request has a base in the future or in another epoch. */
@@ -63,7 +65,7 @@ const checkTurns = (schema: string): string => `
   end if;`
 
 /**
- * Fills in the changes of counters. Gives up if a cell is no counter, or a sum is too large. `commit_batch` then
+ * Fills in the changes of counters. Gives up if a cell is not a counter, or a sum is too large. `commit_batch` then
  * refuses that request.
  */
 const addToCounters = `

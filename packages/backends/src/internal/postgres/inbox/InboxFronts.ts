@@ -25,10 +25,12 @@ import type { Server } from "../connections/Server.ts"
  */
 const renewal = { rows: 64, commits: 64, millis: 1000 }
 
-/** A crash or an operator may set the sequence back without a new epoch. So a gap lasts only so many milliseconds. */
+/**
+ * A crash or an operator may set the sequence back without a new epoch. So a gap expires after this many milliseconds.
+ */
 const gapMillis = 60_000
 
-/** The result of `inbox_watermark`. The texts are the beginnings of positions. */
+/** The result of `inbox_watermark`. The strings are prefixes of positions. */
 interface Watermark {
   readonly epoch_version: Version
   readonly epoch_position: string
@@ -60,7 +62,8 @@ export class InboxFronts {
 
   /** `schema` is quoted. */
   constructor(server: Server, schema: string, namespace: string) {
-    // This call always runs beside a read. Its errors are ignored, because that read reports any error that lasts.
+    // This call always runs concurrently with a read. Its errors are ignored, because that read reports any error that
+    // lasts.
     this.ask = Effect.suspend(() =>
       server.query<Watermark>(`select * from ${schema}.inbox_watermark($1)`, [namespace])
     ).pipe(

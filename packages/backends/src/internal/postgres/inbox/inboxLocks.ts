@@ -1,5 +1,5 @@
 /**
- * Lets the SQL function `add_job` notify a relay only while that sleeps, because PostgreSQL syncs the commits of
+ * Lets the SQL function `add_job` notify a relay only while the relay sleeps, because PostgreSQL syncs the commits of
  * notifying transactions one by one. A *relay* moves the jobs of an inbox to their queue. It *sleeps* while it waits
  * for a notification instead of polling. A caller is a transaction that calls `add_job`, and a listener is the
  * connection on which a process listens (`Notifier.ts`).
@@ -43,7 +43,7 @@ export const lockKeySql = (name: string): string => `('x' || right(${name}, 3)):
 /** The payload of a caller that notifies at the same time as another one. */
 const contended = "contended"
 
-/** A relay begins to poll only if a `contended` notification follows the one before within so many milliseconds. */
+/** A relay begins to poll only if a `contended` notification follows the one before within this many milliseconds. */
 const recentMillis = 1000
 
 /** Time between two reads of a relay that is awake, in milliseconds. */
@@ -56,7 +56,7 @@ const awakePollMillis = 25
 const quietPolls = 8
 const maxAwakePolls = 200
 
-/** Longest time between two tests for the end of a silent caller, in milliseconds. */
+/** Longest time between two checks whether the callers that hold `silent` have ended, in milliseconds. */
 const maxSilentPollMillis = 1000
 
 /**

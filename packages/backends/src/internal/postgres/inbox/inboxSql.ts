@@ -41,13 +41,14 @@ const partOf = (text: string): string =>
   `${literal(stringStart)} || convert_to(replace(${text}, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal("\0")}`
 
 /**
- * The most bytes of a queue's name and a job's id together. Beside each row, `add_job` inserts an *id cell*, by which
- * the row is found. Its key contains both, and must stay within `keyBytes`, or no commit could delete it.
+ * The maximum size of a queue's name and a job's id together, in bytes. Beside each row, `add_job` inserts an *id
+ * cell*, by which the row is found. Its key contains both, and must stay within `keyBytes`, or no commit could delete
+ * it.
  */
 const maxNamesBytes =
   maxKeyBytes - InboxCells.all.start.length - InboxCells.idsPart.length - InboxCells.positionLength - 2
 
-/** The value that `toSql` has encoded does not count for `maxInboxRowBytes`, up to so many bytes. */
+/** The value that `toSql` has encoded does not count for `maxInboxRowBytes`, up to this many bytes. */
 const maxEncodedBytes = 3 * InboxCells.maxInboxRowBytes
 
 /**

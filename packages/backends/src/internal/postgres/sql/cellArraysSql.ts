@@ -10,7 +10,7 @@
 import { findCell, replaceCell } from "./cellsSql.ts"
 
 /**
- * Before it reads a range, the function checks up to so many unsaved writes for a key in that range. With more, it
+ * Before it reads a range, the function checks up to this many unsaved writes for a key in that range. With more, it
  * saves them without a check.
  */
 const maxUnsavedWrites = 32

@@ -86,9 +86,9 @@ const variables = (schema: string): string => `
   new_values bytea[];${logVariables}`
 
 /**
- * Each short-lived process is a new client, so old clients must be forgotten. Counting the clients takes milliseconds,
- * and a stored count would be a row that changes all the time. So only some new clients trigger the cleanup, chosen by
- * the hash of their name: about one for each 64th of the limit `clients`.
+ * Each short-lived process is a new client, so the deduplication rows of old clients must be evicted. Counting the
+ * clients takes milliseconds, and a stored count would be a row that changes all the time. So only some new clients
+ * trigger the cleanup, chosen by the hash of their name: about one for each 64th of the limit `clients`.
  */
 const forgetParts = 64
 
@@ -111,7 +111,7 @@ const saveClient = (schema: string): string => `
         end if;
       end if;`
 
-/** Rules 2 and 3: replies to a request whose id is known, or may have been forgotten. */
+/** Rules 2 and 3: replies to a request whose id is known, or may have been evicted. */
 const checkId = (schema: string): string => `
     if request_client > 0 then
       if request_client <> client_blob then
@@ -315,7 +315,7 @@ const recordOutcome = `
     end if;`
 
 /**
- * Deletes the clients beyond the limit that were used longest ago, and raises the store's version watermark above their
+ * Evicts the least recently used clients beyond the limit, and raises the store's version watermark above their
  * requests. That watermark must not exceed the version, or new clients could not commit at all.
  */
 const forgetClients = (schema: string): string => `

@@ -1,14 +1,15 @@
 /**
  * Lets a commit find out whether any process listens to its schema. If none does, the commit needs no notification.
  *
- * Each listener shares the lock `listening`, which a commit tries to take alone. A listener that arrives just after that try
- * must not miss the commit. So the commit shares the lock `committing` until it is visible, and a new listener waits for that.
- * Nobody else ever waits for either lock. A try that fails for another reason only costs a notification.
+ * Each listener holds the advisory lock `listening` in shared mode, and a commit tries to take it exclusively. A
+ * listener that arrives just after that try must not miss the commit. So the commit holds the lock `committing` in
+ * shared mode until it is visible, and a new listener waits for that. Nobody else ever waits for either lock. A try
+ * that fails for another reason only costs a notification.
  */
 import { setLockTimeout } from "./planSql.ts"
 
 /**
- * How long a new listener waits for the lock `committing`. A commit keeps that lock while its standby is away. A
+ * How long a new listener waits for the lock `committing`. A commit keeps that lock while its standby is unreachable. A
  * session that waits for a lock does not notice that its client has left, so each further try to listen would use up a
  * session. The listener gives up instead, and its process polls meanwhile.
  */

@@ -17,8 +17,8 @@ const setting = field("settings", "1", settingFields)
 const changeBytes = 36
 
 /**
- * Divides the limits of the log, in commits and in bytes, into so many parts. The condition holds if the batch crosses
- * from one part into the next.
+ * Divides the limits of the log, in commits and in bytes, into `parts` equal parts. The condition holds if the batch
+ * crosses from one part into the next.
  */
 const crosses = (parts: number, maxCommits: string): string => {
   const [commits, bytes] = [maxCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
@@ -38,7 +38,7 @@ const durableOnceVisible = "case when keeps_lock then current_version else head.
 
 const nowMillis = "commit_times[cardinality(commit_times)]"
 
-/** Sets `old_up_to` to the version up to which this batch forgets old commits, if it does (`LogAge.ts`). */
+/** Sets `old_up_to` to the version up to which this batch truncates the log by age, if it does (`LogAge.ts`). */
 const findOldRows = (schema: string): string => `
     if ${setting.recentMillis} < ${LogAge.unlimited} and current_version - head.log_start >= ${LogAge.minCommits + LogAge.stepCommits} then
       select step.version into old_up_to from (
@@ -52,9 +52,10 @@ const findOldRows = (schema: string): string => `
     end if;`
 
 /**
- * Deletes the oldest rows of the log. It runs if some are old, and once in a sixteenth of each other limit, so that few
- * batches pay for it. The last row stays. So do the rows that are not durable yet, because readers need their old values.
- * A large batch pushes out only commits that were already reported as about to be forgotten (`Progress.expiring`).
+ * Deletes the oldest rows of the log. So that few batches pay for it, it runs only if some rows are too old, or if the
+ * log has grown by a sixteenth of `recentCommits` or `recentBytes`. It keeps the last row, and the rows that are not
+ * durable yet, because readers need their old values. A large batch evicts only commits that were already reported as
+ * expiring (`Progress.expiring`).
  */
 const trimLog = (schema: string): string => `${findOldRows(schema)}
     if old_up_to is not null or ${crosses(16, setting.recentCommits)} then${trimReceipts(schema)}
@@ -75,8 +76,8 @@ const trimLog = (schema: string): string => `${findOldRows(schema)}
     end if;`
 
 /**
- * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners hear of
- * each quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
+ * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners are
+ * notified whenever the log has grown by a quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
  */
 export const tellListeners = (schema: string): string => `
     if ${crosses(4, setting.certainCommits)} then

@@ -2,9 +2,9 @@
  * The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost.
  *
  * A process calls `open_store` at its start, and whenever another routine finds the store not as the process knows it.
- * Three things show a loss. PostgreSQL empties the unlogged table `crash_sentinels` after a crash, a promotion or a
- * physical restore. A store's *witness* is a row in `cells`, which is gone if that table was emptied. And its log
- * always has a row. `head` is the store's row of the view `heads` (`schemaSql.ts`).
+ * It looks for three signs of lost commits. PostgreSQL empties the unlogged table `crash_sentinels` after a crash, a
+ * promotion or a physical restore. A store's *witness* is a row in `cells`, which is gone if that table was emptied.
+ * And the log of an intact store is never empty. `head` is the store's row of the view `heads` (`schemaSql.ts`).
  */
 import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { maxPastEpochs, originKey } from "@weft/domain/core/StoreIdentity"

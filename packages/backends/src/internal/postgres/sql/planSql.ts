@@ -5,7 +5,7 @@
 
 /**
  * Forces plans that use the indexes. A session keeps its plans, and a plan that was made while the tables were nearly
- * empty would scan them for ever. So would any plan on a server that has turned off index scans.
+ * empty would scan them forever. So would any plan on a server that has turned off index scans.
  */
 const planSettings = Object.entries({
   enable_seqscan: "off",
@@ -23,7 +23,7 @@ const planSettings = Object.entries({
  */
 export const tableTimeout = "'500ms'"
 
-/** A batch waits only so long for the lock of its store. The process then sends it again. */
+/** A batch waits at most this long for the lock of its store. The process then sends it again. */
 export const storeTimeout = "'5s'"
 
 /** The `SET` clauses of a function that reads. */

@@ -18,7 +18,7 @@ import { isIntact, isWhole } from "./openSql.ts"
 import { readSettings } from "./planSql.ts"
 import { isOverdue, loadUndo, undoneCells, undoVariables } from "./receiptsSql.ts"
 
-/** Most keys that a response brings for the read cache of its process. */
+/** The maximum number of changed keys that a response reports to the read cache. */
 const maxMissedKeys = 8192
 
 /** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
@@ -41,7 +41,7 @@ const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${b
 const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOn(key, bounds)}
         or cardinality(${wakeKeys}) > 0 and substring(${key} from length(${key}) - ${wakeKeyBytes - 1}) = any (${wakeKeys}))`
 
-/** Whether the log has the commits after a version, and they are few enough to look at. */
+/** Whether the log has the commits after a version, and they are few enough to scan. */
 const isRecent = (version: string): string =>
   `${version} between greatest(head.log_start, head.version - ${maxRecentCommits}) and head.version - 1`
 
@@ -215,7 +215,7 @@ end $$;
 `
 
 /**
- * Sets `expiring`, the version up to which the log will soon forget its commits. It is that of the oldest batch after
+ * Sets `expiring`, the version up to which the log will soon be truncated. It is that of the oldest batch after
  * which the log has less than `safe_bytes`. That is usually one of the first rows, so the search is short.
  */
 const findExpiring = (schema: string): string => `

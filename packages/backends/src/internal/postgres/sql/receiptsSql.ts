@@ -21,7 +21,10 @@ export const durableVersion = (schema: string): string => `coalesce(case when l.
     order by key desc limit 1
   ) end, l.durable, s.log_start)`
 
-/** Whether the store `head` has waited too long for a receipt. A session has ended, or a standby is away. */
+/**
+ * Whether the store `head` has waited too long for a receipt. Either the writer's session has ended, or a standby is
+ * unreachable.
+ */
 export const isOverdue = `(head.durable < head.version and head.waits_since < statement_timestamp() - interval '5 seconds')`
 
 /**
@@ -38,7 +41,7 @@ const insertReceipt = (schema: string, version: string): string =>
 
 /**
  * Writes the receipt for `current_version`. A batch that has changed only its client's row must wait for a sync, too, and
- * PostgreSQL syncs only for a transaction that writes. No trim may ever follow that receipt, so it is deleted
+ * PostgreSQL syncs only for a transaction that writes. Such a receipt might never be trimmed, so it is deleted
  * immediately.
  */
 export const writeReceipt = (schema: string): string => `
@@ -49,7 +52,10 @@ export const writeReceipt = (schema: string): string => `
         delete from ${schema}.cells where store = ${receiptStoreOf("head.id")} and key = ${receiptKey("0")};
       end if;`
 
-/** Deletes the receipts that the last row of the log repeats. The lower bound keeps the scan away from old dead rows. */
+/**
+ * Deletes the receipts whose versions the last row of the log already records as durable. The lower bound keeps the
+ * scan away from old dead rows.
+ */
 export const trimReceipts = (schema: string): string => `
       delete from ${schema}.cells
       where store = ${receiptStoreOf("head.id")} and key >= int8send(head.log_start) and key < int8send(head.durable + 1);`

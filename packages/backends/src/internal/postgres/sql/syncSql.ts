@@ -1,6 +1,6 @@
 /**
  * The SQL with which both procedures that commit begin and end (`commitSql.ts`, `changesSql.ts`). It takes the lock of
- * the store, and lets the batches of all processes share their syncs.
+ * the store, and lets the batches of all processes share their syncs (group commit).
  *
  * A batch commits asynchronously, which frees the lock. A second transaction of the same call then writes its
  * *receipt*, the row that lets readers see the batch (`receiptsSql.ts`), and waits for the sync. A batch with
@@ -24,7 +24,9 @@ export const syncVariables = (schema: string): string => `
   -- Gets the results of functions that are called only for their effect. An assignment costs less than PERFORM.
   ignored text;`
 
-/** Takes the lock, and sets `head`. No process would send the transaction of a user again, so it waits longer for a table. */
+/**
+ * Takes the lock, and sets `head`. A user's transaction is never resent, so it gets a longer timeout for table locks.
+ */
 export const beginBatch = (schema: string): string => `
   -- At a stricter isolation level, the snapshot would be from before the wait for the lock, and would hide the last
   -- commits. So end this transaction, which has done nothing yet, and begin one at READ COMMITTED.
@@ -52,11 +54,11 @@ const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${
 const needsSync = "(current_version > head.durable or pg_current_xact_id_if_assigned() is not null)"
 
 /**
- * Makes the response wait until all that it tells is durable. The synchronous commit is the one that ends the call, because
- * `statement_timeout` would cancel the wait of a `COMMIT` within the procedure for its standby.
+ * Makes the response wait until everything that it reports is durable. The synchronous commit is the one that ends the
+ * call, because `statement_timeout` would cancel the wait of a `COMMIT` within the procedure for its standby.
  *
- * While a standby is away, each call that gets this far keeps a session of the server for ever. So an overdue store keeps
- * its lock, and further calls time out before it.
+ * While a standby is unreachable, each call that gets this far blocks a session of the server. So in an overdue store
+ * the batch keeps the lock, and further calls time out waiting for that lock.
  */
 export const endBatch = (schema: string): string => `
   if keeps_lock or ${isOverdue} or not ${needsSync} then

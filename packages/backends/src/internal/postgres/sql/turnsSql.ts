@@ -13,7 +13,7 @@ import { readParameters, readResults } from "./readSql.ts"
 
 const lease = `interval '${turnLeaseMillis} milliseconds'`
 
-/** About one call in so many deletes the rows of holders that have died. */
+/** About one call in this many deletes the rows of holders that have died. */
 const callsPerSweep = 256
 
 export const turnsTableSql = (schema: string): string => `

@@ -57,7 +57,7 @@ export const writeVariables = `
 const refuse = (kind: number, amount = "0"): string =>
   `refusal := array[${kind}, i, ${amount}]::bigint[]; exit each_write;`
 
-/** Takes back the writes of a refused request. The table may have some of them, so their cells must be saved again. */
+/** Rolls back the writes of a refused request. The table may have some of them, so their cells must be saved again. */
 export const undoWrites = `
         for w in reverse written_count .. first_write loop
           cell_values[written_indexes[w]] := overwritten[w];
@@ -67,7 +67,7 @@ export const undoWrites = `
 
 /**
  * Sets `front` to a key such that the store has no key from `start_key` up to it (`Fronts.ts`). Without a front, each
- * take would have to pass the rows that earlier takes have deleted. A front also shows when the whole range is empty,
+ * take would have to scan the rows that earlier takes have deleted. A front also shows when the whole range is empty,
  * so that the table need not be read. That is common: each `add` of a job tries to take an idle worker.
  */
 const findFront = (schema: string): string => `
@@ -131,7 +131,7 @@ const countAbsent = `
 /** A counter is a header of three bytes and a float64, which holds a safe integer. */
 export const counterValue = (number: string): string => `decode('010000', 'hex') || float8send(${number})`
 
-/** Whether a value is present, and no counter. */
+/** Whether a value is present, and not a counter. */
 export const isNoCounter = (value: string): string => `length(${value}) <> 11 or get_byte(${value}, 0) <> 1`
 
 /** Sets `counter` to the number in a value, or to 0 if that is absent. */

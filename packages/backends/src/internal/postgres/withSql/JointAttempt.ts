@@ -1,6 +1,6 @@
 /**
- * One attempt of a transaction on the user's connection, whichever client that belongs to. It lets the body's statements
- * run one at a time, gives each branch its savepoint (`Savepoints.ts`), and commits both sides.
+ * One attempt of a `PostgresTx` transaction on the user's connection, independent of the SQL client. It lets the body's
+ * statements run one at a time, gives each branch its savepoint (`Savepoints.ts`), and commits both sides.
  *
  * The two sides are the user's SQL and the store. `jointTransaction.ts` creates one for `@effect/sql-pg`, and
  * `drivers/onDriver.ts` for other clients.
@@ -21,7 +21,7 @@ type Statements = ReadonlyArray<string>
 
 /** Sends Weft's own statements on the user's connection. */
 export interface Sender {
-  /** Returns what must precede a statement of the body. It gets what the savepoints need. */
+  /** Returns the statements that must precede a statement of the body, given the pending savepoint statements. */
   readonly beforeStatement: (savepoints: Statements, attempt: Attempt) => Statements
   readonly send: (statements: Statements) => Effect.Effect<unknown, SqlError>
   /** Sends `before`, and then the call and `COMMIT` in one message. */

@@ -1,7 +1,7 @@
 /**
- * Gives each branch of a transaction a savepoint, so that its SQL is dropped whenever its writes to the store are. A branch
- * gets it with its first statement, so those without SQL cost nothing. It is released or rolled back before the next
- * statement after the branch has ended.
+ * Gives each branch of a transaction a savepoint, so that its SQL is dropped whenever its writes to the store are. The
+ * savepoint is made at the branch's first statement, so branches without SQL cost nothing. It is released or rolled
+ * back before the next statement after the branch has ended.
  *
  * Savepoints form a stack, but branches may run concurrently. So from its first statement to its end, a branch has the
  * connection for itself and its own branches.
@@ -31,14 +31,14 @@ export class Savepoints {
     return inUse.find(({ branch }, depth) => branch !== path[depth])?.ended
   }
 
-  /** Returns the statements that must precede one of `attempt`, which has no obstacle. */
+  /** Returns the savepoint statements that must precede a statement of `attempt`, once nothing blocks it. */
   enter(attempt: Attempt): Array<string> {
     const statements = this.closeEnded()
     for (const branch of pathTo(attempt).slice(this.stack.length)) {
       const savepoint: Savepoint = { name: `weft_${++this.count}`, branch, ended: Latch.makeUnsafe(), state: "open" }
       branch.onEnd = (isMerged) => {
         savepoint.state = isMerged ? "merged" : "discarded"
-        // Its waiters continue in a later iteration of the event loop, when the engine has finished with the branch.
+        // Its waiters continue in a later microtask, when the engine has finished with the branch.
         queueMicrotask(() => savepoint.ended.openUnsafe())
       }
       this.stack.push(savepoint)

@@ -79,7 +79,7 @@ const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreE
     }
   })
 
-/** Returns the reply that an error stands for. Errors of the user's own checks, and lost connections, stay as they are. */
+/** Returns the reply that an error stands for. Errors of the user's own checks, and lost connections, are rethrown. */
 const explain = Effect.fnUntraced(function* (
   options: Options,
   error: SqlError,
@@ -106,8 +106,8 @@ const explain = Effect.fnUntraced(function* (
     // `Committed` can only mean that an earlier request had the same id, because this SQL transaction was rolled back.
     // So the transaction must run again, with a new id.
     if (reply._tag === "TooOld" || reply._tag === "Committed") return yield* tooOld
-    // The reply may rest on commits that are not durable yet. The next attempt would not see them, and they could still
-    // be lost. So this waits until they are durable.
+    // The reply may depend on commits that are not durable yet. The next attempt would not see them, and they could
+    // still be lost. So this waits until they are durable.
     return (yield* store.awaitDurable(row.store_version)) ? reply : yield* tooOld
   }
   if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()

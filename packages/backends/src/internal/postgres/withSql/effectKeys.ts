@@ -28,7 +28,7 @@ const nestingKeys = new WeakMap<object, NestingKey>()
 export const nestingKeyOf = (client: Client): Effect.Effect<NestingKey, StoreError> => {
   const known = nestingKeys.get(client.transactionService)
   if (known !== undefined) return Effect.succeed(known)
-  // No connection stands behind it, which the typed constructors would ask for.
+  // `makeUnsafe`, because the typed constructors would require a real connection.
   const nested = Context.makeUnsafe(new Map([[client.transactionService.key, [undefined, 0]]]))
   return Effect.flatMap(Effect.exit(Effect.setContext(client.withTransaction(Effect.void), nested)), (exit) => {
     const error = Exit.isFailure(exit) ? Cause.squash(exit.cause) : undefined

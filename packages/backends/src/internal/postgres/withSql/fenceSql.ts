@@ -1,6 +1,6 @@
 /**
  * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`), or that is being restored. The
- * *fence* is the cell that says so, and the *mover* is the process that moves or restores the store.
+ * *fence* is the cell that marks such a store, and the *mover* is the process that moves or restores it.
  *
  * If `add_job` always looked for the fence in `cells`, serializable callers would conflict with each other's inserts.
  * So it looks only if the column `stores.has_fence` is set. A transaction that was already open when the column was set
@@ -47,10 +47,10 @@ where l.virtualxid = l.virtualtransaction and a.datname = current_database() and
 const preparedSql = `select transaction::text as id, 'the prepared transaction ' || gid as name
 from pg_prepared_xacts where database = current_database()`
 
-/** Time between two looks at the open transactions, in milliseconds. */
+/** Time between two polls of the open transactions, in milliseconds. */
 const pollMillis = 50
 
-/** The log names the open transactions once in so many looks. */
+/** A warning lists the open transactions once in this many polls. */
 const pollsPerWarning = 200
 
 /**

@@ -3,8 +3,9 @@
  * is lost. Such a transaction writes nothing to the store, so the store can't tell whether it has committed. PostgreSQL
  * can, by the id of the transaction.
  *
- * A server gives out the ids of lost transactions again after a crash, a restore or a failover. So a `CommitId` has the
- * *run* of the server, the time since its last start or recovery, as its client. The transaction is its sequence.
+ * A server gives out the ids of lost transactions again after a crash, a restore or a failover. So the client in the
+ * `CommitId` names the *run* of the server: the period since its last start or recovery. The sequence is the
+ * transaction id.
  */
 import type { CommitId, Outcome } from "@weft/domain/core/commits/Commit"
 import { unavailable } from "@weft/domain/internal/errors"
@@ -59,7 +60,7 @@ export const sqlOutcome = Effect.fnUntraced(function* (
   { label, server, store }: { readonly label: string; readonly server: Server; readonly store: PostgresStore },
   { client, sequence }: CommitId
 ): Effect.fn.Return<Outcome, StoreError> {
-  // The server of another store would tell the outcome of another transaction.
+  // Checks first that the URL still leads to this store. Another server would report another transaction's outcome.
   yield* store.open()
   const params = [client, String(sequence)]
   const { rows } = yield* Effect.mapError(

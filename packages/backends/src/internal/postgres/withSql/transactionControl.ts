@@ -1,6 +1,6 @@
 /**
  * Recognizes the statements that would end a SQL transaction, or a part of it. `JointConnection.ts` refuses them in the
- * body of `PostgresTx.transact`, because the store would not follow. Pure.
+ * body of `PostgresTx.transact`, because the store would not commit or roll back with them. Pure.
  */
 
 const control = /^(abort|commit|end|prepare transaction|release|rollback|savepoint)\b/i

@@ -61,7 +61,7 @@ export const connect = async (topology: Topology, keys: ReadonlyArray<string>, d
 }
 
 /**
- * Returns the stored state of a store, or `null` if there is no store. Errors that last are ignored here, because the
+ * Returns the stored state of a store, or `null` if there is no store. Permanent errors are ignored here, because the
  * first script reports them with a better message.
  */
 const storedState = (route: Route, meta: string): Promise<unknown> =>
@@ -177,7 +177,7 @@ export class Connection {
     this.options.topology.reconnect()
   }
 
-  /** Ends the subscriptions, and refuses further calls. The shared connections stay. */
+  /** Ends the subscriptions, and refuses further calls. The shared connections stay open. */
   close(): void {
     this.isClosed = true
     for (const { lose } of this.subscriptions) lose()

@@ -25,7 +25,7 @@ export interface Topology {
   readonly close: () => void
 }
 
-/** Most connections for blocking reads. Only stores whose user may not use channels need one. */
+/** The maximum number of connections for blocking reads. Only stores whose user may not use channels need one. */
 const maxBlockingReads = 6
 
 export class Primary {
@@ -50,8 +50,8 @@ export class Primary {
 
   /**
    * Called with the server that has responded to a store. After a failover, subscriptions may have stayed with the
-   * former primary. As a replica it passes on what is published, but the new primary publishes only on channels of
-   * which it has subscribers itself. Streams would miss commits without a sign, so the subscriptions begin anew.
+   * former primary. As a replica it forwards what is published, but the new primary publishes only on channels of
+   * which it has subscribers itself. Streams would silently miss commits, so this resubscribes.
    */
   notice(serverId: string): void {
     if (serverId !== (this.serverId ?? serverId)) this.reconnect()

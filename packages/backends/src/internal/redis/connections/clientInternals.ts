@@ -104,7 +104,7 @@ export const sendingImmediately = (client: object & Internals, socket: Socket | 
   // sent, so such a client is not used this way.
   if (!isKnown || socket?.write === undefined || client.options?.commandsQueueMaxLength) return () => undefined
   return ({ head, last }, options) => {
-    // Responses are matched by their order, so no command may pass one that waits.
+    // Responses are matched by their order, so no command may overtake one that waits.
     if (queue.isWaitingToWrite()) return undefined
     socket.write([[encode(head.bytes, last)]])
     // The client matches responses with the commands in its queue. So an empty command is queued in place of this one,

@@ -27,7 +27,7 @@ const settingsOf = (socket: object | undefined) => ({
   // A call fails immediately while there is no connection. In the client's queue it would wait, and count as sent.
   disableOfflineQueue: true,
   maintNotifications: "disabled" as const,
-  // `connectTimeout` is needed, because nothing else can end an attempt to connect while TCP is at it.
+  // `connectTimeout` is needed, because nothing else can abort an attempt during the TCP handshake.
   socket: { connectTimeout: timeoutsOf().failoverMillis, ...socket, socketTimeout: undefined, reconnectStrategy: false }
 })
 
@@ -55,7 +55,10 @@ const bareClient = (redis: typeof Redis, settings: object): NodeClient =>
 export const nodeClient = (redis: typeof Redis, url: string, options: Options): NodeClient =>
   bareClient(redis, nodeSettings(url, options))
 
-/** A client of one Sentinel. Once connected, it calls `onEvent` for each message on `channels`, if its user may hear them. */
+/**
+ * A client of one Sentinel. Once connected, it calls `onEvent` for each message on `channels`, if its user may
+ * subscribe to them.
+ */
 export const sentinelClient = (
   redis: typeof Redis,
   url: string,

@@ -235,7 +235,7 @@ const readConflict = (from: Reader, request: Commit.CommitRequest): Commit.Confl
   return dependsOn === noRequest ? conflict : { ...conflict, dependsOn }
 }
 
-/** A value that is no counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
+/** A value that is not a counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
 const noCounter = new Value(new Uint8Array(3))
 
 const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused | Commit.Conflict => {

@@ -13,8 +13,8 @@
  * A message has two parts. The first is { history, unpublished, version, expiring, later }:
  * - `unpublished`: the last version that could not be published, because its writer lacked the permission
  * - `version`: that of the last commit of the batch
- * - `expiring`: the version up to which the log will soon forget its commits
- * - `later`: the ends of the names of the channels on which this batch is published next. So a subscriber of several
+ * - `expiring`: the version up to which the log will soon be truncated
+ * - `later`: the suffixes of the channels on which this batch is published next. So a subscriber of several
  *   knows when it has all parts of a commit.
  *
  * The second part is a batch as in the stream `changes`. It is missing if it is too large.

@@ -3,13 +3,13 @@
  *
  * The state of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the
  * number of the last use, and then an outcome code for each sequence from the sequence watermark on. All are float64.
- * The store numbers the outcomes of all clients through, and the *last use* of a client is the number of its latest
- * outcome.
+ * The store numbers the outcomes of all clients consecutively, and the *last use* of a client is the number of its
+ * latest outcome.
  *
  * During a batch, a client is a list:
  * - `stored`, `base`: its state, and the sequence of the first code there
  * - `sequenceWatermark`: `false` while the store knows no outcome of the client
- * - `versionWatermark`: what the store's version watermark must reach before it may forget the client
+ * - `versionWatermark`: what the store's version watermark must reach before it may evict the client
  * - `codes`, `start`: the codes of this batch, by their distance from the sequence `start`
  * - `first`, `last`: the lowest and the highest sequence of these codes
  * - `lastUse`: the number of its last outcome among those of all clients. `false` if this batch has none
@@ -48,7 +48,10 @@ if c and ${client.sequenceWatermark} and sequence >= ${client.sequenceWatermark}
 end
 `
 
-/** Records the outcome of the request that has just got its `reply`. `hasVersion` says whether it has changed cells. */
+/**
+ * Records the outcome of the request that has just received its `reply`. `hasVersion` says whether it has changed
+ * cells.
+ */
 export const recordOutcomeLua = String.raw`
 local watermark = sequence - WINDOW + 1
 if resolvedBelow > watermark then watermark = resolvedBelow end
@@ -104,7 +107,7 @@ for name, c in pairs(clients) do
 end
 `
 
-/** Forgets the clients beyond MAX_CLIENTS that were used least recently. Comes after their states are written. */
+/** Evicts the least recently used clients beyond MAX_CLIENTS. Comes after their states are written. */
 export const forgetClientsLua = String.raw`
 while ${meta.clients} > MAX_CLIENTS do
   local name, score = unpack(call('ZRANGE', RECENCY, '0', '0', 'WITHSCORES'))

@@ -18,7 +18,8 @@
  * - `false`: the client has found the request invalid
  * - { `conflict`, version, changed reads, changed ranges, the failed request that it depends on or `noRequest` }
  * - { `tooOld`, version }
- * - { `refused`, reason, key, ... }: refused after a look at the stored cells, for example because a cell is no counter
+ * - { `refused`, reason, key, ... }: refused after a check of the stored cells, for example because a cell is not a
+ *   counter
  * - { `taken`, version, { { key, cell, ... }, ... } }: committed, with what each take has moved
  *
  * The list of replies ends with the sums of all additions, as `addSums` takes them.

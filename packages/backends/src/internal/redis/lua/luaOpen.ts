@@ -11,7 +11,8 @@
  *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
  *   - `opens`: false, or the `location` of an `Opening` (`KnownStore.ts`). `seenVersion` is then its `above`
  *   - `isFull`: whether the server has just refused this call for lack of memory
- *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and a list of what the keys begin with that it needs
+ *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and the key prefixes whose changes that cache
+ *     needs
  *   - `VALUED`: a list of those channels whose values it also needs
  *   - the payload: what to read or to commit
  *
@@ -172,7 +173,7 @@ end
 /** The channel of the priority cells (`SharedPriority.ts`), as a string of Lua. */
 export const priorityChannel = `'${luaBytes(shared.priority)}'`
 
-/** Most bytes of keys that a response brings for the read cache of its client. */
+/** The maximum size of the changed keys that a response reports to the read cache, in bytes. */
 const maxMissedBytes = 256 * 1024
 
 /**
@@ -206,7 +207,7 @@ end`
 
 /**
  * Sets `missed` to the changed keys that the client's read cache has missed, as entries of the stream TOUCHED. They
- * cover the commits after `missedFrom`, up to the version `last`. If the log has forgotten these commits, or there are
+ * cover the commits after `missedFrom`, up to the version `last`. If the log no longer has these commits, or there are
  * too many, `missed` is empty and `missedFrom` is `last`. Also sets `missedValues`, or leaves it `false`. Needs the
  * local `kept`.
  */

@@ -1,14 +1,17 @@
 /**
  * The part of the commit script for Redis that takes the first cells of a prefix.
  *
- * Many requests of a batch may take from one prefix. If each began at its start, it would pass all keys that the others
- * have taken. So each prefix has a cursor, which looks at each key once. A cursor merges two sorted sources: the stored
+ * Many requests of a batch may take from one prefix. If each began at its start, it would scan all keys that the others
+ * have taken. So each prefix has a cursor, which visits each key once. A cursor merges two sorted sources: the stored
  * keys in the sorted set ORDER, and a heap of those that this batch has written.
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { changeElements, maxUnpacked, refusals, replyKinds, versionBytes } from "./scriptLayout.ts"
 
-/** Most cells that a take loads at a time. It is small, because a few large cells may already reach `maxTakenBytes`. */
+/**
+ * The maximum number of cells that a take loads at a time. It is small, because a few large cells may already reach
+ * `maxTakenBytes`.
+ */
 const cellsPerLoad = 16
 
 /** Sets `take`. */

@@ -11,7 +11,7 @@ import { argumentsLua, openLua, packedMeta } from "./luaOpen.ts"
 import { readLua } from "./luaRead.ts"
 import { argument, meta, nextList, status, ticket } from "./scriptLayout.ts"
 
-/** The field of `meta` that has the queue. The other fields are the names of clients, and none of them is so long. */
+/** The field of `meta` that has the queue. The other fields are the names of clients, and none of them is this long. */
 const queueField = String.raw`string.rep('\255', 256)`
 
 /** A response with more bytes is not published, because Redis would close the connection of a slow subscriber. */
@@ -103,7 +103,7 @@ end
 `
 
 /**
- * The script that joins the queue, or looks at a ticket.
+ * The script that joins the queue, or polls a ticket.
  *
  * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one
  * continues with the command that publishes, the client's channel, the turn number, and a list of keys.

@@ -1,5 +1,5 @@
 /**
- * The Lua script that tells the versions of many stores on one primary, for `Poll.ts`. Writes nothing.
+ * The Lua script that returns the versions of many stores on one primary, for `Poll.ts`. Writes nothing.
  *
  * Arguments: the key `meta` of each store. The script does not declare them as keys, because a cluster refuses a call
  * whose declared keys are in several slots. A server that refuses undeclared keys only makes each store read by itself.

@@ -15,7 +15,7 @@ import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./
 import { endTurnLua } from "./luaTurns.ts"
 import { callInParts, digitsOf, meta, recordHeader, room, status } from "./scriptLayout.ts"
 
-/** The streams are trimmed once in so many versions. */
+/** The streams are trimmed once in this many versions. */
 const versionsPerTrim = 64
 
 /** Redis deletes an empty hash or set. So each key of a new store gets a member that no cell or client can have. */
@@ -66,22 +66,22 @@ ${callInParts("ZREM", "ORDER", "removed")}
 `
 
 /**
- * The log is divided into so many segments of equal size, and is forgotten one segment at a time. The commits of the
- * oldest two segments are `expiring`: streams are told that they will soon be forgotten.
+ * The log is divided into this many segments of equal size, and is truncated one segment at a time. The commits of the
+ * oldest two segments are `expiring`: streams are notified that these will soon be truncated.
  */
 const logSegments = 8
 
 /** The name of a field of META. No client has so long a name. */
 const segmentsField = String.raw`string.rep('\254', 256)`
 
-/** Another such field. It has the time of the commit that `ageLua` has last looked at. */
+/** Another such field. It has the time of the commit that `ageLua` has last checked. */
 const marginField = String.raw`string.rep('\253', 256)`
 
 const isOldLua = "not (math.abs(nowMillis - marginMillis) <= RECENT_MILLIS)"
 
 /**
- * Forgets some commits if they are old (`LogAge.ts`). An entry may be large, so none is decoded until the time in
- * `marginField` is old. The time of a commit is the last element of its record's header.
+ * Truncates the oldest commits if they are too old (`LogAge.ts`). An entry may be large, so none is decoded until the
+ * time in `marginField` is old. The time of a commit is the last element of its record's header.
  */
 const ageLua = String.raw`
 if RECENT_MILLIS < ${LogAge.unlimited} and version - kept >= ${LogAge.minCommits + LogAge.stepCommits} then
@@ -106,7 +106,7 @@ end
  *
  * `bytes` is the size of the newest segment. The field `segmentsField` has the versions at which the other segments
  * end, the newest first. A large batch fills several segments together. Even so, only commits that were already
- * expiring before that batch are forgotten.
+ * expiring before that batch are truncated.
  */
 const logLua = String.raw`
 ${meta.bytes} = ${meta.bytes} + #entry

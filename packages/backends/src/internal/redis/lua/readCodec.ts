@@ -21,7 +21,7 @@ import type { ScriptResponse } from "../Server.ts"
 import { capEnd } from "./commitCodec.ts"
 import { beginList, changeElements, recordHeader, versionBytes } from "./scriptLayout.ts"
 
-/** A higher limit of a range is sent as none. No store in Redis has so many keys. */
+/** A higher limit of a range is sent as none. No store in Redis has this many keys. */
 const maxLimit = 2 ** 32
 
 export const writeRead = (to: Writer, { keys, ranges }: ReadRequest): void => {

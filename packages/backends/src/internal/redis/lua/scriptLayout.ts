@@ -117,11 +117,11 @@ export const versionBytes = 8
 export const recordHeader = 4
 export const changeElements = 3
 
-/** Most values that one command gets from `unpack`, which fails at 8,000. */
+/** The maximum number of values that one command gets from `unpack`, which fails at 8,000. */
 export const maxUnpacked = 4000
 
 /**
- * The most elements of a list that are sent inline (see `beginList`). Lua can unpack fewer than 8,000 values at a time,
+ * The maximum length of a list that is sent inline (see `beginList`). Lua can unpack fewer than 8,000 values at a time,
  * and a call has up to three long lists.
  */
 export const maxInlineElements = 2000
@@ -142,7 +142,7 @@ local ${list}, ${offset}, ${last} = VALUES, nextValue, nextValue + VALUES[nextVa
 if ${last} - ${offset} <= ${maxInlineElements} then nextValue = ${last} + 1
 else ${list}, ${offset}, ${last}, nextValue = VALUES[nextValue + 1], 0, VALUES[nextValue], nextValue + 2 end`
 
-/** Growing a table is slow. In a constructor, this reserves room for so many further elements. */
+/** Growing a table is slow. In a constructor, this reserves room for this many further elements. */
 export const room = (elements: number): string => Array(elements).fill("nil").join(", ")
 
 /** An empty table with room for a few keys. */

@@ -1,14 +1,14 @@
 /**
  * Follows the primary that Redis Sentinel names, and keeps a store away from one that was replaced.
  *
- * A replaced primary takes writes until a Sentinel reaches it, and then loses them. It cannot tell. So a store uses a
- * primary only while it has recent evidence that nobody has replaced it:
+ * A replaced primary takes writes until a Sentinel reaches it, and then loses them. The primary itself can't detect
+ * that. So a store uses a primary only while it has recent evidence that nobody has replaced it:
  *
  * - At least half of the Sentinels in the address have responded, and none of them names a later primary or is choosing
  *   one. A failover needs a majority of the Sentinels, so one of those that responded would know of it.
  * - Or, if too few respond, all replicas are still connected to the primary. Then none was promoted.
  *
- * The `createSentinel` of the package `redis` does not do that: it stays with a primary until it hears of another.
+ * The `createSentinel` of the package `redis` does not do that: it stays with a primary until it learns of another.
  *
  * `topology.ts` creates this class for an address with the option `sentinel`.
  */

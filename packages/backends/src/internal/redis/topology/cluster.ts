@@ -139,7 +139,8 @@ class Cluster implements Topology {
    */
   async readSlots(suspect?: string): Promise<void> {
     const { clients, members } = this
-    // A node that is cut off from the others knows only the old primaries. So each refresh begins with another node.
+    // A node that is partitioned from the others knows only the old primaries. So each refresh begins with another
+    // node.
     const first = this.refreshes++ % Math.max(1, members.length)
     const rotated = [...members.slice(first), ...members.slice(0, first)].map(clients.nodeAt)
     const targets = [...rotated, ...clients.seeds.filter(({ address }) => !members.includes(address))]

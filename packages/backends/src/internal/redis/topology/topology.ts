@@ -45,8 +45,8 @@ export const discover = async (options: Options): Promise<Topology> => {
       return (await ofServer(serverAt(redis, url, options), options)) ?? (await cluster())
     } catch (error) {
       if (error instanceof Refusal) throw error
-      // The address may lead to a Sentinel by mistake. That refuses the user or the database of its primary, with an
-      // error that hides the real cause.
+      // The address may lead to a Sentinel by mistake. A Sentinel refuses the user or the database meant for its
+      // primary, with an error that hides the real cause.
       if (!isTransient(failureOf(error))) await refuseSentinelAt(redis, url, options)
       last = error
     }

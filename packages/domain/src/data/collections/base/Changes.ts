@@ -219,7 +219,7 @@ const readChange = <K, V>(
 }
 
 /**
- * Whether a saved position was taken from this very commit. Without the position's `origin`, only its version and its
+ * Whether a saved position was taken from this commit. Without the position's `origin`, only its version and its
  * index can be compared.
  */
 const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...record }: CommitRecord): boolean =>
@@ -244,7 +244,8 @@ export const commits = <C>(
 ): Stream.Stream<C | Gap, StoreError, any> => {
   const started = Effect.gen(function* () {
     const { engine } = yield* storeIn(base.store)
-    // The first change opens the collection. In the wrong partition none would come.
+    // The collection is opened, and its partition checked, only at the first change. In the wrong partition no change
+    // would ever arrive, so check now.
     if (base.home !== undefined) yield* base.home.checkWhole(engine)
     yield* requireKnownOptions("A stream of changes", options, { from: true })
     const given = options?.from

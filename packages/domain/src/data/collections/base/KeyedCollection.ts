@@ -27,7 +27,10 @@ export class KeyedCollection<K, V> {
     this.placement = placement
   }
 
-  /** Encodes a key of the collection as a key of the store. An operation takes `cellKey` or `keyToRemove` instead. */
+  /**
+   * Encodes a key of the collection as a key of the store. Operations use `cellKey` or `keyToRemove` instead, which
+   * also check the partition.
+   */
   protected encode(key: K, context: SchemaContext): Key {
     return this.key.encode(this.base.items, key, context)
   }

@@ -1,5 +1,5 @@
 /**
- * Lets a server tell its client how far a stream of changes has come. A client resumes a broken stream from its last
+ * Lets a server report the progress of a change stream to its client. A client resumes a broken stream from its last
  * element. If the collection is quiet while others are busy, that element soon is older than the store's log. The
  * client would then get a `Gap`, although it has missed nothing.
  */

@@ -17,11 +17,11 @@ import { toCounter } from "../../../core/values/Value.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 
-/** Most counters that the free capacity is split over. */
+/** The maximum number of counters that the free capacity is split over. */
 const maxShards = 16
 
 export class ShardedCapacity {
-  /** Most items. `Infinity`: no limit. */
+  /** The maximum number of items. `Infinity`: no limit. */
   readonly max: number
   private readonly prefix: Key
   private readonly total: Key
@@ -99,7 +99,7 @@ export class ShardedCapacity {
     return reserved
   }
 
-  /** Counts items even if that exceeds the limit. For items that come back and can't be refused. Reads nothing. */
+  /** Counts items even if that exceeds the limit. For requeued items, which can't be refused. Reads nothing. */
   reserveBeyondLimit(tx: TxView, count = 1): void {
     if (count > 0) tx.add(this.total, count)
   }

@@ -1,8 +1,8 @@
 /**
  * Implements `follow` of a map or set: a snapshot, and then its changes.
  *
- * Reading a large snapshot takes longer than a busy store remembers its commits. So the follower receives changes from
- * the first page on, and never stops receiving for long:
+ * Reading a large snapshot takes longer than a busy store keeps its commits in its log. So the follower receives
+ * changes from the first page on, and never stops receiving for long:
  * 1. It reads the pages, each at whatever version the store has. Meanwhile it keeps the newest cell of each changed
  *    key.
  * 2. When the changes have reached the version of the last page, these cells replace those of the pages. The result is
@@ -97,7 +97,7 @@ class Follower<K, V> {
       const snapshot = copy.begin([], version, nowMillis)
       const chunks: Array<typeof snapshot> = []
       // Build the snapshot in chunks, and yield in between. In one piece, a million rows would block the process for
-      // seconds. It would receive no changes in that time, and a busy store would forget them.
+      // seconds. It would receive no changes in that time, and a busy store would truncate them from its log.
       for (const chunk of mergedChunks(rows, changed, newRows.toSorted(byKey))) {
         chunks.push(copy.begin(chunk, version, nowMillis))
         if (rows.length > decodeBatchSize) yield* Effect.yieldNow

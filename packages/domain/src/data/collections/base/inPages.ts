@@ -112,7 +112,7 @@ export const firstRow: RangeSlice = {
 /** One page of a range. */
 export class RangePage implements RangeSlice {
   lastKey: Key | undefined = undefined
-  /** Whether the call only reads, and returns few of the rows that it passes. `read` sets this for a large offset. */
+  /** Whether the call only reads, and returns few of the rows that it scans. `read` sets this for a large offset. */
   discardsRows = false
   readonly after: Key | undefined
   /**

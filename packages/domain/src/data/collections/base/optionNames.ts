@@ -1,6 +1,6 @@
 /** The names of the options of collections, for `knownOptions.ts`. Declarations of an API and remote handles use them, too. */
 
-/** Of every collection. Bytes and a counter have no others. */
+/** The options of every collection. `DBytes` and `DCounter` have no others. */
 export const locationOptionNames = { store: true, partitionBy: true }
 
 export const countersOptionNames = { ...locationOptionNames, key: true, timeToLive: true }

@@ -1,14 +1,14 @@
 /**
  * Removes a range of a collection or an index in steps: each step lists some keys, and removes them by `removeMany`.
- * `removeByIndex` is `removeRange` of an index. A server's clients also use it for maps and sets, which are their own
- * index. These clients load this file, so it imports nothing of the engine.
+ * `removeByIndex` is `removeRange` of an index. A server's clients also use it for maps and sets, and then pass the
+ * collection itself as the index. These clients load this file, so it imports nothing of the engine.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Bounds, Range } from "../../schema/KeyRange.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
 
-/** Most keys of one step. */
+/** The maximum number of keys in one step. */
 const maxKeys = 1_024
 
 interface Keyed<K, R> {

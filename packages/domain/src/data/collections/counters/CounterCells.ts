@@ -24,7 +24,7 @@ import { acknowledgedCell } from "../../../stm/reads/guesses.ts"
 import { Collection, type CollectionOptions, presenceMarker } from "../base/Collection.ts"
 import { evictCounters, periodsOf } from "./evictCounters.ts"
 
-/** The life of a counter that expires. */
+/** The lifetime of a counter that expires. */
 export interface Period {
   readonly endMillis: number
 }
@@ -36,10 +36,10 @@ export interface Counter<P extends Period = Period> {
   known: { readonly period: P; readonly cell: Cell } | undefined
 }
 
-/** The most counters that a process remembers of one collection. Beyond that, it forgets all of them. */
+/** The maximum number of counters that a process caches for one collection. Beyond that, it clears the cache. */
 export const maxKnownCounters = 10_000
 
-/** Most counters that one eviction removes. */
+/** The maximum number of counters that one eviction removes. */
 const maxEvicted = 1_000
 
 export class CounterCells<P extends Period = Period> {

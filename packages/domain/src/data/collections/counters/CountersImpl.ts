@@ -67,8 +67,8 @@ export class CountersImpl<K> implements ByKey<K, any> {
   }
 
   /**
-   * Whether a counter has not expired. Expiry is no commit, and so would wake no waiting transaction. So for a counter
-   * that expires later, this asks to wake the transaction at that time.
+   * Whether a counter has not expired. Expiry is not a commit, and so would wake no waiting transaction. So for a
+   * counter that expires later, this asks to wake the transaction at that time.
    */
   #isLive(tx: TxView, counter: Counter, period = this.#cells.periodOf(tx, counter)): boolean {
     if (period === undefined || !hasExpired(tx, period.endMillis)) return true

@@ -26,7 +26,10 @@ import type { Collection, Examiner } from "../base/Collection.ts"
 export interface Division {
   /** Makes a function that decodes an object of an old Schema from its cells. */
   readonly joinerOf: (from: Schema.Constraint) => (tx: TxView, cells: ReadonlyArray<Item>) => unknown
-  /** Set if the Schema has defaults. Builds the object with those that it needs, and `null` for each stored leaf. */
+  /**
+   * Set if the Schema has defaults. Builds the object with the defaults for missing leaves, and `null` for each stored
+   * leaf.
+   */
   readonly defaultsOf: ((tx: TxView, cells: ReadonlyArray<Item>) => unknown) | undefined
   /** Returns the codec of a cell, or `undefined` if the current Schema has no such part. */
   readonly codecAt: (key: Key) => Codec<any> | undefined
@@ -86,7 +89,7 @@ export class DocMigration {
     }
   }
 
-  /** A leaf that gets its default has no cell, so `Migrations.check` would not meet it. */
+  /** A leaf that gets its default has no cell, so `Migrations.check` would not find it by scanning. */
   private examineDefaults(tx: TxView): void {
     const { codec, items, values } = this.base
     const { defaultsOf } = this.division
@@ -170,8 +173,8 @@ export class DocMigration {
     const converted = this.migration(tx)
     if (converted === undefined) return false
     const { isBack, loss, whole } = converted
-    // Refuse to lose data. The exception is `Migrations.migrate` with a migration that is no `migrationBack`: there the
-    // application has explicitly asked to store the result of that migration.
+    // Refuse to lose data. The exception is `Migrations.migrate` with a migration other than a `migrationBack`: there
+    // the application has explicitly asked to store the result of that migration.
     if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
     const cells = this.division.split(tx, whole)
     const { items } = this.base

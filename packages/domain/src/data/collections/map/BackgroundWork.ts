@@ -24,11 +24,13 @@ const cleanupDelayMillis = 100
 export class BackgroundWork {
   private readonly engine: Engine
   private readonly store: StoreKey<any>
-  /** The result of each work that `join` has started and that still runs, by its name. */
+  /** The result of each running task that `join` has started, by its name. */
   private readonly results = new Map<string, Deferred.Deferred<any, StoreError>>()
   /** The cleanup tasks that run. A task is `true` if it must run once more. */
   private readonly cleanupTasks = new Map<string, boolean>()
-  /** The callers that wait in `join`. One work may wait for another, so each inherits the priority of all callers. */
+  /**
+   * The callers that wait in `join`. One task may wait for another, so each task inherits the priority of all callers.
+   */
   private readonly callers = new Set<{ readonly awaitedBy: AwaitedBy }>()
   private readonly awaitedBy: AwaitedBy = () => [...this.callers].flatMap(({ awaitedBy }) => awaitedBy())
 

@@ -43,7 +43,10 @@ export interface EntrySource<I, K, V> {
   readPage<A>(options: PageOptions<I>, use: (tx: TxView, page: Page<Item>) => A): Operation<A>
   /** Returns all cells on which the items of a range depend. Called only by a `use` of that range. */
   cellsOf(tx: TxView, range: Range<I> | undefined): ReadonlyArray<CellRange>
-  /** Counts a range without reading its items, if the source can. Otherwise it or its result is `undefined`. */
+  /**
+   * Counts a range without reading its items, if the source can. Otherwise the function returns `undefined`, or its
+   * operation does.
+   */
   readonly knownCount?: (range: Range<I> | undefined) => Operation<number | undefined> | undefined
   /** A cheaper `stream` for callers outside a transaction, if the source has one. */
   readonly scan?: (range: Range<I> | undefined) => Stream.Stream<readonly [K, V], StoreError, any>

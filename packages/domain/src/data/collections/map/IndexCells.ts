@@ -53,16 +53,19 @@ import { indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
 import type { Keyed } from "./MapTypes.ts"
 import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 
-/** Most stale cells that one read removes. */
+/** The maximum number of stale cells that one read removes. */
 const maxRemovedCells = 500
 
 /** How many cells `otherHolder` reads at first for a unique key, if the index has duplicates. */
 const holdersPerRead = 4
 
-/** Most index cells of one entry that `compare` looks for. */
+/** The maximum number of index cells of one entry that `compare` looks for. */
 const maxComparedCells = 4
 
-/** Most stale flags that a read fetches. If there are more, it compares all its cells with their entries. */
+/**
+ * The maximum number of stale flags that a read fetches. If there are more, the read compares all its cells with their
+ * entries.
+ */
 const maxReadStaleFlags = 256
 
 /** By how many milliseconds the clock of another writer may be ahead of ours. See `mayHaveExpired`. */
@@ -76,7 +79,7 @@ export interface Match {
   readonly item: Item
 }
 
-/** An index cell, taken apart. */
+/** A parsed index cell. */
 export interface Row {
   readonly key: Key
   /** The index key. */
@@ -131,7 +134,7 @@ export class IndexCells<K, V> {
   readonly flawedEntries: Key
   /** The range that tells whether a unique index may have duplicates. */
   readonly firstFlaw: CellRange
-  /** Key of the cell that says how far the build is, or later the comparison with new code. */
+  /** Key of the cell with the progress of the build (backfill), and later with that of a verification of new code. */
   readonly progress: Key
   /**
    * The error for reads, if this process's `of` gives other keys than the `of` that built these cells. This process
@@ -143,7 +146,7 @@ export class IndexCells<K, V> {
    * reads nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
-  /** The refutations of the generation that `verified` takes into account. */
+  /** How many failed verifications the generation had when `verified` was set (`IndexRegistry.setRefuted`). */
   refutations: number
   /** An operation calls this when it finds stale flags or pending entries. `MapIndexes` then removes the stale cells. */
   onStaleFlags: (tx: TxView) => void = () => {}
@@ -192,7 +195,7 @@ export class IndexCells<K, V> {
     return !(decodePart(cell, this.cells.length).part as ReadonlyArray<Part>).includes(null)
   }
 
-  /** Returns those of some cells or postings whose index key only one entry may have. */
+  /** Returns the given cells or postings whose index key must be unique. */
   uniqueAmong(cells: Iterable<Key>): ReadonlyArray<Key> {
     return this.isUnique ? [...cells].filter((cell) => this.isUniqueCell(cell)) : []
   }
@@ -269,7 +272,7 @@ export class IndexCells<K, V> {
   /**
    * Like `cellsOf`, but computes the cells only once per attempt. It is for a caller that then reads these cells.
    * The engine then fetches them, and runs the operation again. If `of` gave other keys each time, for example because
-   * it reads a clock, the operation would fetch for ever.
+   * it reads a clock, the operation would fetch forever.
    */
   cellsToRead(tx: TxView, cellKey: Key, value: Value | undefined): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
@@ -392,7 +395,10 @@ export class IndexCells<K, V> {
       tx.delete(cell + entrySuffix, presenceMarker)
   }
 
-  /** Deletes the flaw cell of an entry that has no unique key any more, because that cell has the entry's key. */
+  /**
+   * Deletes the flaw cell of an entry that no longer has a unique key. That cell contains the entry's key, so it must
+   * not be left behind.
+   */
   private removeFlaw(tx: TxView, entrySuffix: Key): void {
     const flaw = this.flawedEntries + entrySuffix
     if (tx.peek(this.firstFlaw).length > 0 && tx.get(flaw) !== undefined) tx.delete(flaw, presenceMarker)
@@ -433,7 +439,7 @@ export class IndexCells<K, V> {
     return tx.peek(this.firstFlaw).length > 0 || tx.range(this.firstFlaw).length > 0
   }
 
-  /** Fetches what `otherHolder` reads for these cells. */
+  /** Prefetches what `otherHolder` reads for these cells. */
   prefetchHolders(tx: TxView, cells: ReadonlyArray<Key>): void {
     tx.prefetch(cells, [this.firstFlaw])
     const ranges = this.hasDuplicates(tx) ? cells.map(holdersOf) : []
@@ -495,7 +501,7 @@ export class IndexCells<K, V> {
     )
   }
 
-  /** Returns the error for a lookup of a unique key that these entries have. They may be only the first. */
+  /** Returns the error for a lookup of a unique key that these entries share. More entries may share it. */
   sharedBy(cellKeys: ReadonlyArray<Key>): StoreError {
     const entries = cellKeys.map((cellKey) => formatEntry(this.suffixOf(cellKey)))
     const all = `${entries.join(", ")}${entries.length === holdersPerRead ? " and perhaps more" : ""}`
@@ -507,7 +513,10 @@ export class IndexCells<K, V> {
 
   // Postings ---------------------------------------------------------------------------------------------------------
 
-  /** Joins each index cell of an entry with the entry's suffix. These postings sort in the store's order. */
+  /**
+   * Returns the postings of an entry: each of its index cells, followed by the entry's suffix. Postings sort in the
+   * store's order.
+   */
   postingsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
     // `join` makes a flat string, which sorts faster and keeps nothing of the entry in memory.
     return Array.from(cells, (cell) => [cell, entrySuffix].join(""))
@@ -700,7 +709,7 @@ export class IndexCells<K, V> {
 
   /**
    * Returns the rows of a range whose status is `current` or `trusted`. Also removes some of the stale cells that it
-   * passes, so that they don't pile up.
+   * scans, so that they don't pile up.
    */
   private find(
     tx: TxView,
@@ -756,8 +765,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Compares cells with their entries, and groups them by status. The caller has got the cells by `tx.peek`, which does
-   * not add them to the read set. So this reads them again.
+   * Compares cells with their entries, and groups them by status. The caller has read the cells by `tx.peek`, which
+   * does not add them to the read set. So this reads them again.
    */
   private byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
     const keys = cells.map(({ key }) => key)
@@ -776,7 +785,7 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Removes the stale ones among some cells, as far as their entries have one of the `staleFlags`. Returns the stale
+   * Removes those of `cells` that are stale and whose entries have one of the `staleFlags`. Returns the stale
    * flags that must stay, because this process can't tell whether a cell is stale.
    */
   removeFlagged(tx: TxView, cells: ReadonlyArray<Item>, staleFlags: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {

@@ -4,7 +4,7 @@
  *
  * A read can't trust an index cell by itself. A process without the index leaves stale cells, and so does one whose `of`
  * has changed. But encoding all index keys of each row took 44 % of a process's time, with 20 keys in an entry. So this
- * compares the keys without encoding them, and remembers long lists of them. A stored value never changes, so its keys
+ * compares the keys without encoding them, and caches long lists of them. A stored value never changes, so its keys
  * stay right as long as the store or the read cache returns the same object.
  */
 import { type Key, type Part, Stamp } from "../../../core/keys/Key.ts"
@@ -12,10 +12,10 @@ import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 
-/** Fewer index keys are computed again, which costs less than remembering them. */
+/** If an entry has fewer index keys than this, computing them again costs less than caching them. */
 const minRememberedKeys = 4
 
-/** Index keys that one index remembers, in about 10 MB. With more, it forgets all. */
+/** The maximum number of index keys that one index caches, in about 10 MB. Beyond that, it clears the cache. */
 const maxRememberedKeys = 131_072
 
 type PartsOf = (tx: TxView, cellKey: Key, value: Value) => ReadonlyArray<unknown>

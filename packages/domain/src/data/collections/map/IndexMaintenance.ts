@@ -1,9 +1,9 @@
 /**
- * Lists, checks, completes, mends and drops the stored indexes of a map. `Migrations` (`check`, `layerCheck` and
+ * Lists, checks, completes, repairs and drops the stored indexes of a map. `Migrations` (`check`, `layerCheck` and
  * `migrate`), `DMap.storedIndexes` and `DMap.dropUnusedIndexes` call it.
  *
- * A *flaw* is a stored entry that violates an index, such as a duplicate of a unique key. To *mend* an index is to
- * build it anew, because other code has computed its cells. `of` is the function that gives an entry's index keys.
+ * A *flaw* is a stored entry that violates an index, such as a duplicate of a unique key. `repair` rebuilds an index
+ * whose cells were computed by other code. `of` is the function that gives an entry's index keys.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -25,19 +25,22 @@ import type { StoredIndex } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
 import { TotalCounters } from "./TotalCells.ts"
 
-/** Most cells that one transaction removes when an index is dropped. */
+/** The maximum number of cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
 
-/** Most notes of a total that one transaction removes, each with its two counters. */
+/**
+ * The maximum number of a total's notes that one transaction removes, each with its two counters. A note says that a
+ * count may have reached 0 (`TotalCells.ts`).
+ */
 const maxRemovedNotes = 256
 
 /**
- * Most catch-ups before a process begins to serve. It can't wait until no entry is pending, because flawed entries stay
- * pending.
+ * The maximum number of catch-ups (`indexEntries.ts`) before a process begins to serve. The process can't wait until no
+ * entry is pending, because flawed entries stay pending.
  */
 const maxDrainPasses = 4
 
-/** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
+/** How often `repair` rebuilds an index before it concludes that `of` gives other keys each time. */
 const maxReplacements = 2
 
 /**
@@ -81,7 +84,7 @@ export class IndexMaintenance {
 
   /**
    * Drops the indexes that were built by processes without this process's migrations. After `migrate`, such processes
-   * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `mend` has
+   * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `repair` has
    * replaced.
    */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
@@ -90,8 +93,8 @@ export class IndexMaintenance {
   }
 
   /**
-   * For `migrate`: removes all empty counters whose notes are due, also of totals that this process does not declare. The
-   * cleanup of a short process ends after a few steps, and the keys that it leaves may be personal data.
+   * For `migrate`: removes all empty counters whose notes are due, also of totals that this process does not declare.
+   * The cleanup of a short-lived process ends after a few steps, and the keys that it leaves may be personal data.
    */
   get removeEmptyCounters(): Work<void> {
     const { base, registry } = this.indexes
@@ -126,7 +129,7 @@ export class IndexMaintenance {
     }).pipe((self) => Effect.andThen(onlyOutside("Dropping an index"), outsideTransactions(self)))
   }
 
-  /** Deletes the flaw cells of the entries that are no duplicates any more. */
+  /** Deletes the flaw cells of the entries that are no longer duplicates. */
   private pruneFlaws(index: IndexCells<any, any>): Work<void> {
     return Effect.gen({ self: this }, function* () {
       let after: Key | undefined
@@ -143,7 +146,7 @@ export class IndexMaintenance {
     return outsideTransactions(findProblems(this.indexes.toCheck(), verification))
   }
 
-  /** What `untilReady` has found that must stop a start. */
+  /** The problems that `untilReady` has found, and that must keep a release from starting. */
   get recordedProblems(): Work<ReadonlyArray<IndexProblem>> {
     return outsideTransactions(recordedProblems(this.indexes))
   }
@@ -231,8 +234,8 @@ export class IndexMaintenance {
   }
 
   /**
-   * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that differ. Removes
-   * stale cells, and the cells of mended flaws.
+   * For `migrate`, when no old value is left. Verifies the declared indexes, and rebuilds those that differ. Removes
+   * stale cells, and the flaw cells of entries that were corrected.
    */
   mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.indexes

@@ -2,7 +2,7 @@
  * Records how the indexes of a map were built, and decides whether a process can use one of them.
  *
  * An index has one generation of cells for each definition. Processes with different definitions use different
- * generations, side by side. No process changes the index cells of a generation that it does not use.
+ * generations, which coexist. No process changes the index cells of a generation that it does not use.
  *
  * The store can't record code, such as `of`, the function that gives an entry's index keys. It records only a
  * *fingerprint*, a hash of the code's text. Code with a new fingerprint is first compared with a sample of the entries.
@@ -41,7 +41,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly fields?: ReadonlyArray<string> | undefined
   readonly key: Shape.Shape
   readonly value: Shape.Shape
-  /** The Schemas that migrations convert from, also those that have left the application. */
+  /** The Schemas that migrations convert from, including migrations that were since deleted from the code. */
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
@@ -66,14 +66,14 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
 /** A hash of the defaults for each name of a field. */
 export type DefaultHashes = Readonly<Record<string, number>>
 
-/** How far a build is. */
+/** The progress of a build (backfill). */
 export interface BuildProgress {
   /** Random, because two processes may begin from one snapshot, and commit before and after a `clear`. */
   readonly id: string
   /** The suffix of the last entry that is indexed. */
   readonly after: Key
   readonly count: number
-  /** The process that builds, and until when the others leave that to it, by the store's clock. */
+  /** The process that builds, and when its lease ends by the store's clock. */
   readonly lease?: { readonly clientId: string; readonly untilMillis: number } | undefined
 }
 
@@ -87,7 +87,7 @@ export interface Witness {
   readonly hash: number
 }
 
-/** Why `migrate` has built a generation anew: another `of` had built the one before. */
+/** Records that `migrate` has rebuilt a generation, because another `of` had built the previous one. */
 export interface Mending {
   /** The generation that is replaced. */
   readonly id: number
@@ -174,13 +174,16 @@ export interface Fingerprint {
   readonly code: number
   /** The fingerprint that the next release has, if it only deletes the migrations. */
   readonly codeWithoutMigrations: number
-  /** Also those that no entry needs yet, because an older release may still write such an entry. */
+  /**
+   * The hashes of all defaults. They include those that no entry needs yet, because an older release may still write
+   * such an entry.
+   */
   readonly defaults: DefaultHashes
   /** The names of the fields whose default an entry may need. */
   readonly neededDefaults: ReadonlyArray<string>
 }
 
-/** The most fingerprints that a generation remembers. It keeps the latest ones. */
+/** The maximum number of fingerprints that a generation records. It keeps the latest ones. */
 const maxVerifiedCode = 16
 
 const none: ReadonlyArray<Generation> = []
@@ -225,7 +228,7 @@ export class IndexRegistry {
     return this.list(tx).find((each) => each.id === id)?.state
   }
 
-  /** Returns how far a build is, or `undefined` before its start and after its end. */
+  /** Returns the progress of a build, or `undefined` before its start and after its end. */
   progressOf(tx: TxView, generation: Pick<Generation, "id" | "name">): BuildProgress | undefined {
     if (this.stateOf(tx, generation.id) !== "building") return undefined
     const stored = tx.get(cellPrefix(this.base.meta, "build", generation))
@@ -261,8 +264,9 @@ export class IndexRegistry {
   }
 
   /**
-   * Returns this process's migrations from the releases that use a generation. An index outlives those that keep its
-   * fields, also if only other processes declare it, so they are left out. The `sum` of a total may read any field.
+   * Returns this process's migrations from the releases that use a generation. Migrations that preserve the indexed
+   * fields are left out, because the index stays valid, even if only other processes declare it. The `sum` of a total
+   * may read any field.
    */
   migrationsAfter(tx: TxView, id: number): ReadonlyArray<PreparedMigration> {
     const { fields, isTotal, migrations, value } = this.definitionOf(tx, id)!
@@ -362,7 +366,7 @@ export class IndexRegistry {
   /**
    * Records that code has failed its trial. That code has already written to the generation, so the cells may no longer
    * match any other code either. All fingerprints therefore lose their verification. Running processes read only the
-   * list, so that counts the refutations.
+   * list of generations, so the number of refutations is stored there.
    */
   setRefuted(tx: TxView, id: number, code: number, entrySuffix: Key): void {
     const refutedCode = [...(this.definitionOf(tx, id)?.refutedCode ?? []), [code, entrySuffix] as const]

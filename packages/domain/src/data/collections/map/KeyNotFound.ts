@@ -19,7 +19,7 @@ export class KeyNotFound extends Schema.TaggedError<KeyNotFound>()("KeyNotFound"
 export const keyNotFound = (collection: string, key: unknown): Effect.Effect<never, KeyNotFound> =>
   Effect.fail(new KeyNotFound({ collection, key: format(key) }))
 
-/** Makes `update` of a `modify`, which returns `None` for a missing key. */
+/** Turns a `modify`, which returns `None` for a missing key, into an `update`, which fails. */
 export const failIfMissing = <E, R>(
   collection: string,
   key: unknown,

@@ -6,8 +6,8 @@
  * only records the entry as *pending*, and the next reader of that generation indexes the entry. If the entry
  * was there before, it also sets a *stale flag*, because its old cells may be left.
  *
- * A total counts as an index here. Only its cells are different (`TotalCells.ts`): each entry has a *share*, a cell
- * that says what the entry has added to the total.
+ * A total (a maintained aggregate) counts as an index here. Only its cells are different (`TotalCells.ts`): each entry
+ * has a *share*, a cell that says what the entry has added to the total.
  *
  * `DMap.ts` makes one `MapIndexes` for each map, even if it declares no index. `of` is the function of an index that
  * gives an entry's index keys.
@@ -204,7 +204,8 @@ export class MapIndexes<K, V> {
     // of the build.
     if (index === undefined || this.registry.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
-    // Other code may have spoiled the cells since the verification. This process then verifies them as a new one would.
+    // Other code may have spoiled the cells since the verification. This process then verifies them again, as a new
+    // process would.
     const refutations = this.registry.refutationsOf(tx, index.id)
     if (index.verified === "all" && refutations > index.refutations) {
       index.refutations = refutations
@@ -432,7 +433,7 @@ export class MapIndexes<K, V> {
     if (before !== undefined && generation.isTotal !== true)
       flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
     // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the
-    // generation any more, that cell would otherwise stay for ever.
+    // generation any more, that cell would otherwise stay forever.
     if (isRemoved) return tx.delete(todo, presenceMarker)
     tx.set(todo, presenceMarker)
     const { isUnique, name } = generation
@@ -461,8 +462,8 @@ export class MapIndexes<K, V> {
 
   /**
    * Returns the stored generation that matches a declared index, if there is one. Compares a sample of its cells with
-   * this process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, a total's notes start the
-   * cleanup.
+   * this process's `of`, and sets `mismatch` if they differ. Only reads. With `sweeps`, it also starts the cleanup of a
+   * total's empty counters (`sweepIfNoted`).
    */
   find(declared: Declared<K, V>, sweeps = false): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const { definition, options } = declared

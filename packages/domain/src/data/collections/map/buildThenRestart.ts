@@ -16,8 +16,9 @@ import { inAttempt } from "../../../stm/context/currentAttempt.ts"
 type Build = Effect.Effect<void, StoreError, any>
 
 export const buildThenRestart = ({ root, transaction }: Attempt, build: Build, reason: string): Build => {
-  // A build may take minutes, so other writers must not wait for it. But if they have outdated the index again, the
-  // transaction keeps its priority. Otherwise it might never catch up with them.
+  // A build may take minutes, so the transaction pauses its priority, which would block other writers meanwhile. But if
+  // they have outdated the index again, the transaction keeps its priority. Otherwise it might never catch up with
+  // them.
   const { lastAbortReason } = transaction
   if (lastAbortReason?._tag !== "Restart" || lastAbortReason.reason !== reason)
     contenderIn(transaction)?.pausePriority()

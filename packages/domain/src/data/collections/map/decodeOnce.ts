@@ -10,7 +10,7 @@ import type { Value } from "../../../core/values/Value.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 
-/** Most values that an attempt keeps. A page of `setMany` has 1,024 old and as many new ones. */
+/** The maximum number of values that an attempt caches. A page of `setMany` has 1,024 old and as many new ones. */
 const maxKeptValues = 4_096
 
 /** What each attempt has decoded of the map that it has indexed last. */

@@ -1,7 +1,7 @@
 /**
- * Finds the *flaws* that the build of an index or a total would meet, and writes nothing. A flaw is a duplicate of a
- * unique key, a sum that overflows, or an entry that can't be indexed. `indexProblems.ts` calls this for
- * `Migrations.check`.
+ * A dry run of the build (backfill) of an index or a total. It finds the *flaws* that the build would meet, and writes
+ * nothing. A flaw is a duplicate of a unique key, a sum that overflows, or an entry that can't be indexed.
+ * `indexProblems.ts` calls this for `Migrations.check`.
  *
  * Like the build, it reads the map in *runs*: as many entries as fit into memory (`indexPass.ts`). Duplicates and
  * overflows involve entries of different runs, and the keys of a large map don't fit into memory. So the first pass
@@ -19,7 +19,7 @@ import { amountsInPosting } from "./TotalCells.ts"
 
 type Index = IndexCells<any, any>
 
-/** Most flaws of one index that a check lists. */
+/** The maximum number of flaws that a check lists for one index. */
 export const maxListedFlaws = 10
 
 /**
@@ -45,7 +45,7 @@ class Findings {
     this.index = index
   }
 
-  /** Takes a posting in the first pass. */
+  /** Handles a posting (an index key with its entry's key) in the first pass. */
   summarize(posting: Key): void {
     const index = this.index
     if (index.kind === "total") for (const [, amount] of amountsInPosting(posting)) this.magnitude += Math.abs(amount)
@@ -59,7 +59,7 @@ class Findings {
     return this.sharers.size > 0 || !Number.isSafeInteger(this.magnitude)
   }
 
-  /** Takes a posting in the second pass. */
+  /** Handles a posting in the second pass. */
   examine(posting: Key): void {
     const index = this.index
     if (index.kind === "index") {

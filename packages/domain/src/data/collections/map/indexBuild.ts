@@ -1,6 +1,6 @@
 /**
- * Builds new indexes and totals from the stored entries of a map, for `MapIndexes.ts`. It works in *runs*: each reads
- * some entries, writes their cells in sorted order (`indexPass.ts`), and records the progress.
+ * Builds (backfills) new indexes and totals from the stored entries of a map, for `MapIndexes.ts`. It works in *runs*:
+ * each reads some entries, writes their cells in sorted order (`indexPass.ts`), and records the progress.
  *
  * A cell of each generation has that progress, and the lease of the process that builds. The other processes wait, and
  * continue from there if that lease ends.
@@ -21,8 +21,8 @@ import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRegistry.ts"
 type Index = IndexCells<any, any>
 
 /**
- * Most entries of a run. A process begins with a short run, and doubles the length up to this. So if it dies, the
- * unfinished run is at most about half of its work.
+ * The maximum number of entries in a run. A process begins with a short run, and doubles the length up to this. So if
+ * it dies, the unfinished run is at most about half of its work.
  */
 const maxRunEntries = 50_000
 
@@ -75,7 +75,7 @@ const resume = (tx: TxView, { registry }: Indexes, index: Index) => {
   if (stored === undefined) tx.set(index.progress, jsonValue(progress))
   const { epoch } = tx
   // A `clear`, an import, a drop and a restore remove entries without stale flags. Cells from a run that was read
-  // before would then stay for ever. So each write of the run checks that the build and the epoch are still the same.
+  // before would then stay forever. So each write of the run checks that the build and the epoch are still the same.
   const isValid = (later: TxView) => registry.progressOf(later, index)?.id === progress.id && later.epoch === epoch
   return { index, isValid, ...progress }
 }

@@ -28,7 +28,10 @@ export const codeOf = (functions: ReadonlyArray<unknown>): number =>
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
 
-/** `Formatter` hides secrets, so it only serves for opaque objects. The store gets nothing but a hash of the text. */
+/**
+ * Returns the text of a default. `Formatter` hides secrets, and so would hide a change of one. It is only the fallback
+ * for opaque objects. The store gets only a hash of the text.
+ */
 const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
 
 interface ComputedDefault extends Default {

@@ -34,7 +34,9 @@ type Index = IndexCells<any, any>
 /** Entries that one step of a build or a catch-up reads. */
 export const maxBuildItems = 500
 
-/** Most writes that one transaction makes to index stored entries, unless a single entry needs more. */
+/**
+ * The maximum number of writes that one transaction makes to index stored entries, unless a single entry needs more.
+ */
 export const maxIndexWrites = 5_000
 
 /**
@@ -44,8 +46,8 @@ export const maxIndexWrites = 5_000
 const firstChangedItems = 16
 
 /**
- * Most pending entries that one step of a background catch-up indexes. The number is small because the store checks a
- * range for each unique key, and other commits wait meanwhile.
+ * The maximum number of pending entries that one step of a background catch-up indexes. The number is small because the
+ * store checks a range for each unique key, and other commits wait meanwhile.
  */
 export const maxPendingPerStep = 100
 
@@ -62,7 +64,7 @@ export interface UnreadableEntry {
 
 export type OnUnreadable = (entry: UnreadableEntry) => void
 
-/** Whether so many entries are pending that an operation would need more than one fetch for them. */
+/** Whether an operation would need more than one fetch for the pending entries. */
 export const hasBacklog = (index: Index, tx: TxView): boolean =>
   tx.peek(firstPending(index)).length >= firstChangedItems
 
@@ -217,7 +219,8 @@ const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<Inde
     tx.delete(index.changedEntries + entrySuffix)
     if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
   }
-  // The writers of these entries may have left the cells of earlier values, which no read may ever pass.
+  // The writers of these entries may have left the cells of earlier values, and no read might ever come across these
+  // cells and remove them.
   if (index.kind === "index" && entries.some(({ found }) => Result.isSuccess(found))) index.onStaleFlags(tx)
 }
 
@@ -281,15 +284,15 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
 
 /**
  * Checks up to `limit` entries with a flaw cell again, beginning after the suffix `after`. Returns the flaws that still
- * exist, and where to continue if there may be more. With `prune`, an entry that is no duplicate any more becomes the
+ * exist, and where to continue if there may be more. With `prune`, an entry that is no longer a duplicate becomes the
  * owner of its unique keys, and its flaw cell is deleted.
  */
 export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number, prune: boolean) => {
   const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
   const entries = readEntries(index, tx, entrySuffixes, Infinity)
   const flaws = flawsOf(index, tx, entries)
-  // An expired entry keeps its flaw cell. Without any flaw cell, its removal would not look for its cells as a
-  // duplicate.
+  // An expired entry keeps its flaw cell. If the index had no flaw cell at all, the entry's removal would not look for
+  // the cells that it has as a duplicate.
   const isMended = ({ entrySuffix, found, isLive }: IndexedEntry) =>
     Result.isSuccess(found) && !flaws.has(entrySuffix) && (isLive || found.success.size === 0)
   const mended = prune ? entries.filter(isMended) : []

@@ -2,8 +2,9 @@
  * The pass over a map that builds, checks or verifies its indexes and totals (`indexBuild.ts`, `dryBuild.ts`,
  * `indexVerification.ts`). It decodes each entry once for all of them.
  *
- * The pass gathers the postings of many entries in a *run*. It visits them in the order of the store, so that
- * neighbours share a block or a page. An entry's *suffix* is its key without the prefix of the map.
+ * The pass gathers the postings (an index key with its entry's key) of many entries in a *run*. It visits them in the
+ * order of the store, so that neighbours share a block or a page. An entry's *suffix* is its key without the prefix of
+ * the map.
  *
  * An entry may change between the time it is read and the time its postings are visited. For a build that does no harm:
  * while a generation is `building`, all writers mark their entries as pending, and set stale flags. A verification
@@ -39,7 +40,7 @@ export type Pace = <A>(step: Work<A>) => Work<A>
 
 export const thenYield: Pace = (step) => Effect.tap(step, Effect.yieldNow)
 
-/** Most bytes of the postings of a run. */
+/** The maximum size of the postings of a run, in bytes. */
 const maxRunBytes = 8 * 1024 * 1024
 
 /** Postings that one transaction writes or looks for. */

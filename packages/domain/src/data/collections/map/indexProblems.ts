@@ -75,7 +75,8 @@ const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
 
 /**
  * Whether a generation of an earlier release may need a field that this release's migrations change. This process lacks
- * that release's `of`. If its own has the same fingerprint, it watches which fields that reads of `limit` entries.
+ * that release's `of`. If its own `of` has the same fingerprint, it runs that on `limit` entries, and records which
+ * fields are read.
  */
 const isLeftBehind = (
   { base, registry }: Indexes,
@@ -144,7 +145,10 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
   return [...problems, ...left.map((generation) => leftBehind(map, generation))]
 })
 
-/** For a map whose indexes are open and complete: returns the problems that stop a start. It makes no pass over the entries. */
+/**
+ * For a map whose indexes are open and complete: returns the problems that must keep a release from starting. It makes
+ * no pass over the entries.
+ */
 export const recordedProblems = Effect.fnUntraced(function* (map: Indexes) {
   const doubted = yield* map.operation((tx) =>
     map.declared

@@ -35,7 +35,7 @@ import type { SchemaContext } from "../../schema/synchronous.ts"
 
 /**
  * A read inside a transaction indexes pending entries only in memory, and undoes these writes afterwards. This is the
- * most writes that it may make. If it needs more, the entries are first indexed permanently, in other transactions.
+ * maximum number of such writes. If it needs more, the entries are first indexed permanently, in other transactions.
  */
 const maxUndoneWrites = 500
 
@@ -53,8 +53,8 @@ const readsOf = (plan: Plan): Reads =>
 interface Planned<K, V, P extends Plan> {
   readonly index: IndexCells<K, V>
   /**
-   * The error of a page counts only once the snapshot has confirmed `index`. After a rebuild, this process may use
-   * another generation than the snapshot, and would refuse a valid cursor.
+   * If planning a page fails, the error is thrown only after the snapshot has confirmed `index`. After a rebuild, this
+   * process may use another generation than the snapshot, and would refuse a valid cursor.
    */
   readonly plan: Result.Result<P, unknown>
   readonly reads: Reads
@@ -95,7 +95,7 @@ interface Reading<K, V, P extends Plan = PagePlan> {
  * these cases the read undoes its writes once it has its result.
  *
  * But the read then leaves the work undone, and a server's queries and functions always read inside transactions. The
- * pending entries and stale cells that another release has left would slow them down for ever. So the
+ * pending entries and stale cells that another release has left would slow them down forever. So the
  * process repeats such a read in the background, and this time commits its writes.
  */
 export const read = <K, V, P extends Plan, A>(
@@ -177,12 +177,12 @@ export const readRange = <K, V, A>(
 ): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
   inPages(indexes.base, `${name}.${label}`, (page) => readPage(indexes, name, label, cellsOf, run, page))
 
-/** Returns the cells of a page behind the offset, without their entries. */
+/** Returns the cells of a page after the offset, without their entries. */
 const rowsOf = ({ index, plan: { page, range }, tx }: Reading<any, any>) =>
   page.read(range, (cells) => index.rows(tx, cells))
 
 /**
- * Returns the cells of a page behind the offset, with their entries. Leaves out the entries whose keys are in
+ * Returns the cells of a page after the offset, with their entries. Leaves out the entries whose keys are in
  * `skipped`.
  */
 const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> => {

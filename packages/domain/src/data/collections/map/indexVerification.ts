@@ -38,7 +38,7 @@ type Index = IndexCells<any, any>
 /** The indexes that a process uses, each with its declaration. */
 export type Chosen = ReadonlyMap<Index, Declared<any, any>>
 
-/** How far the comparison of an index with its map has come. The index has all entries up to `cursor`. */
+/** The progress of the comparison of an index with its map. The index has all entries up to `cursor`. */
 export interface IndexProgress {
   readonly collection: string
   readonly index: string
@@ -62,7 +62,7 @@ export interface VerificationOptions<E, R> {
 }
 
 export interface Verification<E, R> extends VerificationOptions<E, R> {
-  /** The comparison of an index ends after about so many entries. */
+  /** The comparison of an index ends after about this many entries. */
   readonly maxEntries: number
   readonly pace: Pace
 }
@@ -73,14 +73,14 @@ export interface Verification<E, R> extends VerificationOptions<E, R> {
 const runGrowth = 4
 
 /**
- * Most witnesses that a generation records. A *witness* is an entry that shows a difference between two versions of
- * `of`.
+ * The maximum number of witnesses that a generation records. A *witness* is an entry that shows a difference between
+ * two versions of `of`.
  */
 const maxWitnesses = 8
 
 /**
  * A verification has two phases. First it goes through the entries, to find cells that the index lacks. Then it goes
- * through the index, to find cells that are too many. A position in the second phase begins with this byte, which no
+ * through the index, to find surplus cells. A position in the second phase begins with this byte, which no
  * entry's suffix begins with.
  */
 const inIndex = "\xff"
@@ -160,8 +160,8 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
 const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore(map.operation(write))
 
 /**
- * Trusts an index from now on. Tells the store, so that the next process with this code needs no verification. If no old
- * value is left (`isMigrated`), that also holds for this code without its migrations.
+ * Trusts an index from now on. Records this in the store, so that the next process with this code needs no
+ * verification. If no old value is left (`isMigrated`), that also holds for this code without its migrations.
  */
 export const markVerified = (
   map: Indexes,
@@ -223,7 +223,7 @@ export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: C
   return unknown.filter((index) => !indexes.includes(index))
 })
 
-/** How far the verification for a fingerprint is. */
+/** The progress of the verification for a fingerprint. */
 type Progress = readonly [code: number, cursor: string]
 
 /**
@@ -261,8 +261,8 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
 })
 
 /**
- * Stops using an index that differs from this process's code. This process has already written to it, so the store is
- * told that the index may not match any other code either.
+ * Stops using an index that differs from this process's code. This process has already written to it, so it records in
+ * the store that the index may not match any other code either.
  */
 const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: Declared<any, any>, entrySuffix: Key) {
   const mismatch = (index.mismatch = index.differsAt(entrySuffix))
@@ -275,8 +275,8 @@ const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, declared: 
 })
 
 /**
- * Returns the error for an index that differs, if `migrate` must not build it anew. Two releases with different defaults
- * would otherwise do so in turns.
+ * Returns the error for an index that differs, if `migrate` must not rebuild it. Two releases with different defaults
+ * would otherwise keep rebuilding it for each other.
  */
 export const needsNewVersion = (
   tx: TxView,
@@ -294,7 +294,7 @@ export const needsNewVersion = (
 }
 
 /**
- * Replaces a generation that lacks the entries `missing`. It builds a new one beside it, and then marks the old one as
+ * Replaces a generation that lacks the entries `missing`. It builds a second generation, and then marks the old one as
  * `dropping`, which makes all processes open the index again. Adding the missing cells to the old generation would be
  * cheaper. But a running process with the other `of` would never notice that, and would spoil the index again.
  */

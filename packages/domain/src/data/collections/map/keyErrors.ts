@@ -1,4 +1,4 @@
-/** Words the errors of `IndexCells.ts` that say why an entry can't have its keys in an index or a total. */
+/** The error messages of `IndexCells.ts` that say why an entry can't have its keys in an index or a total. */
 import { limitExceeded } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"

@@ -3,7 +3,8 @@
  * remove, all tasks without a date.
  *
  * The rule is that of SQL's comparison of rows. The first field in which a key differs from a bound decides. If the key has a
- * null there, the key is not selected. Such keys are below a lower bound anyway. An upper bound has a *gap* for each field.
+ * null there, the key is not selected. Such keys are below a lower bound anyway. Below an upper bound they must be
+ * skipped, so the range has a *gap* for each nullable field.
  */
 import type { Range as CellRange } from "../../../core/commits/Commit.ts"
 import type { Key, Part } from "../../../core/keys/Key.ts"
@@ -41,7 +42,7 @@ export const selectCells = (
     // A lower bound that names this null asks for it.
     if (lowerBounds.some((bound) => bound.startsWith(nulls))) continue
     const gap = rangeWithin(nulls)
-    // With a prefix, the gap is usually at the start. The range then begins behind the gap, and stays one read.
+    // With a prefix, the gap is usually at the start. The range then begins after the gap, and stays one read.
     // A null is the lowest part and has one byte, so no key is between the fields before the null and the gap.
     if (nulls.slice(0, -1) > start) gaps.push(gap)
     else if (gap.end > start) start = gap.end

@@ -49,7 +49,7 @@ export interface PageRead {
   readonly pageOf: <A extends { readonly key: Key }>(found: ReadonlyArray<A>) => Page<A>
 }
 
-/** A page with a fixed end proposes a split when it has more than so many times its limit. */
+/** A page with a fixed end proposes a split when it has more than this many times its limit. */
 const splitFactor = 2
 
 /**

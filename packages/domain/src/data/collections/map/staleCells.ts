@@ -1,7 +1,8 @@
 /**
  * Searches an index for cells that don't match their entries. It reads all cells of the index, but only few entries.
  *
- * - `removeStaleCells` removes the cells that stale flags announce. It runs in the background, and in `migrate`.
+ * - `removeStaleCells` removes the outdated cells of the entries that have a stale flag (`IndexCells.ts`). It runs in
+ *   the background, and in `migrate`.
  * - `surplusPages` finds cells without such a flag, for `indexVerification.ts`. These show that other code than this
  *   process's `of` has computed the index keys.
  *

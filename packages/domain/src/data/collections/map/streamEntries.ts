@@ -35,7 +35,7 @@ interface Keeper<State> {
   readonly stateOf: (tx: TxView) => State
   /**
    * Returns the function that runs the reads of the later pages. `keep` is called within `runFirst`, so that a busy
-   * store can't forget the version before it is held.
+   * store can't truncate the version from its log before it is held.
    */
   readonly keep: (state: State) => Effect.Effect<Runner, StoreError, any>
 }

@@ -1,8 +1,8 @@
 /**
  * Lets fibers of one process that take items from the same collection share commits. On their own, they would all read
- * the same first item, and need a commit each. Instead the *first* fiber takes one item for each fiber that waits, in
- * one transaction. The fibers get their items in the order of their arrival. Then the next waiting fiber becomes the
- * first. A fiber that arrives during an attempt waits for the next one.
+ * the same first item, and need a commit each. Instead the *first* fiber, the leader of the group, takes one item for
+ * each fiber that waits, in one transaction. The fibers get their items in the order of their arrival. Then the next
+ * waiting fiber becomes the first. A fiber that arrives during an attempt waits for the next one.
  *
  * Measured in simulated time, with a store that is 1 ms away: 64 takers in one process make 44 calls to the store.
  * Without group takes they make 854 calls, in a fifth less time.
@@ -33,7 +33,7 @@ import { InWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
 
-/** Number of fibers that one transaction takes for at most. */
+/** The maximum number of fibers for which one transaction takes items. */
 const maxGroupFibers = 1_024
 
 /** What this module needs of a `Collection`. */
@@ -73,8 +73,8 @@ export class GroupTake<A> {
   /** Whether the last commit took for several fibers. */
   private wasGroup = false
   /**
-   * Most fibers that the next transaction takes for. This is halved when items are too large together, and grows again
-   * by one with each full group.
+   * The maximum number of fibers for which the next transaction takes items. This is halved when items are too large
+   * together, and grows again by one with each full group.
    */
   private maxFibers = maxGroupFibers
   /** Number of items that the commit in flight takes. */
@@ -126,7 +126,8 @@ export class GroupTake<A> {
 
   private waitInQueue(source: Source<A>, becomeFirst: () => void): Effect.Effect<TakeResult<A>> {
     return Effect.callback((resume) => {
-      // The fiber may have yielded since it found the group. If that has ended meanwhile, nothing would wake it.
+      // The fiber may have yielded since it found the group. If the group has ended meanwhile, nothing would wake the
+      // fiber.
       if (!this.isTaking) {
         becomeFirst()
         return resume(Exit.succeed("first"))
@@ -238,7 +239,7 @@ export class GroupTakes<A> {
     this.source = {
       ...source,
       // A codec may wait for the first time when a group has formed already. It would decode the items of all fibers
-      // with the services of the first, so that one takes only its own.
+      // with the services of the first, so the first fiber then takes only its own item.
       take: (wanted, found) => source.take((tx) => Math.min(wanted(tx), base.waitsForCodec ? 1 : maxGroupFibers), found)
     }
   }

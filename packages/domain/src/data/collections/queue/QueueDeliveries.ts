@@ -29,7 +29,7 @@ export interface HeldItem extends LeasedItem {
   readonly cleanupKey: Key
 }
 
-/** The same with its value. */
+/** A `HeldItem` with its value. */
 export interface InFlight<A> extends HeldItem {
   readonly delivery: Omit<Delivery<A>, "done">
 }
@@ -53,7 +53,10 @@ export const itemProviderOf = <A>(queue: Queue<A>, twoPhaseTakes: QueueTwoPhaseT
       unreadable.leave(tx, item, reader)
       return { unreadable: labelOf(cells.stampOf(item.key)), why: read.failure.message }
     })
-  /** Returns no items if there may be more behind unreadable ones. Otherwise waits for the first. */
+  /**
+   * Returns the next items. If it finds none, it waits for one, unless there may be more items beyond the unreadable
+   * ones. Then it returns none.
+   */
   const find = (tx: TxView, count: number, reader: number | undefined) => {
     const { isMore, items } = unreadable.nextAvailable(tx, count, reader)
     return items.length > 0 || isMore ? items : cells.wait(tx, forReader(base, reader))
@@ -154,8 +157,8 @@ export const remove = ({ cells }: Queue<any>, tx: TxView, { cleanup, cleanupKey,
 /**
  * Requeues an item whose handler has not succeeded:
  * - After a failure, the item waits for its next delivery, or becomes a dead letter.
- * - An interruption counts as no delivery. It counts as an interruption of the item, unless `isOfWorker` is set. That
- *   says that the caller is a worker, which is only interrupted when it stops.
+ * - An interruption does not count as a delivery. It counts as an interruption of the item, unless `isOfWorker` is set.
+ *   That says that the caller is a worker, which is only interrupted when it stops.
  *
  * Does nothing if the session has ended, because its cleanup action then requeues the item.
  */

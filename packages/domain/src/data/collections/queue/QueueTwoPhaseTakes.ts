@@ -16,8 +16,8 @@
  *
  * A new item wakes a taker in every process that waits. All of them would try to commit, and only one can win. So a
  * process that has lost such a race backs off at its next wake-ups: it waits until the usual winner has had time to
- * take the item, and only then looks. Offers thus needn't choose which process to wake, and if the winner has died, the
- * item waits only for that short time.
+ * take the item, and only then reads the queue. Offers thus needn't choose which process to wake, and if the winner has
+ * died, the item waits only for that short time.
  */
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -52,11 +52,14 @@ type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 /** One take of a queue. `R` is what it returns for an item. */
 export interface TakeRequest<R> {
   readonly label: string
-  /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
+  /**
+   * Returns the maximum number of items to take. Each attempt calls it again, because more fibers may be waiting by
+   * then.
+   */
   readonly wanted: (tx?: TxView) => number
   /**
    * Called with the number of items that the commit in flight takes. For a two-phase take, it is called twice: before
-   * with the most that it may take, and afterwards with the real number.
+   * with the maximum that it may take, and afterwards with the real number.
    */
   readonly found?: (count: number) => void
   /** Takes in one commit: reads up to `max` items and removes them. It may wait for items. */
@@ -121,7 +124,8 @@ export class QueueTwoPhaseTakes {
         this.backoffMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxBackoffMillis))
         wokenMillis = undefined
       }
-      // The codec may have begun to wait since this take did. A two-phase take would then only return its items.
+      // The codec may have turned out to need an effect since this take began. A two-phase take can't wait for a codec,
+      // and would only requeue its items.
       if (this.base.hasCodecWaited || this.base.waitsForCodec) return takeByRead(tx, request, max)
       // Other takes of this process may have begun to use two phases meanwhile. A read would conflict with each of
       // them, so this take uses two phases, too. That applies only to a take of one item. Takes of several items

@@ -1,11 +1,12 @@
 /**
- * Lets the handlers of a queue pass over items that this process can't decode. During a deploy, for example, a newer
+ * Lets the handlers of a queue skip items that this process can't decode. During a deploy, for example, a newer
  * release may offer items that only its own processes can read.
  *
  * Requeuing such an item with a delay would not leave it to the others, because this process could take it again each
- * time. So the item moves to the delayed list as an item that is due already. Every take reads the due items first, so
- * a process that can decode the item takes it immediately. This process remembers up to which key it can decode no due
- * item, and begins its next read there. A server does the same for each reader among its clients (`leases/readers.ts`).
+ * time. So the item moves to the delayed section of the queue, as an item that is due already. Every take reads the due
+ * items first, so a process that can decode the item takes it immediately. This process keeps a skip cursor: it can't
+ * decode any due item before that key, so its next read begins there. A server keeps one for each `reader`, which is
+ * the digest of a client's Schema (`leases/readers.ts`).
  */
 import * as Result from "effect/Result"
 import type { Range } from "../../../core/commits/Commit.ts"
@@ -18,16 +19,16 @@ import type { Collection } from "../base/Collection.ts"
 import type { QueueCells } from "./QueueCells.ts"
 
 /**
- * After so many milliseconds, a process forgets what it has passed. It then warns again, and finds an item that a slow commit
- * has put among the passed ones.
+ * After this many milliseconds, a process discards its skip cursor. It then tries the skipped items again, so that
+ * `LeasedHandlers.ts` warns again. It also finds an item that a slow commit has put before the cursor.
  */
 const rememberMillis = retryUnreadableMillis
 
-/** Least number of due items that a take reads while it passes some. */
+/** The minimum number of due items that a take reads while there is a skip cursor. */
 const minPageItems = 128
 
 interface Passed {
-  /** This process can read no due item before this key. */
+  /** All due items before this key are undecodable for this process. */
   end: Key
   readonly sinceMillis: number
 }
@@ -42,14 +43,14 @@ export class UnreadableItems {
     this.cells = cells
   }
 
-  /** Leaves an item to other processes. That is no delivery. */
+  /** Skips an item, and leaves it to other processes. This does not count as a delivery. */
   leave(tx: TxView, item: Item, reader: number | undefined): void {
     this.cells.setAside(tx, item)
     const owner = forReader(tx.store, reader)
     if (!this.passed.has(owner)) this.passed.set(owner, { end: this.cells.delayed, sinceMillis: tx.nowMillis() })
   }
 
-  /** Like `QueueCells.nextAvailable`, without the items that were left. `isMore` says that it has not seen all due items. */
+  /** Like `QueueCells.nextAvailable`, without the skipped items. `hasMore` says that it has not read all due items. */
   nextAvailable(
     tx: TxView,
     max: number,
@@ -59,7 +60,7 @@ export class UnreadableItems {
     const passed = this.passedIn(tx, forReader(tx.store, reader))
     if (passed === undefined) return { items: cells.nextAvailable(tx, max), isMore: false }
     tx.wakeAt(passed.sinceMillis + rememberMillis)
-    // The operation runs again after each fetch. If `passed.end` advanced in each of these runs, one transaction would
+    // The operation runs again after each fetch. If `cursor.end` advanced in each of these runs, one transaction would
     // read all due items. So it advances only below, after all reads have succeeded.
     let [end, isMore] = [passed.end, false]
     const read = (range: Range) => {

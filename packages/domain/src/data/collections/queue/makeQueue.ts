@@ -28,7 +28,7 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
     let next = Number.POSITIVE_INFINITY
     let unseen: ReadonlyArray<Range> | undefined
     // The search is a transaction of its own that only reads. The transaction that deletes then reads only the expired
-    // items. So it conflicts with takers of these items, but not with takers of all others that the search has passed.
+    // items. So it conflicts with takers of these items, but not with takers of all others that the search has scanned.
     const find = inSmallSteps(maxEvictedItems, (limit) =>
       base.operation("evict", (tx) => cells.findExpired(tx, limit, unseen))
     )
@@ -44,7 +44,7 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
 
 /**
  * If a process dies while it handles items, another process must notice that and requeue them. Every process with a
- * session watches for dead sessions. But a process that only calls `take` has no session, and could wait for ever for
+ * session watches for dead sessions. But a process that only calls `take` has no session, and could wait forever for
  * such items. So if any item is in flight, this makes the process watch, too.
  */
 const observeHandlers = (base: Collection<any>, cells: QueueCells) =>

@@ -20,7 +20,7 @@ export const tagOf = (nowMillis: number, random: number): number =>
 
 export const millisOfTag = (tag: number): number => Math.floor(tag / 1024)
 
-/** When the message of a cursor was published, by the clock of its publisher. Imported messages don't say. */
+/** When the message of a cursor was published, by the clock of its publisher. `undefined` for an imported message. */
 export const publishedMillisOf = (cursor: Cursor): number | undefined => {
   const { tag } = positionOf(cursor)
   return tag === undefined ? undefined : millisOfTag(tag)

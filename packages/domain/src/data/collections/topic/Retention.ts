@@ -3,7 +3,7 @@
  *
  * Messages usually expire in the order in which they were published, so they are removed from the front. After the time
  * to live was shortened, the messages at the front are *long-lived*: they expire after later messages. Those later
- * messages would then stay in the store. So a *sweep*, which here means a walk through the topic, passes the long-lived
+ * messages would then stay in the store. So a *sweep*, which here means a scan of the topic, skips the long-lived
  * messages, and removes the expired messages behind them.
  *
  * A reader learns that it has missed messages when it finds an expired message. So a sweep leaves the last message of
@@ -19,20 +19,20 @@ import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
 
-/** Messages that one transaction reads or removes at most. */
+/** The maximum number of messages that one transaction reads or removes. */
 export const maxPageMessages = 256
 
 /**
- * A sweep starts over when a long-lived message that it has passed expires. It must then read all passed messages
- * again. To limit that cost, it starts over no sooner than this many milliseconds for each message that it has passed.
+ * A sweep starts over when a long-lived message that it has skipped expires. It must then read all skipped messages
+ * again. To limit that cost, it waits at least this many milliseconds for each skipped message.
  */
 const restartMillisPerMessage = 1
 
-/** How far a sweep has come. */
+/** The progress of a sweep. */
 interface Sweep {
   readonly from: Key
   readonly startedMillis: number
-  /** The number of long-lived messages that the sweep has passed, and when the first of them expires. */
+  /** The number of long-lived messages that the sweep has skipped, and when the first of them expires. */
   readonly passed: number
   readonly passedExpiryMillis: number
 }
@@ -119,7 +119,7 @@ export class Retention {
     return this.sweep(tx, continues ? last : fresh, Math.max(2, limit))
   }
 
-  /** Moves a sweep on by a page, up to the first message that is neither expired nor long-lived. */
+  /** Advances a sweep by a page, up to the first message that is neither expired nor long-lived. */
   private sweep(tx: TxView, before: Sweep, limit: number): Step {
     const now = tx.nowMillis()
     const found = this.page(tx, before.from, limit)

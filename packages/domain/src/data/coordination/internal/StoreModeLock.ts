@@ -2,8 +2,8 @@
  * Implements `Coordination.modes` and, through `semaphore.ts`, `Coordination.semaphore`. Each mode has a function that
  * says with which holders it is compatible. A semaphore is such a lock with one mode.
  *
- * A request is one commit, which also grants it if the queue is empty. Otherwise the request waits as
- * `HeldModeRequest.ts` says. Nothing polls. A release is one commit.
+ * A request is one commit, which also grants it if the queue is empty. Otherwise the request waits
+ * (`HeldModeRequest.ts`). Nothing polls. A release is one commit.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -203,7 +203,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     return new HeldPermits(held, { weight, permits: queue.permits }, onLook)
   }
 
-  /** Makes a request under this process's session. If it doesn't complete, it is removed. */
+  /** Makes a request under this process's session. If the call fails or is interrupted, the request is removed. */
   private request<A>(
     mode: M,
     options: LockRequest,

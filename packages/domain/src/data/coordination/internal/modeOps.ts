@@ -31,7 +31,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 import type { NamedStatus } from "../CoordinationTypes.ts"
 
-/** Most *followers* of a grant: waiting requests behind it that the same commit grants, too. */
+/** The maximum number of *followers* of a grant: waiting requests behind it that the same commit grants, too. */
 const maxFollowers = 256
 
 /** The queue of one lock. */
@@ -154,8 +154,8 @@ export const requestPermits = (
   isOpen(tx, session) ? { index: append(tx, queue, session.id, nonce, fields, isEmpty), isGranted: isEmpty } : undefined
 
 /**
- * Returns the earlier requests for a semaphore, or `undefined` if the cleanup action is gone. Costs one trip, or more
- * if many of them fit into the permits together.
+ * Returns the earlier requests for a semaphore, or `undefined` if the cleanup action is gone. Costs one round trip, or
+ * more if many of them fit into the permits together.
  */
 export const ticketsAhead = (tx: TxView, queue: Key, actionKey: Key, own: Demand): TicketsAhead | undefined => {
   const range = { start: queue, end: queue + stampOf(actionKey), limit: firstLimit(own), reverse: true }

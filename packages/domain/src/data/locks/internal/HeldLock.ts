@@ -103,7 +103,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     return local === undefined ? commit : Effect.onExitPrimitive(commit, () => void local.leave())
   }
 
-  /** [7, 8] Looks once whether the request is granted. */
+  /** [7, 8] Checks once whether the request is granted. */
   get isGranted(): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
     return this.look((tx) => this.readAhead(tx))
   }
@@ -187,13 +187,13 @@ export class HeldLock<Id> extends HeldRequest<Id> {
       )
       const cancel = Operation.make(store, `lock.${tree}.cancelUpgrade`, (tx) => {
         lockOps.releaseByNonce(tx, this.session.id, nonce)
-        // The failed upgrade may have taken effect, so it is taken back by a downgrade. But this cleanup may run late,
+        // The failed upgrade may have taken effect, so a downgrade undoes it. But this cleanup may run late,
         // after another upgrade has begun that relies on the stronger tickets. Then they must stay.
         if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.actionKey, this.nodes)
       })
       return outsideLocks(
         Effect.onExit(withOutageRetries(steps), (exit) => {
-          // A server takes nothing back for a client. The client does that itself.
+          // A server undoes nothing for a client. The client does that itself.
           if (exit._tag === "Success" || client !== undefined) return Effect.void
           this.nodes = before
           return releaseInBackground(store, cancel, exit)

@@ -87,8 +87,8 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
 
   /**
    * Waits until the request is granted. `queue` is the key prefix of its queue, in which at most `maxWaiters` may wait.
-   * A caller that knows the request to be far back in the queue passes `untilNear`. The request then reads nothing from
-   * the queue until that effect has ended.
+   * A caller that knows the request to be far back in the queue passes `untilNear`. That effect ends when the request
+   * is near the front, and until then the request reads nothing from the queue.
    */
   protected waitInQueue(
     queue: Key,
@@ -98,8 +98,8 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
   ): Effect.Effect<void, Failure, Id> {
     const { label, store } = this
     return withinQuota({ label, prefix: queue, store, max: maxWaiters }, this, ({ admit, tryAdmit }) => {
-      // The first look waits only if the request can be counted towards `maxWaiters` without a commit. Otherwise it
-      // returns false, and `wait` first reserves room and then looks again.
+      // The first check waits only if the request can be counted towards `maxWaiters` without a commit. Otherwise it
+      // returns false, and `wait` first reserves capacity and then checks again.
       const look = this.look(read, tryAdmit)
       const wait = admit.pipe(Effect.andThen(untilNear ?? Effect.void), Effect.andThen(look), Effect.asVoid)
       return untilNear === undefined ? Effect.flatMap(look, (isGranted) => (isGranted ? Effect.void : wait)) : wait
@@ -140,7 +140,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
     })
   }
 
-  /** Looks once whether the request is granted. */
+  /** Checks once whether the request is granted. */
   abstract get isGranted(): Effect.Effect<boolean, Failure, Id>
 
   /** Deletes the cleanup action and its tickets. */

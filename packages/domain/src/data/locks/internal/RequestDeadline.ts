@@ -43,7 +43,7 @@ export class RequestDeadline {
   }
 }
 
-/** Starts the time of a request, if it has a limit. */
+/** Starts the deadline of a request, if it has a timeout. */
 export const withDeadline = <A, E, R>(
   label: string,
   timeout: Duration.Input | undefined,

@@ -113,7 +113,7 @@ class WaiterQuota<Id> {
   /** The number of waits in progress, including the waits that still need a reservation. */
   users = 0
   private count = 0
-  /** Most waiters since the last check for unused reservations. */
+  /** The highest number of waiters since the last check for unused reservations. */
   private peak = 0
   /** Waiters that this process has reserved, as far as it knows. */
   private size = 0
@@ -142,8 +142,8 @@ class WaiterQuota<Id> {
   }
 
   /**
-   * Ends a request. One that was never counted may still have reserved, just before its interruption. Never fails:
-   * reservations are returned later, in the store's scope.
+   * Ends a request. A request that was never counted may still have enlarged the reservation, just before its
+   * interruption. Never fails: reservations are returned later, in the store's scope.
    */
   leave(engine: Engine, isCounted: boolean): Effect.Effect<void, never, Id> {
     if (isCounted) this.count--
@@ -156,8 +156,8 @@ class WaiterQuota<Id> {
   }
 
   /**
-   * Forgets this quota if it reserves nothing. An application may have one lock for each of its customers, and their
-   * quotas would otherwise stay in memory for the whole session.
+   * Evicts this quota from memory if it reserves nothing. An application may have one lock for each of its customers,
+   * and their quotas would otherwise stay in memory for the whole session.
    */
   forgetIfUnused(): void {
     if (this.users > 0 || this.size > 0 || this.isUnsure || this.isTrimming) return
@@ -196,7 +196,7 @@ class WaiterQuota<Id> {
     )
   })
 
-  /** Gives back the part of the reservation that was not needed since the last check. */
+  /** Returns the part of the reservation that was not needed since the last check. */
   private readonly trim: Effect.Effect<void, StoreError, Id> = Effect.suspend(() => {
     const { max, prefix, store, label } = this.queue
     const kept = Cells.trimQuota(this.size, this.peak, max)

@@ -38,7 +38,8 @@ export const countedLock = <Id>(
       return Effect.onExitPrimitive(underLock(work), (exit): undefined => {
         const name = nameOf()
         if (name === undefined) return
-        // A caller that finds the lock taken, or gives up its wait, has no fault. But its skips show a holder that is stuck.
+        // Finding the lock taken, or giving up the wait, is not an error. It is counted as a skip, because skips reveal
+        // a stuck holder.
         const isSkipped = !hasBegun && (Exit.isSuccess(exit) || isEndOfWait(Cause.squash(exit.cause)))
         const tally = reporter.tally(isSkipped ? "skip" : "lock", name)
         // For a client, the call ends with the grant. Its time says nothing of the work.

@@ -1,7 +1,7 @@
 /**
  * Keeps `withLockIfFree` from skipping its work because a dead process still has the lock.
  *
- * Usually a process that runs for long notices the death, and releases that lock. If all processes are short, as those
+ * Usually a long-running process notices the death, and releases that lock. If all processes are short-lived, as those
  * of a cron job are, none would, and each would skip its work. So if a holder's session is suspect, the request waits
  * until its death is certain, and then tries once more.
  */
@@ -24,7 +24,7 @@ export const despiteDeadHolders = <A, E, Id>(
   Effect.flatMap(request, ({ held }) => {
     if (held !== undefined) return Effect.succeed(held)
     return Effect.gen(function* () {
-      // A request for a client need not wait. Its server runs for long, and so ends dead sessions by itself.
+      // A request for a client need not wait. Its server is long-running, and so ends dead sessions by itself.
       if ((yield* OfClient) !== undefined) return undefined
       const { engine } = yield* store
       const maxMillis = deadline?.leftMillis ?? Number.POSITIVE_INFINITY

@@ -9,8 +9,9 @@ import { Holding } from "../LockTree.ts"
 import { sharedByCopies } from "../../../backend/copies.ts"
 
 /**
- * Makes a wait interruptible again, where the caller is. It changes nothing in a finalizer or in `Effect.uninterruptible`.
- * Without it, a finalizer that runs because of an interruption could not take a lock.
+ * Makes a wait interruptible again, if the caller was interruptible. It changes nothing in a finalizer or in
+ * `Effect.uninterruptible`. If waits were always interruptible, a finalizer that runs because of an interruption could
+ * not take a lock.
  */
 export type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 

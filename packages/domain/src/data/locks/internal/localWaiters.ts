@@ -2,9 +2,11 @@
  * Lets a request sleep, without reading the store, while an earlier request of its own process shows that it must wait.
  * Tickets, their order and each grant stay in the store. So a request that wakes too early just keeps waiting there.
  *
- * - A semaphore grants strictly in order. Its request sleeps until an earlier one has stopped waiting. The requests
- *   after that one take all permits, and are followed by `maxReadingAhead` more. That is early enough to finish the read
- *   before a permit is free. Otherwise each would read twice as many requests as can hold permits, and later again.
+ * - A semaphore grants strictly in order. So its request watches an earlier local request, and sleeps until that one
+ *   has stopped waiting. The watched request is chosen so that the local requests after it would take all permits, with
+ *   `maxReadingAhead` more to follow. That is early enough to finish the read before a permit is free. Without this
+ *   sleep, each request would read twice as many requests as can hold permits, and would have to repeat that read
+ *   later.
  * - A writer of a path sleeps until the previous writer of its session has given the path up, and then reads once. In
  *   memory, that takes a third of the CPU time of watching the tickets ahead. It doesn't read ahead, so over a network
  *   each grant would take another round trip.
@@ -17,16 +19,16 @@ import type { Engine } from "../../../stm/engine/Engine.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import type { Session } from "../../sessions/Sessions.ts"
 
-/** Requests of a process that read a semaphore's queue ahead, beyond the permits. */
+/** How many requests of a process read a semaphore's queue in advance, beyond those that could hold all permits. */
 const maxReadingAhead = 6
 
 /** The local requests in one queue of the store. */
 interface WaitQueue {
   count: number
-  /** The last that have joined, the oldest first, and their weight together. */
+  /** The most recent requests, the oldest first. `weight` is the sum of their weights. */
   readonly latest: Array<LocalWaiter>
   weight: number
-  /** The request before these. */
+  /** The request just before `latest`, which a new request may watch. */
   watched: LocalWaiter | undefined
 }
 

@@ -63,14 +63,14 @@ export const nestedDeadlock = (what: string, owner: string): Lock.LockError => {
   return new Lock.LockError({ reason: new Lock.Deadlock({ message, cycle: [owner] }) })
 }
 
-/** The time of a request has ended while others held the lock. */
+/** A request has timed out while others held the lock. */
 export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string): Lock.LockError => {
   const who = heldUpBy === undefined ? "" : `, because of ${heldUpBy}`
   const message = `The ${what} was not granted within ${timeoutMillis} ms${who}. Nothing was taken`
   return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis, wasWaiting: true }) })
 }
 
-/** The time of a request has ended while the store was silent. The lock may be free. */
+/** A request has timed out while the store did not respond. The lock may be free. */
 export const noResponse = (what: string, timeoutMillis: number): Lock.LockError => {
   const message = `The ${what} was not granted within ${timeoutMillis} ms, because the store did not respond. Nothing was taken`
   return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis, wasWaiting: false }) })
@@ -128,7 +128,7 @@ const countRanges: Record<"permits" | "count" | "parties", [number, number?]> = 
 export const countOption = (option: keyof typeof countRanges, name: string, value: number): number =>
   wholeOption(`The ${option} of "${name}"`, value, ...countRanges[option])
 
-/** Returns why a number is no valid weight or step, or "" if it is valid. */
+/** Returns why a number is not a valid weight or step, or "" if it is valid. */
 export const whyInvalidCount = (what: string, value: number, max = Number.MAX_SAFE_INTEGER): string =>
   Number.isSafeInteger(value) && value >= 1 && value <= max
     ? ""

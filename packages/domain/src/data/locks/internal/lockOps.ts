@@ -80,7 +80,7 @@ export const conflictRanges = (tree: Key, nodes: ReadonlyArray<NodeMode>): Reado
   return ranges
 }
 
-/** Returns whether the ranges are empty. Fetches `key` in the same trip. */
+/** Returns whether the ranges are empty. Fetches `key` in the same round trip. */
 export const isFree = (tx: TxView, ranges: ReadonlyArray<Range>, key: Key): boolean => {
   if (ranges.length > 0) tx.prefetch([key], ranges)
   return ranges.every((range) => tx.range(range).length === 0)
@@ -118,7 +118,7 @@ export const latestBlocker = (tx: TxView, tree: Key, nodes: ReadonlyArray<NodeMo
 
 /**
  * [7] Returns the earlier tickets that conflict with a request, or `undefined` if its cleanup action is gone. Costs one
- * trip.
+ * round trip.
  */
 export const ticketsAhead = (
   tx: TxView,
@@ -139,8 +139,8 @@ export const ticketsAhead = (
 }
 
 /**
- * [7] A cheaper check for a request that is probably granted. It reads one range for each run of modes, where
- * `ticketsAhead` reads one for each mode. These ranges have later tickets too, so `false` proves nothing.
+ * [7] A cheaper check for a request that is probably granted. It reads one range for each group of adjacent modes,
+ * where `ticketsAhead` reads one for each mode. These ranges have later tickets too, so `false` proves nothing.
  */
 export const isSurelyGranted = (tx: TxView, actionKey: Key, tree: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
   const ranges: Array<Range> = []
@@ -223,8 +223,8 @@ export const conflictingTicketRanges = (
 const isReadable = (tx: TxView, ticket: Value): boolean => sidOfTicket(ticket).startsWith(ownPrefix(restrictedTo(tx)))
 
 /**
- * Yields the request of each ticket in the ranges, if this process may read it. Costs one trip for all ranges, and one
- * per range for the cleanup actions.
+ * Yields the request of each ticket in the ranges, if this process may read it. Costs one round trip for all ranges,
+ * and one per range for the cleanup actions.
  */
 export function* requestsIn(tx: TxView, tree: Key, ranges: ReadonlyArray<Range>): Generator<StoredRequest | undefined> {
   tx.prefetch([], ranges)
@@ -246,7 +246,7 @@ const actionKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
  * all that blocks the upgrade, so a `retry` wakes when that changes. Returns "gone" if the request no longer exists.
  *
  * `before` is what the holder relies on so far. The store may have stronger tickets than that, from an earlier upgrade
- * that was given up and not yet taken back. These are removed.
+ * that was given up and not yet undone. These are removed.
  */
 export const applyUpgrade = (
   tx: TxView,

@@ -66,7 +66,7 @@ export interface Queued {
  * Runs the commit that queues a request, with `append` as its body. A client of a server may send its request twice. If
  * an earlier copy has queued it already, this returns that copy's position instead.
  *
- * If `append` queues nothing, it returns a string or `undefined`, which is passed on. `reads` are the ranges that
+ * If `append` queues nothing, it returns a string or `undefined`, which this returns, too. `reads` are the ranges that
  * `append` will read.
  */
 export const enqueue = <Id, Other extends string | undefined>(
@@ -99,9 +99,9 @@ export const enqueue = <Id, Other extends string | undefined>(
 /**
  * Makes the `append` for `enqueue`, for a request that waits if its lock is taken.
  *
- * If `looks` is true, `request` must check whether the lock is free, so that the same commit can grant it. That is only
- * so in the first attempt. After a conflict the request just queues, without that read. So many simultaneous requests
- * can't starve each other.
+ * If `checks` is true, `request` must check whether the lock is free, so that the same commit can grant it. That is
+ * only so in the first attempt. After a conflict the request just queues, without that read. This keeps simultaneous
+ * requests from starving each other.
  */
 export const lookingOnce = (
   request: (tx: TxView, looks: boolean) => Appended | undefined,
@@ -240,7 +240,7 @@ export const requestUnderSession = <A, E, Id>(
           requester.local?.leave()
           const failed = Effect.failCause(cause)
           const undone = client === undefined ? Effect.onExit(failed, undo) : failed
-          // Only a lost position leads to `queueAgain`. Any other failure is passed on.
+          // Only a lost position leads to `queueAgain`. Any other failure is rethrown.
           return undone.pipe(
             Effect.catchIf(hasLostPosition, () => Effect.void),
             Effect.flatMap(queueAgain)

@@ -1,18 +1,19 @@
 /**
- * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and
- * tagged unions. It turns each node of a Schema into a few closures (`NodeCodec.ts`), and generates no code.
+ * A faster implementation of Effect's `SchemaBinary` for common Schemas: primitives, dates, options, structs, classes,
+ * arrays, tuples and tagged unions. It turns each node of a Schema into a few closures (`NodeCodec.ts`), and generates
+ * no code.
  *
  * An unusual field does not slow the others. Effect's parser runs only that field's transformation
  * (`transformations.ts`), and `SchemaBinary` writes only a field of an unknown format (`delegatedFields.ts`). A value
  * whose transformation returns an effect that must be run is declined as a whole.
  *
- * Law: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary` would
- * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is
- * wrong. `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
+ * Invariant: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary`
+ * would decode. It may decline (give up on) any Schema, value or bytes. The caller then uses `SchemaBinary`, which also
+ * says what is wrong. `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
  *
- * A value has a *cached form*, which stays beside its bytes or replaces them: a validated copy of its encoded side. The
- * readonly structs and arrays in that form are frozen, and all readers share them. A reader gets its own copy of the
- * rest: each date, instance and mutable part, and the structs and arrays around these. If a transformed
+ * A value has a *cached form*, which is kept in addition to its bytes or instead of them: a validated copy of its
+ * encoded side. The readonly structs and arrays in that form are frozen, and all readers share them. A reader gets its
+ * own copy of the rest: each date, instance and mutable part, and the structs and arrays around these. If a transformed
  * value has no such part, the first reader's value is frozen, and replaces the cached form.
  */
 import type * as SchemaAST from "effect/SchemaAST"
@@ -57,7 +58,10 @@ export class FastCodec implements LateEncoder {
   /** The Schema, if some of its values would not read back (`readBack.ts`). */
   private readonly lossy: SchemaAST.AST | undefined
   private readonly mayFailOnRead: boolean
-  /** Whether readers can't share the cached form, but can share what is made of it, as for a struct with a default. */
+  /**
+   * Whether readers can't share the cached form, but can share the value decoded from it, as for a struct with a
+   * default.
+   */
   private readonly sharesFirstRead: boolean
   /**
    * What this codec puts into `Value.codec` when it caches a value. A reader that finds the owning `Codec` there takes

@@ -2,8 +2,9 @@
  * Runs a Schema in either direction with plain closures, for the tools that convert all values of a collection to JSON
  * or back. Effect's parser costs them more than reading the store.
  *
- * Law: it returns what Effect's parser returns, or nothing. The caller then asks Effect, which also says what is wrong.
- * `test/data/schema/fastParser.test.ts` compares both on generated Schemas, values and JSON.
+ * Invariant: it returns what Effect's parser returns, or nothing. In that case it has declined, and the caller falls
+ * back on Effect, which also says what is wrong. `test/data/schema/fastParser.test.ts` compares both on generated
+ * Schemas, values and JSON.
  *
  * It knows nothing of JSON. It runs the transformations and checks of the Schema that it is given, and gives each node
  * that it does not support to Effect's parser. So one unusual field does not slow down the others.
@@ -97,7 +98,7 @@ const withChecks = (parse: Parser, ast: AST): Parser => {
 
 const twoDigits = (n: number): string => (n < 10 ? `0${n}` : `${n}`)
 
-/** Returns what `toISOString` does, which took a tenth of a search. Throws for an invalid date. */
+/** A faster `toISOString`. The built-in one took a tenth of the time of a search. Throws for an invalid date. */
 const isoOf = (date: Date): string => {
   const year = date.getUTCFullYear()
   if (!(year >= 1000 && year <= 9999)) return date.toISOString()

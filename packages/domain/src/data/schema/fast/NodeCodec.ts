@@ -1,8 +1,8 @@
 /**
  * A `NodeCodec` validates, writes and reads the values of one node of a Schema. The fast codec nests them as the Schema
- * nests its nodes. A `NodeCodec` *declines* a value that it can't convert, and `SchemaBinary` then handles all of it.
- * The *cached form* is a validated copy of a value's encoded side, which the process keeps to share among readers.
- * `FastCodec.ts` has the design.
+ * nests its nodes. A `NodeCodec` *declines* a value that it can't convert, and `SchemaBinary` then handles the whole
+ * value. The *cached form* is a validated copy of a value's encoded side, which the process keeps to share among
+ * readers. `FastCodec.ts` has the design.
  */
 import { identity } from "effect/Function"
 import type * as SchemaAST from "effect/SchemaAST"

@@ -8,7 +8,7 @@ import { decline } from "./decline.ts"
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 const scratch = new DataView(new ArrayBuffer(8))
 
-/** For a string of up to so many bytes, `String.fromCharCode` is faster than `TextDecoder`. */
+/** For a string of up to this many bytes, `String.fromCharCode` is faster than `TextDecoder`. */
 const maxLoopBytes = 64
 
 /**

@@ -10,10 +10,10 @@ import { decline } from "./decline.ts"
 import type { Reader } from "./Reader.ts"
 import type { Writer } from "./Writer.ts"
 
-/** `SchemaBinary` stops looking for repeats in a field whose first so many strings all differ. */
+/** `SchemaBinary` stops looking for repeats in a field after this many strings without a repeat. */
 const maxWithoutRepeat = 64
 
-/** Up to so many values, a search is faster than a `Map`. */
+/** Up to this many values, a linear search is faster than a `Map`. */
 const maxSearched = 16
 
 export class RowTable {

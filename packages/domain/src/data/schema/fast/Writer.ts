@@ -8,10 +8,10 @@ import { decline } from "./decline.ts"
 const utf8 = new TextEncoder()
 const scratch = new DataView(new ArrayBuffer(8))
 
-/** For a string of up to so many characters, a loop is faster than `TextEncoder`. */
+/** For a string of up to this many characters, a loop is faster than `TextEncoder`. */
 const maxLoopLength = 96
 
-/** For up to so many bytes, a loop copies faster than making a view. */
+/** For up to this many bytes, a loop copies faster than making a view. */
 export const maxLoopBytes = 96
 
 /**

@@ -15,7 +15,7 @@ export const decline = (): never => {
 
 /**
  * Returns the value of an effect that has already succeeded, and declines any other. It never runs the effect, which
- * may wait or read its caller's services. So no cached value depends on who has read it first.
+ * may wait or read its caller's services. So no cached value depends on which fiber read it first.
  */
 export const resultOf = <A>(effect: Effect.Effect<A, unknown, unknown>): A =>
   Exit.isExit(effect) && Exit.isSuccess(effect) ? (effect.value as A) : decline()

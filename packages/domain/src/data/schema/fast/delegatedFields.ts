@@ -37,7 +37,7 @@ export const delegatedCodec = (name: string, type: SchemaAST.AST): NodeCodec => 
     handlesAbsence: true,
     copy: (input) => {
       const frame = encode(input === absent ? {} : { [name]: input }) as Uint8Array
-      // The character may stand for a lone surrogate, which `Codec` refuses.
+      // U+FFFD may have replaced a lone surrogate, which `Codec` refuses.
       if (hasReplacementCharacter(frame)) decline()
       // The frame is a view of a larger buffer, which a cached value must not keep alive.
       return frame.length === emptyFrame.length ? absent : frame.slice()

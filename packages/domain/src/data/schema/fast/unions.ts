@@ -3,7 +3,7 @@
  *
  * Effect tries the members in order, and takes the first that accepts a value. This codec tries none: it picks the only
  * member that could accept the value. It does that by the value's type, and among structs by a *tag*: a required field
- * with a single literal. It declines a union in which these don't tell the member.
+ * with a single literal. It declines a union in which type and tags don't determine the member.
  */
 import * as BigDecimal from "effect/BigDecimal"
 import * as DateTime from "effect/DateTime"

@@ -5,7 +5,7 @@
  * member that matches then wins, so `"007"` comes back as `7n`. This module writes the same JSON, except where that
  * would be ambiguous. There it adds a type tag that names the member: `{"$weft":"bigint","value":"7"}`.
  *
- * It does so by rewriting the Schema. Effect still validates, converts and words the errors.
+ * It does so by rewriting the Schema. Effect still validates and converts values, and formats the errors.
  */
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -49,8 +49,8 @@ export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => 
 }
 
 /**
- * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would take that of whichever
- * process reads it. This reads it in UTC, as `DateTime` does.
+ * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would use the local zone of
+ * whichever process reads it. This reads it in UTC, as `DateTime` does.
  */
 export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forSql)
 
@@ -266,7 +266,7 @@ const membersOf = (union: SchemaAST.Union, seen: Set<AST>): ReadonlyArray<AST> =
     if (seen.has(ast)) return []
     seen.add(ast)
     if (ast._tag === "Union" && isBare(ast)) return membersOf(ast, seen)
-    // A recursive member (`Schema.suspend`) that has parts stays wrapped. One of its parts may be this very union, and
+    // A recursive member (`Schema.suspend`) that has parts stays wrapped. One of its parts may be this same union, and
     // the rewrite would never end. Only a member without parts is unwrapped.
     return [
       ast._tag === "Objects" || ast._tag === "Arrays" || ast.encoding !== undefined || hasParameters(ast) ? member : ast

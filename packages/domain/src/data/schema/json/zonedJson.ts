@@ -19,7 +19,7 @@ const format = (time: DateTime.Zoned): string =>
 
 /**
  * Returns the annotation `toCodecJson` for a `Schema.DateTimeZoned`. The parser comes from that Schema. An import would
- * add the parser to the bundle of every page, also of those without zoned times.
+ * add the parser to the bundle of every browser client, even one without zoned times.
  */
 export const zonedJson =
   ({ annotations }: SchemaAST.AST) =>

@@ -7,7 +7,7 @@
  * round trip:
  *
  * - Each commit checks that the fence has not changed since the process has read it.
- * - The process passes on no reply from an epoch in which it has not read the fence.
+ * - The process returns no reply from an epoch in which it has not read the fence.
  *
  * To an engine, a move then looks like a new epoch. A call that names the fence itself comes from a mover, and is
  * passed on unchanged.
@@ -231,7 +231,7 @@ class Forwarding {
     })
 }
 
-/** The first read of a process also reads the fence, which saves a short process a round trip. */
+/** The first read of a process also reads the fence, which saves a short-lived process a round trip. */
 const readWithFence = (location: Location, request: ReadRequest) =>
   Effect.map(location.backend.read({ ...request, keys: [...request.keys, fence] }), (reply) => {
     const isUsual = reply.cells.at(-1) === undefined && locationOf(location.backend).loss === location.loss

@@ -2,9 +2,8 @@
  * Finds out where a store is, and opens the location to which it moves (docs/internals/MOVES.md).
  *
  * A *mover* is the program that copies the store to a new location, the *target*. It announces each step in the
- * *fence*, a cell of the old location (`core/MoveCells.ts`). A *look* is one read of the fence, and what the process
- * does about it. `Forwarding.ts` asks for a look only when a reply gives a reason: it is from another epoch, or the
- * fence has changed.
+ * *fence*, a cell of the old location (`core/MoveCells.ts`). This class polls the fence, and acts on its state.
+ * `Forwarding.ts` asks for that only when a reply is from another epoch, or shows that the fence has changed.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -40,7 +39,7 @@ const maxWaitMillis = 15_000
 const pollMillis = 25
 const reopenMillis = 1_000
 
-/** How long a process that ends tries to withdraw its objection to a move (`respondToRollCall`), in milliseconds. */
+/** How long a process that shuts down tries to withdraw its veto of a move (`reportReadiness`), in milliseconds. */
 const withdrawMillis = 1_000
 
 /** One backend in which the store is or was. */
@@ -68,8 +67,8 @@ export class Location {
   }
 
   /**
-   * Returns a loss of commits that is new since the last look: one that the backend has noticed, or a restore that has
-   * replaced the data. `filled` is the store's record of the last move or restore into this location.
+   * Returns a loss of commits that is new since the last poll: one that the backend has noticed, or a restore that has
+   * replaced the data. `lastImport` is the store's record of the last move or restore into this location.
    */
   takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
     const { loss } = locationOf(this.backend)
@@ -84,8 +83,9 @@ export class Location {
   }
 
   /**
-   * Whether a reply at `version` can be trusted: it is from the very epoch in which the store was seen to be here. An
-   * earlier epoch is not enough, because the store may have been in another location then, and have moved back since.
+   * Whether a reply at `version` can be trusted: it is from exactly the epoch in which the store was seen to be here.
+   * An earlier epoch is not enough, because the store may have been in another location then, and have moved back
+   * since.
    */
   isReadable(version: Version): boolean {
     return epochOf(version) === epochOf(this.readableAt)
@@ -93,7 +93,7 @@ export class Location {
 }
 
 /**
- * What a look at the fence has found. `open`: reads and writes may continue. `fenced`: only reads may. `closed`: the
+ * What a poll of the fence has found. `open`: reads and writes may continue. `fenced`: only reads may. `closed`: the
  * same, and no mover will lift the fence. `moved`: the mover has not opened the next location yet.
  */
 type Found = "open" | "fenced" | "closed" | "moved"
@@ -119,7 +119,10 @@ const moverIsGone = (): StoreError =>
 
 export const howToOpen = "To open it again, run `weft move --cancel` with only its URL, or `Move.cancel({ from })`"
 
-/** It is retryable, so that a browser client keeps its edits until a server of the new partitions responds. */
+/**
+ * The error for a write to a store that is closed for writes. It is retryable, so that a browser client keeps its edits
+ * until a server of the new partitions responds.
+ */
 const isClosed = (): StoreError =>
   unavailable(
     "The store is closed for writes, because `copyFrom` is copying it into partitions, or has done so. Nothing was written. " +
@@ -138,7 +141,7 @@ export class Whereabouts {
   private readonly context: Context.Context<never>
   private readonly onMove: () => void
   private looking: Fiber.Fiber<Found, StoreError> | undefined
-  /** The target of the last move that this process has heard of, until it goes there. */
+  /** The target of the last move that this process knows of, until the process switches to it. */
   private target:
     | { readonly mover: string; readonly backend: Backend["Service"]; readonly scope: Scope.Closeable }
     | undefined
@@ -156,7 +159,7 @@ export class Whereabouts {
     return Effect.gen({ self: this }, function* () {
       const clock = Context.get(this.context, Clock.Clock)
       const endMillis = monotonicMillis(clock) + maxWaitMillis
-      // The first look may have begun before the caller got its reply, so the second follows immediately.
+      // The first poll may have begun before the caller got its reply, so the second follows immediately.
       for (let looks = 0; looks < 2 || monotonicMillis(clock) < endMillis; looks++) {
         const exit = yield* Fiber.await(this.sharedLook(looks < 2 ? 0 : pollMillis))
         if (Exit.hasInterrupts(exit)) return yield* closedError()
@@ -169,8 +172,8 @@ export class Whereabouts {
   }
 
   /**
-   * Starts a look, or returns the one that is running. A look has a fiber of its own. Otherwise, if its callers had
-   * short time limits, it would never finish opening the target.
+   * Starts a poll, or returns the running one (single-flight). A poll has a fiber of its own. Otherwise, if its callers
+   * had short time limits, it would never finish opening the target.
    */
   private sharedLook(delayMillis: number): Fiber.Fiber<Found, StoreError> {
     if (this.looking !== undefined && this.looking.pollUnsafe() === undefined) return this.looking
@@ -194,7 +197,7 @@ export class Whereabouts {
     return "open"
   })
 
-  /** Goes to the next location, if the mover has opened it. The store may have left that one, too. */
+  /** Switches to the next location, if the mover has opened it. The store may have left that one, too. */
   private follow(fence: Cells.Fence): Effect.Effect<Found, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { arrival, backend } = yield* this.reach(fence)
@@ -213,8 +216,8 @@ export class Whereabouts {
 
   /**
    * Opens the target of a move. This process may have a wrong URL under the target's name. So the location must prove
-   * that it is the target, by a cell of this very mover: its *arrival* once the move is complete, or its restore marker
-   * before that.
+   * that it is the target, by a cell that the same mover has written: its completion marker (`arrivalKey`) once the
+   * move is complete, or its restore marker before that.
    */
   private reach(fence: Cells.Fence) {
     return Effect.gen({ self: this }, function* () {
@@ -249,9 +252,9 @@ export class Whereabouts {
   })
 
   /**
-   * Responds to the *roll call*, by which a mover learns whether all processes can follow. This stores an *objection*
-   * to the move, and withdraws it when this process has opened the target. The objection is written before the next
-   * commit of this process. So once the mover has seen a heartbeat, it knows that the process has responded.
+   * Responds to the readiness check, by which a mover learns whether all processes can follow. This stores a veto of
+   * the move, and withdraws it when this process has opened the target. The veto is written before the next commit of
+   * this process. So once the mover has seen a heartbeat, it knows that the process has responded.
    */
   private respondToRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
@@ -262,7 +265,7 @@ export class Whereabouts {
       const write = (only: Write) =>
         writer.commit({ base, reads: [{ key: Cells.fence, version: fenceVersion }], writes: [only] })
       const object = (hasFailed: boolean) => write({ _tag: "Set", key, value: jsonValue({ process, hasFailed }) })
-      // A process that may only read can't object, and must still continue.
+      // A process that may only read can't write a veto, and must still continue.
       yield* Effect.catch(object(false), (error) => (isOutage(error) ? Effect.fail(error) : Effect.void))
       const untilReached = Effect.gen({ self: this }, function* () {
         for (let tries = 1; this.location === location && location.check.version <= fenceVersion; tries++) {

@@ -1,7 +1,7 @@
 /**
  * Makes the calls of a queue see the jobs that SQL has committed, although no worker has relayed them yet.
  *
- * The inbox has a *row* for each such job. A call *probes* for rows: it asks the store directly, past all caches,
+ * The inbox has a *row* for each such job. A call *probes* for rows: it asks the store directly, bypassing all caches,
  * whether there is one. The probe travels together with the call's first reads, so an empty inbox costs no further
  * round trip.
  *
@@ -49,8 +49,8 @@ interface Known {
 }
 
 /**
- * The relays of the inbox in one engine, which are numbered as they begin. Relays that run side by side would only
- * conflict. So one runs at a time, and callers that wait together share the next one.
+ * The relays of the inbox in one engine, which are numbered as they begin. Concurrent relays would only conflict. So
+ * one runs at a time, and callers that wait together share the next one.
  */
 interface Relays {
   readonly mutex: Semaphore.Semaphore

@@ -3,7 +3,7 @@
  * calls this as rows come, and `CatchUp.ts` for a call that must see them now.
  *
  * One commit deletes rows and adds their jobs, and has the rows in its read set. So each row becomes one job, however
- * many relays run or die. Each relay handles the first rows in their order, so no row passes an earlier one that the
+ * many relays run or die. Each relay handles the first rows in their order, so no row overtakes an earlier one that the
  * relay could see.
  *
  * A row of `toSql` has its value as `add` would store it, so any process can relay it without decoding. Other rows have
@@ -34,7 +34,7 @@ import { parseRow, type RelayedJob, type RowCodec } from "./RowCodec.ts"
 import { deleteRow, rowOf } from "../operations/inboxRows.ts"
 import { schemasInUse } from "./schemas.ts"
 
-/** Most rows of one commit. */
+/** The maximum number of rows in one commit. */
 export const maxRows = 200
 
 /** `decoded` is set if the value comes from the row's JSON. */
@@ -182,7 +182,7 @@ export class Inbox {
   }
 
   /**
-   * Adds the jobs of rows, and refuses the other rows. Returns how many fit the queue.
+   * Adds the jobs of rows, and refuses the other rows. Returns how many rows were valid.
    *
    * Some faults of a row show only in the transaction, such as an id that belongs to a schedule, or an encoder that
    * throws. Such a row would end each worker that meets it. So after an error, this relays each half of the rows

@@ -98,7 +98,7 @@ export class InboxProbe {
     if (isAsync(root) && root.snapshot.state === "empty") root.snapshot.distrustsCache = true
   }
 
-  /** Forgets the probes of earlier attempts, and those from before a commit that this attempt may have seen. */
+  /** Discards the probes of earlier attempts, and those from before a commit that this attempt may have seen. */
   forgetOld(tx: TxView): void {
     const { root } = asAttempt(tx)
     for (const [start, { attempt, exit }] of this.byStart) {

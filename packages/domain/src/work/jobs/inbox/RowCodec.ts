@@ -118,7 +118,7 @@ const parse = (row: Value): unknown => {
 const messageOf = (error: unknown): string =>
   (error instanceof Error ? error.message : String(error)).replace(/\n\s*/g, " ")
 
-/** Returns the job of a row, or the reason why it is none. Does not decode its value. */
+/** Returns the job of a row, or the reason why the row is invalid. Does not decode its value. */
 export const parseRow = (row: Value): Result.Result<RelayedJob, string> =>
   Result.try({
     try: () => {

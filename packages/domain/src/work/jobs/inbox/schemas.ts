@@ -16,7 +16,7 @@ export const fingerprintOfRegistered = ({ text }: RegisteredSchema): number =>
 
 /**
  * Returns the numbers of the Schemas under which a queue may still get values, by their fingerprints. `fenced`: `migrate`
- * has converted the values of that Schema, so a further one needs its migration.
+ * has converted the values of that Schema, so a further value with it needs a migration.
  */
 export const schemasInUse = (tx: TxView, queue: string): ReadonlyMap<number, number | "fenced"> => {
   const { history, registered } = readStored(tx, queue)

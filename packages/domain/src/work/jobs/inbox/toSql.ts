@@ -13,7 +13,10 @@ import type { AddOptions, SqlCall } from "../types/AddTypes.ts"
 import { encodeOptions, type RowCodec } from "./RowCodec.ts"
 import { fingerprintOfRegistered } from "./schemas.ts"
 
-/** Finds the escapes that `jsonb` refuses: a zero, and half of a character. `JSON.stringify` escapes no whole one. */
+/**
+ * Finds the escapes that `jsonb` refuses: NUL, and a lone surrogate. `JSON.stringify` never escapes a complete
+ * surrogate pair.
+ */
 const unstorable = /(?<!\\)(?:\\\\)*\\u(?:0000|d[89a-f])/
 
 export const toSql = Effect.fnUntraced(function* <A>(

@@ -71,7 +71,8 @@ export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJ
 
 /**
  * Like `findJob`, for a caller that wants the id for a new job or schedule. A job that can no longer start by its
- * deadline must not stand in the way, so this makes it dead first. Its next job may have expired, too.
+ * deadline must not stand in the way, so this makes it dead first. The job that waits to run after it, with the same
+ * id, may have expired, too.
  */
 export const findRival = (queue: JobIds, tx: TxView, id: string): StoredJob | undefined => {
   const job = findJob(queue, tx, id)

@@ -23,11 +23,11 @@ export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, nu
 
 /**
  * The waiting list is sorted by priority first, so each priority has its own oldest job. Finding it costs a round trip,
- * so `oldestAge` looks at so many priorities at most.
+ * so `oldestAge` checks at most this many priorities.
  */
 const maxPriorities = 16
 
-/** `oldestAge` reads so many permits at most, and then the wait queues of the groups with the oldest holders. */
+/** `oldestAge` reads at most this many permits, and then the wait queues of the groups with the oldest holders. */
 const maxPermits = 2_048
 const maxGroups = 128
 

@@ -40,7 +40,7 @@ const statesOf: Record<BulkAction, ReadonlyArray<State>> = {
   remove: ["delayed", "blocked", "waiting", "active", "completed", "dead", "cancelled"]
 }
 
-/** A step of a retry reads the children of so many parents at most. A parent counts once for each 64 children. */
+/** A step of a retry reads the children of at most this many parents. A parent counts once for each 64 children. */
 const [maxParentsOfStep, childrenPerParent] = [16, 64]
 
 const Count = Schema.Int.check(Schema.isGreaterThanOrEqualTo(0))

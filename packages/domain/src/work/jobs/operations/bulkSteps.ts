@@ -49,12 +49,15 @@ export interface Search<in A> {
   readonly isWholeCall?: boolean
 }
 
-/** Converts the dates of a period to milliseconds. What is no date stays as it is, and the Schema refuses it. */
+/**
+ * Converts the dates of a period to milliseconds. Anything that is not a date is left as it is, and the Schema refuses
+ * it.
+ */
 const inMillis = (period: unknown): unknown => {
   if (typeof period !== "object" || period === null) return period
   const millisOf = (date: any) => (date === undefined ? date : (epochMillisOf(date) ?? String(date)))
   const given = Object.entries(period).map(([name, date]) => [name, millisOf(date)])
-  // A date in place of a period has no fields, and must not pass for a period without bounds.
+  // A date in place of a period has no fields, and must not be mistaken for a period without bounds.
   return given.length === 0 ? String(period) : Object.fromEntries(given)
 }
 

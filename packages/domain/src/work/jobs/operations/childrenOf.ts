@@ -6,7 +6,7 @@ import { maxPageBytes, pageOf } from "../stored/pages.ts"
 import * as Flows from "../stored/states/flows.ts"
 import type { DJobs, JobRef } from "../types/JobTypes.ts"
 
-/** Most bytes of all children, if the caller asks for no page: 64 MiB. */
+/** The maximum size of all children, if the caller asks for no page: 64 MiB. */
 const maxChildrenBytes = 16 * maxPageBytes
 
 /** How many children a page has by default. */

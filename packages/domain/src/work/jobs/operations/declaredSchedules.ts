@@ -2,7 +2,7 @@
  * Implements the transaction of `declareSchedules`, which decides which version of an application's schedules is in
  * force. A *set* is the list of schedules that a process passes to `declareSchedules`.
  *
- * During a deploy, old and new processes start and restart side by side. If each start wrote its set, the schedules
+ * During a deploy, old and new processes start and restart concurrently. If each start wrote its set, the schedules
  * would flap. No clock can tell which set is meant either, because a rollback brings back an older one. So one cell
  * remembers the digests of the latest sets, and the rules are:
  * - A set that the cell does not know is new, and takes effect when its process starts.
@@ -14,8 +14,8 @@
  *
  * While all processes agree, they only wait for the cell to change.
  *
- * These rules need processes that stay, but a tenant closes, and misses releases. So a tenant of a directory takes only
- * the empty set, which needs no challenge there.
+ * These rules need long-running processes, but a tenant may be closed during a whole release. So a tenant of a
+ * directory accepts only the empty set, which needs no challenge there.
  */
 import { invalidInput } from "../../../backend/errors.ts"
 import { fromBytes, type Key } from "../../../core/keys/Key.ts"

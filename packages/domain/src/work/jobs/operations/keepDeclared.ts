@@ -1,6 +1,6 @@
 /**
  * The caller's side of `declareSchedules`. It declares a set of schedules, and waits until another process contests
- * it. While they disagree, it asks every 15 seconds whether its set is in force. One such question is a *look*.
+ * it. While they disagree, it polls every 15 seconds whether its set is in force.
  *
  * If another set is in force, the process opens a *challenge*, which it wins unless a process with that other set
  * responds. `declaredSchedules.ts` has the rules.
@@ -14,11 +14,11 @@ import { untraced } from "../../../backend/untraced.ts"
 import { isNoSuchTenant } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 
-/** The least time between two looks of a process, in milliseconds. */
+/** The minimum time between two polls of a process, in milliseconds. */
 export const lookIntervalMillis = 15_000
 
 /**
- * After so many looks, which take five minutes, a challenge without a response succeeds. Kubernetes waits up to that
+ * After this many polls, which take five minutes, a challenge without a response succeeds. Kubernetes waits up to that
  * long before it restarts a process that keeps crashing.
  */
 export const maxUncontestedLooks = 20
@@ -27,7 +27,9 @@ export const maxUncontestedLooks = 20
 export const DeclarationState = Schema.Struct({ digest: Schema.String, challenge: Schema.optional(Schema.Int) })
 export type DeclarationState = typeof DeclarationState.Type
 
-/** What a process says in each look after its first. `isOverdue`: its challenge has had no response for long enough. */
+/**
+ * What a process sends with each poll after its first. `isOverdue`: its challenge has had no response for long enough.
+ */
 export const Look = Schema.Struct({ ...DeclarationState.fields, isOverdue: Schema.Boolean })
 export type Look = typeof Look.Type
 
@@ -48,7 +50,7 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
   let uncontested = 0
   if (last.challenge !== undefined) yield* log(last)
   const again = Effect.gen(function* () {
-    // If the wait fails, the look reports why.
+    // If the wait fails, the poll reports why.
     if (last.challenge === undefined) yield* Effect.ignore(untilContested(last.digest))
     yield* Effect.sleep(lookIntervalMillis)
     const before = last
@@ -56,8 +58,8 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
     uncontested = last.challenge !== undefined && last.challenge === before.challenge ? uncontested + 1 : 0
     if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
   })
-  // While the store is down, the other processes can't respond either. So the count begins anew. The next look is
-  // the retry, and workers log the outage.
+  // While the store is down, the other processes can't respond either. So the count begins anew. The next poll is the
+  // retry, and workers log the outage.
   const despiteErrors = Effect.catch(again, (error) => {
     uncontested = 0
     if (error.isOutage) return Effect.void

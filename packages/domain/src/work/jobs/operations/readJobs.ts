@@ -19,7 +19,7 @@ import { findAddedJob, type JobQueue, shownValue } from "./JobQueue.ts"
 /** How many jobs or schedules a list has by default. */
 export const defaultPageJobs = 100
 
-/** Most jobs or schedules of one list. They must fit into one response of the store. */
+/** The maximum number of jobs or schedules in one list. They must fit into one response of the store. */
 export const maxPageJobs = 10_000
 
 const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: TxView, stored: StoredJob): Job<A, B> => {

@@ -94,8 +94,8 @@ export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedS
   const time =
     old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.metadata.ready, schedule, next, now)
   const ready = StoredSchedule.unlessEnded(schedule, time)
-  // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
-  // even long after these have ended. Nothing is stored then, and an earlier schedule with this id is deleted.
+  // The schedule has no time left before its end. This is not an error, because programs set their schedules at each
+  // start, even long after these have ended. Nothing is stored then, and an earlier schedule with this id is deleted.
   if (ready === undefined) return old && cells.delete(tx, before!)
   const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
   cells.put(tx, before, { id, value, metadata: { ...metadata, state: "delayed", ready, schedule: stored } })

@@ -20,8 +20,8 @@ export class IdleWorkers {
    *
    * The worker with the fewest running jobs comes first, and among those the oldest worker. So a trickle of jobs goes
    * to one process, whose code and caches stay warm, while the others sleep. The *scheduler*, the one worker that does
-   * the queue's timed work, is the newest worker (`Scheduler.ts`). It is therefore rarely the process that gets the
-   * jobs, and can wake another worker if that process dies.
+   * the queue's scheduled maintenance, is the newest worker (`Scheduler.ts`). It is therefore rarely the process that
+   * gets the jobs, and can wake another worker if that process dies.
    */
   readonly list: Key
 
@@ -42,7 +42,10 @@ export class IdleWorkers {
     return this.list + encode([running, began, since]) + this.endOf(session)
   }
 
-  /** Returns the last two parts of each wake key of a session. All these wake keys are on one channel. */
+  /**
+   * Returns the last two parts of each wake key (`WakeKeys.ts`) of a session. All these wake keys are on one
+   * channel.
+   */
   endOf(session: string): Key {
     return encodePart(session) + wakeKeyPart(this.list + session)
   }

@@ -48,7 +48,7 @@ import { pageOf, readInSteps } from "./pages.ts"
  */
 export const maxMetadataBytes = 4_096
 
-/** Most jobs that one transaction moves because their time has come. */
+/** The maximum number of jobs that one transaction moves because their time has come. */
 export const maxTimedJobs = 256
 
 /** How many jobs `listBatch` reads first. */
@@ -60,7 +60,7 @@ const firstPageJobs = 16
  */
 const maxInlineBytes = 4_096
 
-/** Most jobs of one take. */
+/** The maximum number of jobs in one take. */
 export const maxTakenJobs = 128
 
 /**
@@ -79,7 +79,7 @@ export const isDone = ({ state }: Pick<JobMetadata, "state">): boolean =>
   state === "completed" || state === "dead" || state === "cancelled" || state === "used"
 
 /**
- * Whether an active job was cancelled, removed or put off during its run. What becomes of the job then no longer
+ * Whether an active job was cancelled, removed or postponed during its run. What becomes of the job then no longer
  * depends on how its handler ends.
  */
 export const isDecided = ({ cancel, postponed }: JobMetadata): boolean =>
@@ -337,7 +337,7 @@ export class JobCells extends JobKeys {
 
   /**
    * Writes a job: its entry, and the locator, counters, permits and wake-ups that follow from it. `before` is the same
-   * job as it is stored so far, if it is. Other jobs are not changed: `JobStates` tells groups and parents.
+   * job as it is stored so far, if it is. Other jobs are not changed: `JobStates` updates groups and parents.
    */
   replace(tx: TxView, before: StoredJob | undefined, given: StoredJob): void {
     const after = this.storeValue(tx, before, given)

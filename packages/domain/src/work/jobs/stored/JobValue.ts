@@ -21,7 +21,7 @@ import type { StoredSchedule } from "./times/StoredSchedule.ts"
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
 export interface JobMetadata {
   /**
-   * `used` is no state of a job, but what is left of a job that is gone: its id is still taken, or its result is still
+   * `used` is not a real state, but what is left of a job that is gone: its id is still taken, or its result is still
    * kept. `ended` says how that job has ended. Only an entry that keeps a result has `finished`.
    */
   readonly state: State | "used"
@@ -87,7 +87,7 @@ export interface JobMetadata {
    * ends.
    */
   readonly cancel?: "cancelled" | "removed" | undefined
-  /** Set if the handler has put the job off. When the run ends, the job is delayed until this time. */
+  /** Set if the handler has postponed the job. When the run ends, the job is delayed until this time. */
   readonly postponed?: number | undefined
   readonly schedule?: StoredSchedule | undefined
   /** The time for which a schedule has added this job. */
@@ -99,7 +99,7 @@ export interface JobMetadata {
   readonly dueBy?: number | undefined
   /** The option from which `startBy` came, in milliseconds. `change` counts it from the job's new time. */
   readonly startWithin?: number | undefined
-  /** The job is dead after so many attempts at the latest. */
+  /** The job is dead after this many attempts at the latest. */
   readonly maxAttempts?: number | undefined
   /** How long the result is kept after the job has completed, in milliseconds. */
   readonly keepResult?: number | undefined
@@ -121,7 +121,10 @@ export interface JobMetadata {
   /** How many children the job has. `parents` are the jobs that wait for this job (`flows.ts`). */
   readonly children?: number | undefined
   readonly parents?: ReadonlyArray<ParentLink> | undefined
-  /** The parents that were told how this job ended. If it is retried before they continue, they wait for it again. */
+  /**
+   * The parents that were notified of how this job ended. If it is retried before they continue, they wait for it
+   * again.
+   */
   readonly told?: ReadonlyArray<ParentLink> | undefined
 }
 

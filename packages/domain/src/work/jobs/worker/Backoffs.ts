@@ -23,14 +23,14 @@ export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
 ]).pipe(Schedule.upTo({ times: 35 }))
 
 /**
- * Most steps of a schedule that a process runs for the failures of one job that it has missed. That many take up to 100
- * ms.
+ * The maximum number of steps of a schedule that a process runs for the failures of one job that it has missed. That
+ * many take up to 100 ms.
  */
 const maxSteps = 10_000
 
 /**
- * Most jobs of a queue for which a process keeps the state of the schedule. Beyond that, it forgets the jobs whose last
- * failure is oldest.
+ * The maximum number of jobs of a queue for which a process keeps the state of the schedule. Beyond that, it evicts the
+ * jobs whose last failure is oldest.
  */
 const maxRememberedJobs = 10_000
 

@@ -4,7 +4,8 @@
  *
  * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the
  * ends of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has
- * ended, because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
+ * ended, because the next job of its group must not run concurrently with it. The call is interrupted when all its jobs
+ * are.
  *
  * The queue's pause, its limits and the job's deadline were checked when the job was taken. But the job may then wait
  * for its call. So each job that waits is *rechecked* (`recheckBeforeStart.ts`), twice. The first recheck comes soon
@@ -32,7 +33,7 @@ import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 
-/** Most jobs of one call. The active list has them all, and `counts` reads that list. */
+/** The maximum number of jobs in one call. The active list has them all, and `counts` reads that list. */
 const maxBatchJobs = 1_000
 
 /**

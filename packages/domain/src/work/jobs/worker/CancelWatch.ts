@@ -1,7 +1,8 @@
 /**
  * Interrupts the handlers of jobs that were cancelled. To learn of cancels, the process must wait for a wake key in the
- * store, which costs round trips. Most jobs end before a cancel could reach them. So the process watches only while
- * some handler has run for a while. Clients of a server use this too, so it imports nothing of the engine.
+ * store (`CancelledRuns.ts`), which costs round trips. Most jobs end before a cancel could reach them. So the process
+ * watches only while some handler has run for a while. Clients of a server use this too, so it imports nothing of the
+ * engine.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

@@ -30,7 +30,7 @@ import {
 import { sweepLater } from "../stored/states/sweepLater.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 
-/** Least time between two warnings about a job that cannot be removed, in milliseconds. */
+/** The minimum time between two warnings about a job that cannot be removed, in milliseconds. */
 const warningIntervalMillis = 60_000
 
 /** The states whose number of jobs is limited, each with its limit. */
@@ -90,7 +90,10 @@ export class Cleaner {
     return !hasRetention(tx, this.base.name, this.retentionToStore(tx, isNew))
   }
 
-  /** Only a new worker lowers a time. So workers that each keep another state longer don't overwrite each other for ever. */
+  /**
+   * Only a new worker lowers a stored retention time. Otherwise workers with different options could overwrite each
+   * other's times forever.
+   */
   private retentionToStore(tx: TxView, isNew: boolean): ReadonlyArray<Retention> {
     const stored = isNew ? [] : storedRetention(tx, this.base.name)
     // A drop or a reset of the queue also leaves nothing stored.
@@ -197,6 +200,6 @@ const removeBeyond = Effect.fnUntraced(function* (
     })
   )
   // Only the excess that the first read saw counts as left. Otherwise the few jobs that end during each removal would
-  // keep the caller going for ever.
+  // keep the caller going forever.
   return removed > 0 && removed < Math.min(excess, first.excess)
 })

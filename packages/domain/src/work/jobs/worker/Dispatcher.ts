@@ -4,8 +4,8 @@
  *
  * If each worker read the first waiting jobs, all would read the same jobs, and conflict. So a dispatch reads nothing
  * that other workers write, and lets the store choose its jobs. The price is that a worker learns only from the reply
- * which jobs it has got. If the dispatch fails, the worker must look for these jobs and requeue them. It also has only
- * one dispatch in flight at a time, so a completion may wait for the dispatch before it.
+ * which jobs it has received. If the dispatch fails, the worker must look for these jobs and requeue them. It also has
+ * only one dispatch in flight at a time, so a completion may wait for the dispatch before it.
  *
  * A worker that finds too few jobs joins the idle workers (`IdleWorkers.ts`), and waits to be woken. It must join in
  * the same commit as a take. Otherwise a job could arrive between the two, and wake no worker. Joining costs writes, so
@@ -28,9 +28,9 @@
  * and the commit checks that. While the queue has a limit, a dispatch must read what that limit counts, and the
  * dispatches of different workers can conflict.
  *
- * In an active period without ticks (`runWorker.ts`), jobs are few, and commits are what they cost. So a dispatch reads
- * the waiting list first, and takes only if a job waits. The first take also opens the session, and the last completion
- * closes it. An `idle` worker then waits for the waiting list itself, and joins no idle workers.
+ * In an active period without ticks (`runWorker.ts`), jobs are rare, and their main cost is the commits. So a dispatch
+ * reads the waiting list first, and takes only if a job waits. The first take also opens the session, and the last
+ * completion closes it. An `idle` worker then waits for the waiting list itself, and joins no idle workers.
  *
  * The least busy worker should get a new job. So a busy worker delays its take (`TakeDelay.ts`), and an `idle` worker
  * joins the idle workers again if its position among them no longer matches its jobs.
@@ -106,7 +106,7 @@ export interface Dispatched<A, B> {
 
 /** The plan for one dispatch. */
 interface Dispatch<A, B> {
-  /** An `Opening` is replaced by its session when the dispatch has committed. */
+  /** A session that this dispatch opens is an `Opening`, until the dispatch has committed. */
   session: Sessions.Session | Sessions.Opening
   readonly hasTicks: boolean
   /** Whether the dispatch reads the waiting list before it takes. */
@@ -147,7 +147,7 @@ interface DispatchResult<A, B> {
   readonly exists: boolean
   /** How many jobs the limits allowed the dispatch to take. */
   readonly allowed: number
-  /** How many jobs were waiting, if the dispatch has looked. */
+  /** How many jobs were waiting, if the dispatch has read the waiting list. */
   readonly waiting: number | undefined
   /** Set if the dispatch took only jobs of this priority. */
   readonly priority: number | undefined
@@ -155,7 +155,9 @@ interface DispatchResult<A, B> {
 
 const failedWaitBackoff = "1 second"
 
-/** A worker that has got several jobs in one take joins the idle workers again if they still run after this time. */
+/**
+ * A worker that has received several jobs in one take joins the idle workers again if they still run after this time.
+ */
 const rejoinDelay = "250 millis"
 
 type Fork = (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
@@ -209,7 +211,10 @@ export class Dispatcher<A, B> {
   private readonly delay: TakeDelay
   /** Set in a tenant's store. */
   private readonly local: LocalWork | undefined
-  /** Whether the last take was filled with jobs that are more urgent than `fairPriority`. */
+  /**
+   * Whether the last take was filled with jobs that are more urgent than `fairPriority`. To prevent starvation, the
+   * next take then goes to that priority.
+   */
   private owesTurn = false
   private isStopping = false
   private willPark = false
@@ -217,8 +222,8 @@ export class Dispatcher<A, B> {
   /** The fiber that waits for a wake-up. */
   private waiter: Fiber.Fiber<unknown, unknown> | undefined
   /**
-   * Starts a fiber with the services of the worker. It is no child of a dispatch. So a handler continues during the
-   * grace, after the dispatches have been interrupted.
+   * Starts a fiber with the services of the worker. It is not a child of a dispatch. So a handler continues during the
+   * grace period, after the dispatches have been interrupted.
    */
   private readonly fork: Fork
   /**
@@ -235,7 +240,8 @@ export class Dispatcher<A, B> {
     period: ActivePeriod
   ) {
     const { base, limits } = queue
-    // After an error that is no outage, the queue counts as closed. If the error lasts, the next dispatch reports it.
+    // After an error other than an outage, the result is `false`, so a lender gives up. If the error lasts, the next
+    // dispatch reports it.
     const ask = (step: (tx: TxView) => boolean) =>
       despiteOutages(base.store, base.operation("worker.lend", step)).pipe(
         Effect.orElseSucceed(() => false),
@@ -276,15 +282,16 @@ export class Dispatcher<A, B> {
     if (!hasTicks && hasNoRun && this.succeeded.length === 0 && this.stopIfIdle())
       return Effect.asVoid(this.period.end.open)
     if (this.state === "idle" && this.waiter === undefined) this.awaitJob()
-    // The worker would stay behind busier ones. So the dispatch that completes its last job joins again.
+    // The worker's cell among the idle workers still shows running jobs, so busier workers could be woken first. So the
+    // dispatch that completes its last job joins them again.
     if (this.idleKey !== undefined && this.listedJobs > 0 && this.running.size === 0) this.waiter?.interruptUnsafe()
     const slots = this.lent.giveBack(this.concurrency - this.load, this.state !== "idle")
     const wanted = this.state === "idle" ? 0 : Math.min(maxTakenJobs, slots)
     const resumed = local?.takesStopped.isOpen() === true ? local.takesAllowed.await : undefined
     const free = resumed === undefined ? (permits?.reserve(this.notify, wanted) ?? wanted) : 0
-    // The worker was woken for a job, but lenders have taken its slots back, or this process has no free permit.
-    // Another process may have capacity. So the worker goes to `busy`, because a dispatch in that state wakes another
-    // worker.
+    // The worker was woken for a job, but handlers that had lent their slots (`LentSlots.ts`) have taken them back, or
+    // this process has no free permit. Another process may have capacity. So the worker goes to `busy`, because a
+    // dispatch in that state wakes another worker.
     if (free === 0 && this.state === "woken") this.state = "busy"
     const mustLeave = this.state === "busy" && this.idleKey !== undefined
     if (free === 0 && this.succeeded.length === 0 && !mustLeave) {
@@ -359,7 +366,8 @@ export class Dispatcher<A, B> {
       if (committed.value.allowed === 0) return Effect.succeed(committed)
       return Effect.map(session.confirm(committed.version, count), (opened) => {
         dispatch.session = opened
-        // The session has sent no heartbeat yet. If the reply took a lease, other workers may have its jobs by now.
+        // The session has sent no heartbeat yet. If the reply took as long as a lease, other workers may have its jobs
+        // by now.
         return opened.mayHaveExpired() ? { ...committed, taken: undefined } : committed
       })
     })
@@ -477,7 +485,10 @@ export class Dispatcher<A, B> {
     return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
   }
 
-  /** Returns `fairPriority` if it has the turn, and a job of it waits. A take for recalled jobs must find them all. */
+  /**
+   * Returns `fairPriority` if this take is owed to that priority, and such a job waits. A take for recalled jobs is
+   * never limited to one priority, because it must find them all.
+   */
   private priorityInTurn(tx: TxView, { recalls }: Dispatch<A, B>): number | undefined {
     const { cells, fairPriority } = this.queue
     if (!this.owesTurn || recalls.length > 0) return undefined
@@ -684,7 +695,7 @@ export class Dispatcher<A, B> {
   }
 
   private idleUntil(session: Sessions.Session | undefined, woken: Effect.Effect<void, StoreError, any>): void {
-    // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next
+    // After an error other than an outage, the worker backs off and then counts as woken. If the error lasts, its next
     // dispatch reports it.
     const ended = Effect.catch(despiteOutages(this.queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
     const fiber = (this.waiter = this.fork(ended))
@@ -751,7 +762,7 @@ export class Dispatcher<A, B> {
     for (const { job, result } of this.succeeded.splice(0)) this.endAlone(job, Exit.succeed(result))
     const key = this.idleKey
     // A worker that waits for a limit may have been woken for a job that it could not take. So it wakes another worker,
-    // too. A worker that rests need not, because it sees such a job itself.
+    // too. A worker that parks need not, because it sees such a job itself.
     if (key !== undefined || this.controls === "limited") {
       const leave = base.operation("worker.stop", (tx) => {
         if (key !== undefined) cells.idleWorkers.leave(tx, key)

@@ -9,10 +9,13 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 
-/** Most handlers of one worker that have lent their slots. Each keeps its memory, and an entry in the active list. */
+/**
+ * The maximum number of handlers of one worker that have lent their slots. Each keeps its memory, and an entry in the
+ * active list.
+ */
 export const maxLentSlots = 1_000
 
-/** A lender that gets no slot for so many milliseconds leaves, because another worker may have one. */
+/** A lender that gets no slot back for this many milliseconds gives up, because another worker may have one. */
 const maxReturnMillis = 3_000
 
 /**

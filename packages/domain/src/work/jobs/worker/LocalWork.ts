@@ -29,7 +29,7 @@ export class LocalWork {
   /** The limits of each queue that has had a worker here. Those from the queue's options are not stored. */
   readonly limits = new Map<string, JobLimits>()
   /**
-   * Work that is no job adds a check here as the tenant closes. These run after the last write, and each returns the
+   * Work other than jobs adds a check here as the tenant closes. These run after the last write, and each returns the
    * store's time at which the tenant must open again, or `Infinity`.
    */
   readonly lastChecks: Array<Effect.Effect<number, StoreError, Store>> = []
@@ -56,7 +56,7 @@ export class LocalWork {
     this.updateLatches()
   }
 
-  /** Run this while the tenant closes. */
+  /** Allows takes again after `maxClosingMillis`. Run this while the tenant closes. */
   get unblockClose(): Effect.Effect<never> {
     return Effect.delay(this.track("awaiting", Effect.never), maxClosingMillis)
   }
@@ -87,7 +87,7 @@ export class LocalWork {
 /** The work in each tenant, by its engine. */
 export const localWork: WeakMap<object, LocalWork> = sharedByCopies("localWork", () => new WeakMap())
 
-/** How often a take of `process` looks whether its tenant allows takes again, in milliseconds. */
+/** How often a take of `process` checks whether its tenant allows takes again, in milliseconds. */
 const stoppedTakeMillis = 1_000
 
 /** Called by a transaction that is about to take jobs without a worker. Lets it wait if its tenant allows no take. */

@@ -1,7 +1,7 @@
 /**
  * Runs the option `onDead` of a queue for each *death*: the stored note that a job has become dead
- * (`stored/states/OnDeadQueue.ts`). The *scheduler* normally does this: the one worker that does the queue's timed work
- * (`Scheduler.ts`).
+ * (`stored/states/OnDeadQueue.ts`). The *scheduler* normally does this: the one worker that does the queue's scheduled
+ * maintenance (`Scheduler.ts`).
  *
  * One transaction runs `onDead` and removes the death. So `onDead` takes effect once, and needs no lease.
  */
@@ -29,10 +29,10 @@ import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 /** The option `onDead`. */
 export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<unknown, unknown, R>
 
-/** Most deaths of one step. */
+/** The maximum number of deaths in one step. */
 const maxDeaths = 16
 
-/** A handler that hangs would hold up all later deaths. So it has failed after this many milliseconds. */
+/** A handler that hangs would hold up all later deaths. So it counts as failed after this many milliseconds. */
 const timeoutMillis = 10_000
 
 /** How long `process` waits for `onDead` to handle earlier deaths, before it takes a job anyway. In milliseconds. */
@@ -50,7 +50,7 @@ const standByMillis = 60_000
  */
 const unwantedMillis = 7 * 24 * 3_600_000
 
-/** Most deaths that one commit removes without a run. */
+/** The maximum number of deaths that one commit removes without a run. */
 const maxUnwanted = 1_000
 
 /** Returns the time from which `removeUnwanted` has work. */
@@ -151,9 +151,9 @@ export class OnDead<A> {
   }
 
   /**
-   * Handles deaths while `self` runs: a call of `process`, or the rest of a worker. The queue may have no scheduler then.
-   * If the call fails, its job may have just died, and the program may be about to end. So one more step runs before the
-   * failure is passed on.
+   * Handles deaths while `self` runs: a call of `process`, or the background work of a worker without ticks
+   * (`Parker.ts`). The queue may have no scheduler then. If the call fails, its job may have just died, and the program
+   * may be about to end. So one more step runs before the failure is rethrown.
    */
   during<B, E, R>(self: Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
     const run = Effect.interruptible(outsideTransactions(despiteOutages(this.base.store, this.run, isOutage)))

@@ -1,28 +1,32 @@
 /**
- * Decides how long a worker's active period lasts after its last job. Waking has a cost, and so has staying awake: four
- * heartbeats in each lease, and the reads of the ticks. The pauses between jobs so far tell which costs less.
+ * Decides how long an idle worker stays awake before it parks, which ends its active period (`runWorker.ts`). Waking
+ * has a cost, and so has staying awake: four heartbeats in each lease, and the reads of the ticks. The pauses between
+ * jobs so far tell which costs less.
  *
  * After a long pause, the active period is *brief*: it ends as soon as the queue is empty. After short pauses, the
- * worker waits a lease for further jobs, and `maxQuietLeases` if that has led to a short rest again.
+ * worker waits one lease duration for further jobs. If the next pause is short again, it waits `maxIdleLeases`.
  */
 import type * as Clock from "effect/Clock"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 
-/** Most leases for which a worker waits for a job. By default that is 40 seconds, so a job each minute never keeps it awake. */
+/**
+ * The longest wait for a job, in lease durations. By default that is 40 seconds, so a job each minute never keeps it
+ * awake.
+ */
 export const maxQuietLeases = 4
 
 /** What waking costs a kind of worker. */
 export interface WakingCost {
-  /** A pause is long from so many leases on. Its heartbeats would cost as much as waking does. */
+  /** A pause of this many lease durations is long. Its heartbeats would cost as much as waking does. */
   readonly longPauseLeases: number
-  /** So many short pauses in a row still lead to brief active periods. */
+  /** This many short pauses in a row still lead to brief active periods. */
   readonly maxShortPauses: number
 }
 
 /** The session, the scheduler's role and the wait for jobs each take commits of their own. */
 export const withTicks: WakingCost = { longPauseLeases: 3, maxShortPauses: 0 }
 
-/** A brief active period needs no commit of its own. But all resting workers race for its job, which starts later. */
+/** A brief active period needs no commit of its own. But all parked workers race for its job, which starts later. */
 export const withoutTicks: WakingCost = { longPauseLeases: 1 / 4, maxShortPauses: 2 }
 
 export class Pace {
@@ -36,12 +40,12 @@ export class Pace {
     this.cost = cost
   }
 
-  /** Notes that an active period has ended, so many milliseconds after its last job. */
+  /** Notes that an active period has ended, `quietMillis` after its last job. */
   endActivePeriod(quietMillis: number): void {
     this.pausedSinceMillis = monotonicMillis(this.clock) - quietMillis
   }
 
-  /** Returns after how many leases without a job the active period ends. 0 for a brief active period. */
+  /** Returns after how many idle lease durations the active period ends. 0 for a brief active period. */
   beginActivePeriod(leaseMillis: number): number {
     const { longPauseLeases, maxShortPauses } = this.cost
     const isLong = monotonicMillis(this.clock) - this.pausedSinceMillis >= longPauseLeases * leaseMillis

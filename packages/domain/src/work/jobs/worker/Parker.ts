@@ -1,12 +1,13 @@
 /**
- * The wait of a worker that *rests*: one whose queue has no work (`runWorker.ts`). Such a worker has no ticks, no
- * session, no role and no cell among the idle workers. It waits as any transaction does, and its only timer is that of
- * the next due time. So whatever a tick of `Scheduler.ts` looks for must end this wait, too.
+ * Lets a worker *park*: wait at almost no cost while its queue has no work (`runWorker.ts`). A parked worker has no
+ * ticks, no session, no scheduler role and no entry in the list of idle workers. It waits as any transaction does, and
+ * its only timer is that of the next due time. So whatever a tick of `Scheduler.ts` looks for must end this wait, too.
  *
- * A new job wakes all resting workers. If jobs are frequent, they stay awake, and a job wakes only one (`IdleWorkers.ts`).
+ * A new job wakes all parked workers. If jobs are frequent, they stay awake, and a job wakes only one
+ * (`IdleWorkers.ts`).
  *
- * The first job starts three round trips after its `add` began: one until the worker hears of it, and two for the take
- * that opens a session. For that, this wait believes the report of the change, and does not read the queue again.
+ * The first job starts three round trips after its `add` began: one until the worker is notified, and two for the take
+ * that opens a session. To save a fourth, the wait trusts the change notification, and does not read the queue again.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -30,12 +31,12 @@ import { promoteDueJobs } from "./promoteDueJobs.ts"
 import type { Wake } from "./runWorker.ts"
 
 /**
- * The worker of a client ends its rest so many milliseconds before a delayed job is due. It then has its session and its
- * role in time, and the job starts as promptly as without a rest.
+ * The parked worker of a client wakes this many milliseconds before a delayed job is due. It then has its session and
+ * the scheduler role in time, so parking does not delay the job.
  */
 const clientLeadMillis = 1_000
 
-/** What a rest needs of its queue. */
+/** What a parked worker needs of its queue. */
 interface Watched {
   readonly base: Collection<any>
   readonly cells: JobStates
@@ -64,7 +65,7 @@ export class Parker {
     this.queue = queue
   }
 
-  /** Whether a rest would end immediately. */
+  /** Whether a parked worker would wake immediately. */
   get hasWork(): Effect.Effect<boolean, StoreError, any> {
     const { cells, limits } = this.queue
     return this.operation((tx, clock) => {
@@ -84,7 +85,7 @@ export class Parker {
 
   /** Waits until the queue has work. `isNew` says that the worker has just started. */
   untilWork(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
-    // Each rest needs a wait of its own, which has heard of no job yet.
+    // Each run of this effect needs a new wait, which has not been notified of a job yet.
     return Effect.suspend(() => this.wait({ isNew }))
   }
 
@@ -93,12 +94,12 @@ export class Parker {
     return this.wait({ ignoresJobs: true })
   }
 
-  /** The whole rest of a client's worker, which a server runs. */
+  /** Parks a client's worker. Runs on the server, together with `background`. */
   ofClient(isNew: boolean): Effect.Effect<Wake, StoreError, any> {
     return Effect.suspend(() => Effect.raceFirst(this.wait({ isNew, leadMillis: clientLeadMillis }), this.background))
   }
 
-  /** Does the work of `nextDue`. Returns whether some is left for the ticks. After an error, they retry or fail. */
+  /** Promotes due jobs and removes old ones. Returns `true` if work is left for the ticks, also after an error. */
   get runDue(): Effect.Effect<boolean, never, any> {
     const { cleaner } = this.queue
     const steps = Effect.all([promoteDueJobs(this.queue), cleaner.removeExcess(), cleaner.removeLapsed()], {
@@ -115,12 +116,13 @@ export class Parker {
     const look = this.operation((tx, clock): Wake | undefined => {
       if (hasHeardOfJob) return "job"
       this.prefetch(tx, isNew ? [cells.scheduler] : [])
-      // While all workers rest, any process sweeps by the stored times. These may be those of a worker that has left.
+      // While all workers are parked, any process sweeps by the stored retention times. These may be those of a worker
+      // that has left.
       if (cleaner.mustRemind(tx, isNew && !hasStored)) {
         cleaner.remind(tx, isNew && !hasStored)
         return undefined
       }
-      // The options of the newest worker rule, so it takes the role from a scheduler.
+      // The options of the newest worker apply, so it takes over from the current scheduler.
       if (isNew && cells.schedulerOf(tx) !== undefined) return "duty"
       const dutyMillis = this.nextDuty(tx, clock)
       if (dutyMillis <= tx.nowMillis()) return "duty"

@@ -1,9 +1,10 @@
 /**
- * Decides which worker does the timed work of a `DJobs` queue, and when. `Maintenance.ts` lists that work.
+ * Decides which worker does the timed work of a `DJobs` queue, such as promoting delayed jobs, and when.
+ * `Maintenance.ts` lists that work.
  *
  * If every worker did it, all would race for each due job. So one worker of all processes has the role of the
  * *scheduler*. Each new worker takes over that role when it starts. The others stand by, and take over if the scheduler
- * stops, rests, dies, or is late. While no worker has ticks, the queue has no scheduler (`Parker.ts`).
+ * stops, parks, dies, or is late. While no worker has ticks, the queue has no scheduler (`Parker.ts`).
  *
  * On each tick of its timer, a worker checks whether it must take over or has work as the scheduler. It also looks for
  * jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`).
@@ -37,11 +38,12 @@ import type { Taker, WorkerLoops } from "./runWorker.ts"
 import { maxSearchedJobs, type SetAsideJobs } from "./SetAsideJobs.ts"
 
 /**
- * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
+ * The minimum time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a
+ * commit.
  */
 const removalIntervalMillis = 1_000
 
-/** A job that has waited for so many milliseconds shows a backlog. A younger one may only wait for a `TakeDelay`. */
+/** A job that has waited for this many milliseconds shows a backlog. A younger one may only wait for a `TakeDelay`. */
 const backlogMillis = 100
 
 /** During a backlog, the scheduler looks for new delayed jobs this often, in milliseconds. */
@@ -58,8 +60,8 @@ interface NextTick {
   readonly isScheduler: boolean
   /**
    * Whether jobs have been waiting for a while. Busy workers then commit all the time, and watching the store would report each of their
-   * commits. So the worker just sleeps until the next tick. Never set by a first tick, which runs beside the first take:
-   * the job that has ended a rest still waits then, and is no sign of a backlog.
+   * commits. So the worker just sleeps until the next tick. Never set by a first tick, which runs concurrently with the
+   * first take: the job that has woken the worker still waits then, and is no sign of a backlog.
    */
   readonly hasBacklog: boolean
   /** The key of the first delayed job's entry. If it differs in the next tick, the scheduler is making progress. */
@@ -95,7 +97,7 @@ export class Scheduler {
     this.queue = queue
   }
 
-  /** Tells a worker of the jobs that were set aside, and that it can read. Returns whether the search must continue. */
+  /** Passes to a worker the set-aside jobs that it can read. Returns whether the search must continue. */
   private findSetAside(taker: Taker, session: string): Effect.Effect<boolean, StoreError, any> {
     const { base, setAside } = this.queue
     const find = (limit: number) => base.operation("keep", (tx) => setAside.find(tx, limit, session))
@@ -225,7 +227,7 @@ export class Scheduler {
       const hasRepaired = isScheduler && (yield* repair.step(engine, seen, nowMillis))
       const isMore = (isScheduler && (yield* cleaner.removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
       // Plan the next tick: immediately if work is left, soon while jobs wait, and otherwise after a part of the lease.
-      // A worker that stands by also looks again at the moment when the scheduler would count as late.
+      // A worker that stands by also checks again at the moment when the scheduler would count as late.
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
@@ -262,8 +264,8 @@ export class Scheduler {
   }
 
   /**
-   * Makes the loops that run these ticks, as the scheduler or standing by. `claimsRole` is set for a new worker, and not
-   * for one that has woken from a rest.
+   * Makes the loops that run these ticks, as the scheduler or standing by. `claimsRole` is set for a new worker, and
+   * not for one that was parked.
    */
   loops(claimsRole: boolean, taker?: Taker): WorkerLoops & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const { base, cells, onDead, relay } = this.queue
@@ -290,7 +292,7 @@ export class Scheduler {
     const resign = base.operation("resign", (tx) => {
       if (this.isScheduler(tx, name)) tx.delete(cells.scheduler)
     })
-    // Each of these duties runs only while this worker is the scheduler, and is interrupted when it loses that role.
+    // Each of these tasks runs only while this worker is the scheduler, and is interrupted when it loses that role.
     const duties = [relay.run(taker?.expectJobs), ...(onDead === undefined ? [] : [onDead.run])]
     return {
       begin: tick(),

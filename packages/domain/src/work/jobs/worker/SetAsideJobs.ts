@@ -23,22 +23,22 @@ export class UnreadableWork extends Error {
   static readonly is = typeId(this, "UnreadableWork")
 }
 
-/** After so many processes have failed with `UnreadableWork`, a job waits for its backoff, and all may try again. */
+/** After this many processes have failed with `UnreadableWork`, a job waits for its backoff, and all may try again. */
 const maxTries = 64
 
 /** Returns the `triedBy` of an active job whose handler has failed with `UnreadableWork`. */
 export const withTry = ({ session, triedBy = [] }: JobMetadata): JobMetadata["triedBy"] =>
   triedBy.length < maxTries ? [...new Set([...triedBy, murmur3(session!)])] : undefined
 
-/** Returns the `triedBy` of a job that a reader can't decode (`leases/readers.ts`). */
+/** Returns the `triedBy` of a job that a client can't decode. `reader` is its Schema's digest (`leases/readers.ts`). */
 export const withReader = ({ triedBy }: JobMetadata, reader: number): JobMetadata["triedBy"] =>
   [...new Set(triedBy).add(reader)].slice(-maxTries)
 
-/** Whether a reader, or the session with this hash, could not read a job. */
+/** Whether a job was unreadable for `taker`, which is the digest of a Schema or the hash of a session. */
 export const wasTriedBy = ({ metadata }: StoredJob, taker: number | undefined): boolean =>
   taker !== undefined && metadata.triedBy?.includes(taker) === true
 
-/** Most jobs that one search reads. */
+/** The maximum number of jobs that one search reads. */
 export const maxSearchedJobs = 32
 
 interface Found {
@@ -52,8 +52,8 @@ export class SetAsideJobs {
   private readonly queue: JobQueue<any>
   private readonly canRead: (tx: TxView, job: StoredJob) => boolean
   /**
-   * For each engine and reader, the key of the index before which it can read no job. So a process decodes each job once. If a slow
-   * commit puts a job before that key, the end of its delay brings it back.
+   * For each engine and Schema digest, a key of the index. All jobs before that key are unreadable here. So a process
+   * decodes each job once. If a slow commit puts a job before that key, the end of its delay brings it back.
    */
   private readonly passed = new WeakMap<object, Key>()
 

@@ -12,7 +12,7 @@ import * as Semaphore from "effect/Semaphore"
  */
 const maxReservedMillis = 250
 
-/** Tells a worker that it may get permits now. */
+/** Notifies a worker that it may get permits now. */
 type Notify = () => void
 
 export class SharedPermits {
@@ -80,7 +80,7 @@ export class SharedPermits {
   release(count: number): void {
     this.free += count
     const [first] = this.waiting
-    // The worker is told in a microtask, so that all handlers that end together free their permits for one take.
+    // The worker is notified in a microtask, so that all handlers that end together free their permits for one take.
     if (first !== undefined && this.free > 0) queueMicrotask(first)
   }
 }

@@ -1,11 +1,12 @@
 /**
- * Lets a worker without a job get a new job before a busy worker does. The list of idle workers has that order
+ * Balances load: an idle worker gets a new job before a busy worker does. The list of idle workers has that order
  * (`IdleWorkers.ts`), but workers without ticks are not in that list. They race for each job, and the one nearest to the
  * store would always win. So a worker that runs jobs delays its take: by 16 ms for one job, 24 ms for two, and 40 ms for
- * ten. That costs no call, and a resting worker still leaves nothing in the store.
+ * ten. That costs no call, and a parked worker still leaves nothing in the store.
  *
- * The delays of frequent jobs would add up. So these give all workers ticks, the list chooses among them, and a worker
- * that keeps getting jobs skips its delay. A plain backlog is never delayed, because its takes need no wake-up.
+ * The delays of frequent jobs would add up. So if jobs are frequent, all workers start their ticks, the list chooses
+ * among them, and a worker that keeps getting jobs skips its delay. A plain backlog is never delayed, because its takes
+ * need no wake-up.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -14,10 +15,12 @@ import { isTestClock, monotonicMillis } from "../../../backend/time/StoreClock.t
 /** The delay approaches this many milliseconds. The first jobs add the most, because they matter most. */
 const maxDelayMillis = 48
 
-/** For so many milliseconds, `skip` switches the delay off. */
+/** `skip` switches the delay off for this many milliseconds. */
 const skipMillis = 250
 
-/** Jobs are frequent after so many short gaps in a row. A gap is short if it may let another worker skip its delay. */
+/**
+ * Jobs are frequent after this many short gaps in a row. A gap is short if it may let another worker skip its delay.
+ */
 const frequent = { gaps: 3, gapMillis: 2 * skipMillis }
 
 export class TakeDelay {
@@ -43,7 +46,7 @@ export class TakeDelay {
     this.skipsUntilMillis = monotonicMillis(this.clock) + skipMillis
   }
 
-  /** Waits before the take of a worker that runs so many jobs. A `TestClock` would never end the wait. */
+  /** Waits before the take of a worker that runs this many jobs. A `TestClock` would never end the wait. */
   wait(jobs: number): Effect.Effect<void> {
     if (jobs === 0 || monotonicMillis(this.clock) < this.skipsUntilMillis || isTestClock(this.clock)) return Effect.void
     return Effect.sleep((maxDelayMillis * jobs) / (jobs + 2))

@@ -12,7 +12,7 @@ import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { controlsKey } from "../stored/limits/controls.ts"
 import { localWork } from "./LocalWork.ts"
 
-/** An end that is nearer than this many milliseconds is not worth a commit. */
+/** If the job may start within this many milliseconds, storing the time is not worth a commit. */
 const minStoredMillis = 5_000
 
 interface StoredEnd {

@@ -1,17 +1,20 @@
-/** What a dispatch reads in an active period without ticks, to save commits (`Dispatcher.ts`). */
+/**
+ * Extra reads that save commits while a worker runs without scheduler ticks (`runWorker.ts`). They are part of a
+ * dispatch, the transaction in which the worker takes jobs (`Dispatcher.ts`).
+ */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import * as sessionOps from "../../../data/sessions/sessionOps.ts"
 import type * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobStates } from "../stored/states/JobStates.ts"
 
-/**
- * So many waiting jobs, or takes in one active period, are a backlog. The ticks then begin, and dispatches read
- * nothing.
- */
+/** This many waiting jobs, or takes in one active period, are a backlog. The ticks then begin, and these reads stop. */
 export const backlogJobs = 16
 
-/** Reads that conflict with other workers only save a commit. So a dispatch gives them up after so many attempts. */
+/**
+ * Some of these reads can conflict with other workers. They only save a commit, so a dispatch omits them after this
+ * many attempts.
+ */
 const maxAttempts = 2
 
 /** `attempts` collects the attempts of one dispatch. */
@@ -37,6 +40,6 @@ export const prefetchWithoutTicks = (
 /** Returns how many jobs wait, up to `backlogJobs`. */
 export const countWaiting = (tx: TxView, cells: JobStates, attempts: Set<object>): number => {
   const { length } = tx.peek(firstWaiting(cells))
-  // All resting workers race for a lone job. All but one conflict, instead of opening a session for nothing.
+  // All parked workers race for a lone job. All but one conflict, instead of opening a session for nothing.
   return length <= 1 && mayRiskConflict(tx, attempts) ? tx.range(firstWaiting(cells)).length : length
 }

@@ -17,7 +17,7 @@ import type { HeldJob } from "./ActiveJob.ts"
  */
 const maxRatedWaitMillis = 100
 
-/** A call is due so long before a deadline, which leaves time for the last recheck. */
+/** The handler is due this long before a job's deadline, which leaves time for the last recheck. */
 const deadlineMarginMillis = 1_000
 
 /**
@@ -46,7 +46,7 @@ export const recheckBeforeStart = (
     return null
   }
   // A call waits to fill its batch. But further jobs may be blocked by this very job, because they are in its group or
-  // the queue has its most active jobs. Waiting would then gain nothing.
+  // the queue has reached `maxActive`. Waiting would then gain nothing.
   const holdsUpOthers = (behind !== undefined && tx.peek(behind).length > 0) || limits.isFull(tx)
   return hasRate || holdsUpOthers ? 0 : Math.max(0, startBy - deadlineMarginMillis - tx.nowMillis())
 }

@@ -33,7 +33,10 @@ const mayNeedEscape = /[^\w.-]/
 /** Each run makes a key, and the test is several times faster than an escape that changes nothing. */
 const escaped = (part: string): string => (mayNeedEscape.test(part) ? encodeURIComponent(part) : part)
 
-/** Other systems store these keys, so the format must never change. The escapes keep the parts apart, and fit a header. */
+/**
+ * Other systems store these keys, so the format must never change. The escapes keep the parts apart, and are valid in a
+ * header.
+ */
 export const idempotencyKeyOf = (queue: string, { id, metadata: { prefix } }: HeldJob): string => {
   const key = `${escaped(queue)}:${escaped(id)}`
   return prefix === undefined ? key : `${prefix}:${key}`

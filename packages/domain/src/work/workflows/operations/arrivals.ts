@@ -27,8 +27,8 @@ type Signal = Schemas & { readonly name: string }
 
 /**
  * Returns the name under which a signal, a race or a sleep is stored. Two compensations may have races or sleeps with
- * the same name, and each must get its own entry. So inside a compensation, the name also says which work that
- * compensation undoes.
+ * the same name, and each must get its own entry. So inside a compensation, the name also says which work is being
+ * compensated.
  */
 const keyOf = ({ state }: WorkflowRun, name: string): string =>
   (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
@@ -109,11 +109,11 @@ export const signalItself = Effect.fnUntraced(function* (
   const race = name.startsWith(prefixes.race) ? coroutine.race : undefined
   const stored = run.journal.get("signal", name)
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
-  // Take the failures inside the race out of the run's list. If the race has a winner, they are dropped: the winner
-  // stays, so no resume may repeat them. If the race has failed, they are stored with its failure.
+  // Take the failures inside the race out of the run's list. If the race has a winner, they are dropped: the winner is
+  // final, so no resume may repeat them. If the race has failed, they are stored with its failure.
   const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
-    // A signal that is no race only passes on the latest failure. A resume that deletes that failure must delete the
+    // A signal that is not a race only forwards the latest failure. A resume that deletes that failure must delete the
     // signal, too.
     if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
     else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)

@@ -48,7 +48,10 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 
-/** Notes a refusal, and returns its message. A job drops the middle of a long failure, so the advice comes last. */
+/**
+ * Records that a child was refused because it ran with another payload, and returns the message. A job cuts the middle
+ * out of a long error message, so the advice comes last.
+ */
 const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, work }: OtherPayload): string => {
   const text = `Its child ${JSON.stringify(child[0])} ran with a different payload: ${difference}. First check ${listOf(work)}. Nothing ran again. To keep that payload, resume with --keep-payload (keepPayload). To replace it, run ${commandOf(shared.executions, "remove", child)}, and resume. That repeats its steps with the old idempotency keys`
   owned.refusals.push({ child, difference, text })
@@ -56,8 +59,8 @@ const noteRefusal = ({ owned, shared }: WorkflowRun, child: Ref, { difference, w
 }
 
 /**
- * Makes the work of a wait from the start of a child. A refusal pauses only the waits for that child. So steps in flight
- * finish before the execution stops, and no handler of errors or compensation runs.
+ * Wraps the start of a child as the `Work` of a wait. If the start is refused, only the waits for that child pause. So
+ * steps in flight finish before the execution stops, and no handler of errors or compensation runs.
  */
 const workOf = (run: WorkflowRun, child: Ref, start: ReturnType<typeof startOwned>): Work => {
   const pause = (error: OtherPayload) => {
@@ -70,7 +73,7 @@ const workOf = (run: WorkflowRun, child: Ref, start: ReturnType<typeof startOwne
   }
 }
 
-/** Starts a child, and does not wait for its end. Inside a transaction, the start joins that. */
+/** Starts a child, and does not wait for its end. Inside a transaction, the start joins that transaction. */
 export const startChild = Effect.fnUntraced(function* (
   run: WorkflowRun,
   child: Ref,

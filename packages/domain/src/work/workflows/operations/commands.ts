@@ -14,8 +14,8 @@ import { now, together } from "../stored/Executions.ts"
 import * as Resume from "../stored/resume.ts"
 
 /**
- * Commits a command together with its response, unless an earlier run has, and returns that response. `what` names the
- * command and its receiver. `prepare` makes the command, outside the transaction.
+ * Commits a command together with its response, and returns that response. A replay only returns the stored response.
+ * `what` names the command and its receiver. `prepare` makes the command, outside the transaction.
  */
 const once = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
   run: WorkflowRun | undefined,

@@ -29,8 +29,8 @@ const AbortStep = Context.Reference<Abort>("@weft/domain/WeftWorkflow/AbortStep"
 })
 
 /**
- * Wraps the code of a transactional step. An outage or a refusal of a nested step is no outcome, and must not lead to a
- * fallback. So it fails the whole transaction, even if that code catches it.
+ * Wraps the code of a transactional step. If a nested step meets an outage or is refused, that is not an outcome of the
+ * step, and must not lead to a fallback. So it fails the whole transaction, even if that code catches it.
  */
 export const abortable = Effect.fnUntraced(function* <A, E, R>(body: Effect.Effect<A, E, R>) {
   let aborted: Cause.Cause<unknown> | undefined

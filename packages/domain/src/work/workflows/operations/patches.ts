@@ -27,7 +27,10 @@ export interface Next {
 
 const namesOf = (names: Next["step"]): ReadonlyArray<string> => [names ?? []].flat()
 
-/** Says why `before` can never match, if it can't. The result would be `true` for each past iteration of a loop. */
+/**
+ * Returns an error message if `before` can never match. `patched` would then be `true` for each past iteration of a
+ * loop.
+ */
 const faultOf = (before: Next): string | undefined => {
   const unknown = Object.keys(before).find((key) => !waitKinds.some((kind) => kind === key))
   if (unknown !== undefined) return `names a ${JSON.stringify(unknown)}. Use one of ${waitKinds.join(", ")}`
@@ -45,7 +48,8 @@ const refuse = (run: WorkflowRun, name: string, text: string) =>
 /** Decides a patch that has no stored decision. */
 const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next: ReadonlyArray<string>) {
   const { answered, asked, begun, reached } = run.patches
-  // The children of several workflows often share a key, such as the id of an order. An earlier one would count as begun.
+  // Children of different workflows often share a key, such as the id of an order. An earlier child with that key would
+  // be mistaken for the one in `before`.
   for (const each of next) {
     const group = yield* reached.groupOf(each)
     if (Option.isNone(group)) continue

@@ -194,8 +194,8 @@ const forSteps = (workflow: Workflow.Any): Workflow.Any => {
 }
 
 /**
- * Returns up to which length a sleep inside a step stays in its worker. A suspension would start the step again, and
- * repeat its calls. So a step gets at least Effect's default, whatever holds for the code around it.
+ * Returns the longest sleep inside a step that does not suspend the execution. A suspension would start the step again,
+ * and repeat its calls. So a step gets at least Effect's default, whatever holds for the code around it.
  */
 const thresholdInside = (outside: Context.Context<any>): Duration.Duration =>
   Duration.max(Context.get(outside, InMemoryThreshold), InMemoryThreshold.defaultValue())
@@ -238,7 +238,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
 
 /**
  * Returns the name under which a step is stored. The compensations of two steps may use activities with the same name,
- * and both must run. So the second one gets a name that also says which work it undoes.
+ * and both must run. So the second one gets a name that also says which work it compensates.
  */
 const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
   const key = `${name}/${attempt}`

@@ -1,6 +1,6 @@
 /**
- * Keeps the journal's list of what must be undone, and compares it with the compensations that the present code
- * registers. After a deploy, these may differ. Each `WorkflowRun` has one such object.
+ * Keeps the journal's list of work that must be compensated, and compares it with the compensations that the present
+ * code registers. After a deploy, these may differ. Each `WorkflowRun` has one such object.
  *
  * Effect registers a compensation only if its step returns to a fiber that is not interrupted. But a step may succeed
  * after its coroutine has lost a race, or after another coroutine has failed. So inside `withCompensation` an
@@ -30,7 +30,7 @@ export class CompensationLog {
   private readonly run: RunState
   private readonly byFrame = new WeakMap<Frame, Compensation>()
   private readonly byFinalizer = new Map<Finalizer, Compensation>()
-  /** The labels that today's code has asked for inside `withCompensation`. */
+  /** The labels that the current code has reached inside `withCompensation`. */
   private readonly reached = new Set<string>()
   /** For each label, how many of its registered compensations have not run. */
   private readonly registered = new Map<string, number>()
@@ -67,8 +67,8 @@ export class CompensationLog {
     }
     if (run.state._tag === "finalizing" && coroutine.step === undefined) {
       // This `withCompensation` is itself inside a compensation. The workflow's scope has already closed with the
-      // failure, so Effect would run the new compensation immediately, and undo a part of the undoing. So nothing is
-      // registered.
+      // failure, so Effect would run the new compensation immediately, and revert a part of the outer one. So nothing
+      // is registered.
       frame.payload = () => Effect.void
       return undefined
     }
@@ -87,7 +87,7 @@ export class CompensationLog {
   /**
    * Runs `register`, by which Effect adds the compensation as a finalizer. That finalizer goes into a scope of its own,
    * and the workflow's scope gets a finalizer that closes this scope. So the run can tell which work each finalizer
-   * undoes.
+   * compensates.
    */
   private register(compensation: Compensation, register: ReturnType<Frame["payload"]>): ReturnType<Frame["payload"]> {
     if (compensation.labels.size === 0) return compensation.hasSkipped ? Effect.void : register
@@ -146,7 +146,7 @@ export class CompensationLog {
       journal.put("finalizers", "", { at: nowMillis, value }, "later")
   }
 
-  /** Whether a failure would have anything to undo. */
+  /** Whether a failure would have anything to compensate. */
   get hasWork(): boolean {
     return this.reached.size > 0 || this.unnamed > 0
   }

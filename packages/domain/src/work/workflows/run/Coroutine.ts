@@ -12,7 +12,7 @@ import { ReceivedSignals } from "./ReceivedSignals.ts"
 
 /** One call of `withCompensation`. */
 export interface Compensation {
-  /** The labels of what has succeeded inside it. */
+  /** The labels of the work that has succeeded inside it. */
   readonly labels: Set<string>
   /** Whether the run has skipped a step inside it, without running that step (`skipNewStep`). */
   hasSkipped: boolean

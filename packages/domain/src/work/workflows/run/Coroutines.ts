@@ -1,9 +1,9 @@
 /**
- * Follows the fibers of a run, as their `Supervisor`, and keeps a `Coroutine` for each. The run takes its next event
+ * Tracks the fibers of a run, as their `Supervisor`, and keeps a `Coroutine` for each. The run takes its next event
  * only when all of them are blocked, so the order of Effect's scheduler has no effect on a replay.
  *
  * A fiber is *absent* while it is blocked on something that the run does not know: a promise, a timer, a semaphore. It
- * may come back at any time. Effect itself waits for such a promise when it hashes the id of a child workflow. The
+ * may wake up at any time. Effect itself waits for such a promise when it hashes the id of a child workflow. The
  * *function* is the body of the workflow.
  */
 import * as Cause from "effect/Cause"
@@ -26,8 +26,8 @@ interface Listener {
 }
 
 /**
- * Whether the run must wait until a coroutine is blocked before it makes a move. That is not needed for the code inside
- * a step, unless that code has waits of its own.
+ * Whether the run must wait until a coroutine is blocked before it takes its next action (`drive.ts`). That is not
+ * needed for the code inside a step, unless that code has waits of its own.
  */
 const matters = ({ step }: Coroutine): boolean => step === undefined || step.innerWaits > 0
 
@@ -42,11 +42,11 @@ export class Coroutines implements Supervisor.Supervisor {
   /** The coroutines whose interruption is deferred. */
   readonly deferred = new Set<Coroutine>()
   /**
-   * Why the coroutines that are interrupted next are interrupted. Effect does not say, but it interrupts them right
+   * The reason for the next interruption of a coroutine. Effect does not say, but it interrupts them right
    * after the end of the fiber that has won a race or has failed. So the latest end tells the reason.
    */
   reason: Interruption = "lost"
-  /** Whether an absent coroutine of the function has come back since the run's last event. */
+  /** Whether an absent coroutine of the function has woken up since the run's last event. */
   hasReturned = false
 
   constructor(listener: Listener) {

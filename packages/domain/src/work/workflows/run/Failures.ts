@@ -1,9 +1,9 @@
 /**
- * The work of a run that has failed, and which of it a resume repeats. Pure.
+ * Tracks the failed steps and other work of a run, and decides which of them a resume repeats. Pure.
  *
- * A failure that the workflow has acted on must stay. Suppose that a deposit has failed, and the workflow has then
- * refunded the withdrawal. A resume must not try the deposit again. So a resume repeats failed work by itself only if
- * no other work has begun since. In any other case, the operator names the step.
+ * A failure that the workflow has acted on must be preserved. Suppose that a deposit has failed, and the workflow has
+ * then refunded the withdrawal. A resume must not try the deposit again. So a resume repeats failed work by itself only
+ * if no other work has begun since. In any other case, the operator names the step.
  *
  * A *resume* is an operator's request to continue an execution that has failed. A `Repair` tells it which stored
  * failures to `forget`, so that their steps run again, and which other `choices` the operator has.
@@ -21,7 +21,7 @@ export interface Failed {
    */
   readonly labels: Array<string>
   readonly errors: ReadonlyArray<unknown>
-  /** The function has waited for something else since. */
+  /** Whether the workflow's body has waited for something else since this failure. */
   isFollowed: boolean
   /**
    * Set if only an operator may repeat this work: other work has begun since, or this is a step or a race, and it is
@@ -62,7 +62,7 @@ export class Failures {
   /** Whether any work has failed so far, even if the function has handled that. */
   hasAny = false
 
-  /** `inner` is the repair of what has failed inside a step or a race. */
+  /** Records a failure. If it is of a step or a race, `inner` is the `Repair` for the failures inside. */
   add(label: string, coroutine: Coroutine, cause: Cause.Cause<unknown>, inner?: Repair): void {
     const [name, forget] = [choiceOf(label), inner?.forget ?? []]
     this.hasAny = true
@@ -86,7 +86,7 @@ export class Failures {
    */
   asked(label: string, { step }: Coroutine, hasCompensation: boolean): void {
     const [, name] = splitLabel(label)
-    // The backoff of `Activity.retry` and a further attempt of the same step are no reaction to the failure.
+    // The backoff of `Activity.retry` and a further attempt of the same step are not a reaction to the failure.
     if (name.includes(prefixes.retry)) return
     for (const [choice, failed] of this.all) {
       if (!mayReactTo(failed, step) || choice === choiceOf(label)) continue

@@ -9,7 +9,7 @@
  *
  * Most waits begin because another wait has ended, so the history fixes their order, too. A wait that begins after a
  * promise or a timer is different, and gets an extra event, `asked`, for its beginning. Without it, a replay could
- * interrupt the coroutine before it has come as far as it did in the first run.
+ * interrupt the coroutine before it has got as far as it did in the first run.
  */
 import { labelIn, labelOf, type Path, type HistoryEvent } from "../stored/entries.ts"
 
@@ -37,8 +37,9 @@ const isInsideStep = (path: Path): boolean =>
 const gives = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 
 /**
- * Removes the events of the failed work that an operator's resume has *forgotten*, so that this work runs again. A
- * forgotten failure no longer interrupts other coroutines, so the `dropped` events after it are removed, too.
+ * Removes the events of the failed work that an operator's resume has *forgotten* (deleted from the journal), so that
+ * this work runs again. A forgotten failure no longer interrupts other coroutines, so the `dropped` events after it are
+ * removed, too.
  */
 const without = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
   const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
@@ -174,7 +175,7 @@ export class History {
     for (const event of this.inside.get(id) ?? []) if (event.state === "pending") event.state = "passed"
   }
 
-  /** Gives up on the events before a position, because today's code does not ask for them. */
+  /** Skips the events before a position, because the current code does not ask for them. */
   passUntil(position: number): void {
     for (let event = this.next; event !== undefined && event.position < position; event = this.next)
       event.state = "passed"

@@ -1,6 +1,6 @@
 /**
- * Finds a patch whose `before` is wrong, as after a typo. Such a patch is taken although the execution is past it,
- * so a loop would run the new step for each past iteration.
+ * Detects a call of `WeftWorkflow.patched` whose `before` is wrong, as after a typo. It returns `true` (the patch is
+ * taken) although the execution is past that point, so a loop would run the new step for each past iteration.
  *
  * The sign is that the same fiber then comes to a step which had finished before the patch was taken. That step may only
  * have been moved. So the replay continues, and the patch is right if the run comes to what `before` names. The
@@ -17,20 +17,23 @@ import type { RunState } from "./RunState.ts"
 interface Taken {
   readonly name: string
   readonly position: number
-  /** What today's code names in `before`. */
+  /** What the current code names in `before`. */
   readonly next: ReadonlyArray<string>
 }
 
 export class MisplacedPatches {
   private readonly run: RunState
   private readonly reached: WaitNames
-  /** The last taken patch to which each fiber has come. */
+  /** The last taken patch that each fiber has reached. */
   private readonly latest = new WeakMap<AnyFiber, Taken>()
-  /** The patches that a finished step has followed, with the label of that step. */
+  /** The patches after which a fiber has reached an already finished step, with the label of that step. */
   private readonly suspects = new Map<AnyFiber, Taken & { readonly finished: string }>()
-  /** When a resume has forgotten each label. */
+  /** For each label, the time at which a resume has deleted its outcome. */
   private readonly forgotten: ReadonlyMap<string, number>
-  /** The time of the latest resume whose work this run has come to. Older steps may be from the path of its failure. */
+  /**
+   * The time of the latest resume whose repeated work this run has reached. Older steps are not suspect, because they
+   * may belong to the path that the execution took after the failure.
+   */
   private resumedMillis = -Infinity
 
   constructor(run: RunState, reached: WaitNames) {
@@ -61,7 +64,7 @@ export class MisplacedPatches {
   /** Returns why the execution must stop, if one of these fibers has a misplaced patch. Default: all fibers. */
   fault(fibers: Iterable<AnyFiber> = this.suspects.keys()) {
     return Effect.gen({ self: this }, function* () {
-      // An execution that is interrupted or being undone must be able to end.
+      // An execution that is interrupted or compensating must be able to end.
       if (this.run.journal.has("interrupt") || this.run.journal.has("undo")) return undefined
       for (const fiber of fibers) {
         const patch = this.suspects.get(fiber)

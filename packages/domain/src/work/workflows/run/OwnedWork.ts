@@ -9,7 +9,7 @@ import type { Coroutine, Interruption } from "./Coroutine.ts"
 import type { RunState } from "./RunState.ts"
 import { isCancelled, type Request } from "./Wait.ts"
 
-/** Most children whose payloads one resume keeps. It writes an entry for each. */
+/** The maximum number of children whose stored payloads one resume keeps. It writes an entry for each. */
 const maxKept = 200
 
 export class OwnedWork {
@@ -102,7 +102,10 @@ export class OwnedWork {
     for (const name of this.releasedByFailure) if (this.stateOf(name) === "released") this.set(name, "running")
   }
 
-  /** If a halt with this text refuses a payload, returns the children of that workflow that have the same difference. */
+  /**
+   * If `text` is the message of a refused child, returns all refused children of that child's workflow whose payloads
+   * differ in the same fields.
+   */
   refusedBy(text: string): Halt["refused"] {
     const named = this.refusals.find((it) => it.text === text)
     const alike = this.refusals.filter((it) => it.child[0] === named?.child[0] && it.difference === named.difference)

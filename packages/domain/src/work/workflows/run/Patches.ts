@@ -38,13 +38,16 @@ const reachedBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray
   return events.flatMap(([how, path]) => (how === "forgotten" ? path : path.map(labelIn)))
 }
 
-/** Returns the labels of what has begun for a patch. No new step may come before a wait that was reached, either. */
+/** Returns the labels that `patched` counts as begun: steps that may have taken effect, and waits that were reached. */
 export const begunBy = (entries: Stored): ReadonlyArray<string> => [
   ...begunSteps(entries),
   ...entries.flatMap(reachedBy)
 ]
 
-/** Most names of patches that a worker remembers. Names may contain data, so there may be any number of them. */
+/**
+ * The maximum number of patch names that a worker remembers. Names may contain data, so there may be any number of
+ * them.
+ */
 const maxKnownPatches = 10_000
 
 export class Patches {
@@ -52,14 +55,17 @@ export class Patches {
   /** The patches that the worker's code has called in any run. */
   private readonly known: Set<string>
   readonly misplaced: MisplacedPatches
-  /** The patches that earlier runs have taken, and to which this run has not come yet. */
+  /** The patches that earlier runs have taken, and that this run has not reached yet. */
   private readonly unknown = new Map<string, TakenPatch>()
   private cachedBegun: WaitNames | undefined
-  /** The waits to which this run has come. */
+  /** The waits that this run has reached. */
   readonly reached = new WaitNames()
-  /** The wait names of the new steps for which earlier runs have asked, whether or not they have skipped them. */
+  /** The wait names (`WaitNames.ts`) of the new steps whose patch an earlier run has decided, either way. */
   readonly answered = new Set<string>()
-  /** What this run has named as following each new step. `isFirstYes`: no earlier run had chosen to run that step. */
+  /**
+   * For each call of `patched` in this run, what its `before` names. `isFirstYes`: no earlier run had chosen to run
+   * that step.
+   */
   readonly asked = new Map<string, { readonly next: ReadonlyArray<string>; readonly isFirstYes: boolean }>()
 
   constructor(run: Run, known: Set<string>) {
@@ -92,7 +98,7 @@ export class Patches {
   }
 
   /**
-   * Called when a coroutine comes to a wait, before anything of that is stored or started. Stalls the execution if the
+   * Called when a coroutine reaches a wait, before the wait is stored or its work starts. Stalls the execution if the
    * wait follows a taken patch that this code lacks.
    */
   admit(label: string): Effect.Effect<void> {
@@ -117,7 +123,7 @@ export class Patches {
       const { run } = this
       if (this.begun.hasLabel(label)) return
       const coroutine = run.coroutineOf(yield* Effect.fiber)
-      // The function of an execution that is interrupted or being undone starts nothing, and must be able to end.
+      // The body of an execution that is interrupted or compensating starts nothing, and must be able to end.
       if (coroutine.step === undefined && (run.state._tag === "stopping" || run.state._tag === "collecting")) return
       const [here, around] = [new WaitNames([label]), this.around(coroutine)]
       for (const [name, { bypass, next, within }] of this.unknown) {

@@ -6,7 +6,7 @@
  */
 export class ReceivedSignals {
   private readonly outer: ReceivedSignals | undefined
-  /** How many the outer coroutine had when this one began. Later ones have come side by side with this coroutine. */
+  /** How many signals the outer coroutine had received when this one began. Later ones are concurrent with this one. */
   private readonly inherited: number
   /**
    * The order in which the signals were received. The key is the attempt of `Activity.retry`, and the signal's label.
@@ -32,7 +32,7 @@ export class ReceivedSignals {
       this.positions.set(`${each} ${label}`, this.positions.size)
   }
 
-  /** Leaves the signals of a coroutine that has ended to the coroutine around it. */
+  /** Copies the signals of a coroutine that has ended to the outer coroutine. */
   passOn(): void {
     const outer = this.outer
     if (outer === undefined) return

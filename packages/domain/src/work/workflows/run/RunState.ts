@@ -32,9 +32,9 @@ export interface Shared {
  * | state | when | starts |
  * | --- | --- | --- |
  * | `running` | at first | all work |
- * | `stopping` | an interrupt is known, and the function has not got it yet | only steps that had begun |
+ * | `stopping` | an interrupt is known, and the function has not received it yet | only steps that had begun |
  * | `unwinding` | the function is interrupted, or has ended | the work of its handlers |
- * | `collecting` | an earlier run has begun to undo, and the function is replayed for its compensations | nothing |
+ * | `collecting` | an earlier run has begun to compensate, and the function is replayed for its compensations | nothing |
  * | `finalizing` | a compensation or another finalizer runs. `undoes` is the label of its work, or its position | all work |
  * | `closed` | the run suspends or ends. With `broken`, its job fails. With `fault`, it halts | nothing |
  */

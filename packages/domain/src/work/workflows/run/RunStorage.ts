@@ -29,7 +29,7 @@ import type { Command } from "./Wait.ts"
 
 type Run = RunState & { readonly compensationLog: CompensationLog; readonly owned: OwnedWork }
 
-/** Most changes of the journal, and most starts and stops of children, in one commit. */
+/** The maximum number of journal changes, starts and stops of children in one commit. */
 const maxChanges = 200
 
 export class RunStorage {
@@ -86,7 +86,7 @@ export class RunStorage {
   }
 
   /**
-   * Waits until the inbox has a new entry, and tells the run. An error is ignored here: the run then reads the inbox
+   * Waits until the inbox has a new entry, and notifies the run. An error is ignored here: the run then reads the inbox
    * itself, and gets the error there.
    */
   readonly watchInbox = Effect.gen({ self: this }, function* () {
@@ -152,7 +152,9 @@ export class RunStorage {
     return [this.run.job.progress(sleep)]
   }
 
-  /** A shown sleep ends by its time. So only a run that wakes early must announce that. */
+  /**
+   * Whether the job's progress shows a sleep that is not over. Only a run that wakes early must update the progress.
+   */
   get isShownAsleep(): boolean {
     return this.run.nowMillis < (this.announced?.untilMillis ?? 0)
   }

@@ -1,5 +1,5 @@
 /**
- * The types of a wait: a step, signal, sleep or child that a coroutine has asked its run for, and has not got yet.
+ * The types of a wait: a step, signal, sleep or child that a coroutine has asked its run for, and has not received yet.
  * `WorkflowRun.ts` keeps the waits of a run, and `nextMove.ts` decides which to start or end.
  */
 import type * as Effect from "effect/Effect"
@@ -24,7 +24,7 @@ export type Work =
   | {
       readonly _tag: "plain" | "transactional"
       readonly start: (wait: Wait) => AnyFiber
-      /** Whether its result says nothing, so that the function can continue without the step. */
+      /** Whether the step returns `void`, so that the workflow can continue without the step. */
       readonly isVoid: boolean
     }
   | { readonly _tag: "outside"; readonly start: Command }
@@ -46,7 +46,7 @@ export interface Request {
  * | `committing` | has asked the store to commit, so it must not be interrupted | `idle`; `running` after a conflict |
  * | `waitsForData` | is a transaction that has called `Tx.retry` | `running`, `aborting` |
  * | `aborting` | is interrupted, and runs its finalizers | `idle` |
- * | `paused` | has called `Workflow.suspend`, or has a `fault` that waits for a person. Any wait that is refused has that | none in this run |
+ * | `paused` | has called `Workflow.suspend`, or has a `fault` that needs an operator. Any refused wait has a `fault` | none in this run |
  */
 export type StepState =
   | { readonly _tag: "idle" | "running" | "committing" | "aborting" }
@@ -57,7 +57,7 @@ export type StepState =
  * The time that a step has lost because no run was there to start it.
  *
  * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
- * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win
+ * time (`cameMillis`), but a run delivers it only after the limit (`givenMillis`). The limit would then win
  * immediately. So the run holds it back, and the step gets the time that it would have had (`headStart.ts`).
  */
 export interface HeadStart {
@@ -67,7 +67,7 @@ export interface HeadStart {
 
 export interface Wait extends Request, OuterStep {
   readonly id: string
-  /** That of the `Activity.retry` around the wait, or else 1. */
+  /** The attempt number of the `Activity.retry` around the wait, or else 1. */
   readonly attempt: number
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
@@ -89,6 +89,6 @@ export const isPlainStep = ({ name, work }: Request): boolean => work?._tag === 
 
 export const hasFault = ({ state }: Wait): boolean => state._tag === "paused" && state.fault !== undefined
 
-/** Why work is refused whose `withCompensation` is inside `step`. */
+/** Returns the error message for work whose `withCompensation` is inside `step`. */
 export const compensationInside = (step: OuterStep): string =>
   `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`

@@ -50,12 +50,14 @@ export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/Wef
   defaultValue: () => undefined
 })
 
-/** Ends the current run if it is dry. Call this before the function changes another execution. */
+/** Ends the current run if it is a dry run. Call this before the function changes another execution. */
 export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
   run?.isDry ? run.abandon(Cause.fail("The dry run reached new work")) : Effect.void
 )
 
-/** Most warnings that a process remembers. Names may contain data, so there may be any number of them. */
+/**
+ * The maximum number of warnings that a process remembers. Names may contain data, so there may be any number of them.
+ */
 const maxReported = 1_000
 
 /** Interrupts the calling fiber, even in a finalizer. No handler of errors can catch that. */
@@ -86,7 +88,9 @@ export class WorkflowRun implements RunState {
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
-  /** `false` if the run has lent its slot in the worker, and won't get it back. It then leaves, as at a stop. */
+  /**
+   * `false` if the run has lent its slot in the worker, and won't get it back. It then ends, as if the worker stopped.
+   */
   hasSlot = true
   /** Whether the run has suspended although it had more to do. The next run is then due immediately. */
   hasLeftEarly = false
@@ -105,7 +109,7 @@ export class WorkflowRun implements RunState {
     orphaned: (children) => this.owned.orphan(children)
   })
   state: State
-  /** By their ids, the oldest first. */
+  /** The pending waits by their ids, the oldest first. */
   readonly waits = new Map<string, Wait>()
   /**
    * The steps that were waiting for signals inside their own code when the last run suspended. This run must start such
@@ -124,7 +128,10 @@ export class WorkflowRun implements RunState {
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
-  /** `isNew`: it has ended a step that this run has started, so no earlier run has come to what follows. */
+  /**
+   * The latest event. `isNew`: it has ended a step that this run has started, so no earlier run has reached what
+   * follows.
+   */
   private lastEvent: { readonly millis: number; readonly headStart?: HeadStart | undefined; readonly isNew?: boolean }
   private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
@@ -155,8 +162,8 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Whether a wait has *rivals*, so that different things could happen next: there are several waits, or an absent
-   * fiber may come back at any time.
+   * Whether a wait has *rivals*, so that different things could happen next: there are several waits, or a fiber is
+   * blocked in memory and may wake up at any time.
    */
   get hasRivals(): boolean {
     return this.waits.size > 1 || this.coroutines.absent().length > 0
@@ -190,7 +197,7 @@ export class WorkflowRun implements RunState {
   /**
    * Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome.
    *
-   * Unless the cause is `WorkflowFailed`, the execution *stalls*: its job is retried, so a deploy can mend it. With
+   * Unless the cause is `WorkflowFailed`, the execution *stalls*: its job is retried, so a deploy can fix it. With
    * `WorkflowFailed`, the execution waits until an operator resumes or interrupts it.
    */
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
@@ -232,8 +239,8 @@ export class WorkflowRun implements RunState {
   /**
    * Called when a coroutine waits for other fibers. Stalls the execution if it does so inside `withCompensation`, and
    * one of these fibers was forked outside. The compensation log does not list the steps of such a fiber, so after a
-   * failure nothing would undo them. These steps may have begun by now, which is why the execution stalls instead of
-   * failing.
+   * failure nothing would compensate them. These steps may have begun by now, which is why the execution stalls instead
+   * of failing.
    */
   private checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {
     const innermost = coroutine.step === undefined ? this.compensationLog.around(coroutine).at(-1) : undefined
@@ -278,8 +285,8 @@ export class WorkflowRun implements RunState {
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
       const coroutine = this.coroutineOf(fiber)
-      // A sleep has nothing to undo. A race is left out of the compensation log, too: only a replay asks for its stored
-      // winner, so listing it would make the log differ from that of the first run.
+      // A sleep has nothing to compensate. A race is left out of the compensation log, too: only a replay asks for its
+      // stored winner, so listing it would make the log differ from that of the first run.
       const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
       const compensations = owesNothing ? [] : this.compensationLog.around(coroutine)
       return Effect.callback<Entry>((resume) => {
@@ -302,7 +309,7 @@ export class WorkflowRun implements RunState {
 
   /**
    * Counts a new wait in `uses`, and checks it against the rules for workflows. If the wait breaks one, returns a
-   * message that tells how to mend the code. A job keeps only 500 characters of its failure, so these texts must stay
+   * message that tells how to fix the code. A job keeps only 500 characters of its failure, so these texts must stay
    * short.
    */
   private faultOf({
@@ -343,7 +350,7 @@ export class WorkflowRun implements RunState {
     const path = given ?? this.history.newPath(coroutine.path, label)
     if (!coroutine.isDoomed) this.failures.asked(label, coroutine, compensations.length > 0)
     const isFirstTime = this.lastEvent.isNew === true && !this.coroutines.hasReturned
-    // If the execution has something to undo, each plain step has its entry before it starts (`drive.ts`).
+    // If the execution has something to compensate, each plain step has its entry before it starts (`drive.ts`).
     const isUnmarked = isPlainStep({ kind, name, work }) && compensations.length === 0 && !this.compensationLog.hasWork
     const wait: Wait = {
       kind,
@@ -401,7 +408,7 @@ export class WorkflowRun implements RunState {
   }
 
   /**
-   * Decodes a stored outcome. If new code can't read the entry, the run stalls. Passing the error on would make it a
+   * Decodes a stored outcome. If new code can't read the entry, the run stalls. Rethrowing the error would make it a
    * defect of the workflow, and Effect would run the compensations.
    */
   decode(label: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
@@ -476,7 +483,7 @@ export class WorkflowRun implements RunState {
       this.journal.put("begun", wait.name, { at, value }, "later")
   }
 
-  /** In a child, notes that an earlier run may have begun a step to which this one has not come. */
+  /** In a child, notes that an earlier run may have begun a step that this run has not reached. */
   noteUnknownStep(): void {
     if (this.journal.has("parents") && !this.compensationLog.hasWork)
       this.journal.put("begun", unknownStep, { at: this.nowMillis, value: "cutOff" }, "later")
@@ -491,7 +498,7 @@ export class WorkflowRun implements RunState {
     this.noteEvent("dropped", wait.path, isLogged ? "beforeWork" : "never")
     this.remove(wait, this.lastEvent.headStart)
     if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
-    // If this run has started the step, it has given it up at its end. A refused step has never started.
+    // If this run has started the step, it has called `giveUp` when the step ended. A refused step has never started.
     const isInDoubt = wait.mayHaveRun && wait.fiber === undefined && wait.state._tag === "idle"
     if (isNew && (isInDoubt || isUnfinished(this.journal, wait.name))) this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
@@ -510,7 +517,7 @@ export class WorkflowRun implements RunState {
 
   /** Starts the function or a finalizer. */
   fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Coroutine {
-    // When this fiber ends, Effect interrupts its forks before it tells the supervisor of the end. So the reason for
+    // When this fiber ends, Effect interrupts its forks before it notifies the supervisor of the end. So the reason for
     // these interruptions is set here, in time.
     const noteEnd = (exit: AnyExit) =>
       Effect.sync(() => void (this.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"))

@@ -27,18 +27,18 @@ import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
 type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 
 /**
- * A run that only waits for steps begins to watch its inbox for an interrupt after so many milliseconds. Most steps end
- * sooner, and so save the cost of that watch.
+ * A run that only waits for steps begins to watch its inbox for an interrupt after this many milliseconds. Most steps
+ * end sooner, and so save the cost of that watch.
  */
 const listenAfterMillis = 1_000
 
-/** A dry run waits so many milliseconds for a promise or a timer in the function. */
+/** A dry run waits this many milliseconds for a promise or a timer in the function. */
 const maxDryWaitMillis = 1_000
 
 /** The moves that neither start work nor use the store. */
 const replayMoves = new Set<Move["_tag"]>(["give", "drop", "discardEvent", "skipEvents", "interruptCoroutine"])
 
-/** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
+/** The error of a run whose code lacks compensations. Its job is retried, so a rollback fixes it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
     `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not reach that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
@@ -76,7 +76,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
   for (const wait of waits) {
     compensationLog.open(wait)
     // The entry `begun` lets a later run know that a plain step may have taken effect before a crash. It costs an extra
-    // commit, so it is written only if the execution has something to undo.
+    // commit, so it is written only if the execution has something to compensate.
     const mustMark = isPlainStep(wait) && run.state._tag !== "finalizing" && compensationLog.hasWork
     if (mustMark && journal.get("begun", wait.name)?.value !== "running")
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
@@ -108,7 +108,10 @@ const noteUnsettled = (run: WorkflowRun): void => {
     journal.put("unsettled", "", { at: run.nowMillis + run.shared.settleMillis, value: label }, "later")
 }
 
-/** Stores which signals, races and waits for data have begun. A later deploy may ask that (`Patches.ts`). */
+/**
+ * Stores which signals, races and waits for data have begun. After a later deploy, `patched` may need to know
+ * (`Patches.ts`).
+ */
 export const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
   for (const { label, name, path, state, work } of waits.values()) {
     const own = (work === undefined && !isTimer(name)) || state._tag === "waitsForData" ? [label] : []
@@ -144,8 +147,8 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 }
 
 /**
- * Like `wait`, but another execution may use the run's slot in the worker meanwhile. This stands in for a suspension,
- * so it first stores what that would, and shows what the run waits for.
+ * Like `wait`, but another execution may use the run's slot in the worker meanwhile. This replaces a suspension, so it
+ * first stores what a suspension would, and shows in the job's progress what the run waits for.
  */
 const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run

@@ -2,7 +2,7 @@
  * Takes a run from its start to its `Result`, for `handleJob.ts`. `runPhases` goes through these phases, and `drive.ts`
  * makes the moves in each:
  * - The workflow's function runs, or is replayed, until it ends.
- * - After a failure, the journal records that the undoing begins, and the run waits until its children have stopped.
+ * - After a failure, the journal records that compensation begins, and the run waits until its children have stopped.
  * - The finalizers run, the last one first. After a failure, these include the compensations.
  * - The run stops the children and items that the execution still owns.
  *
@@ -36,7 +36,7 @@ import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
 export interface Halted extends Question, Repair {
   readonly _tag: "Halted"
   readonly error?: unknown
-  /** Has the frames of `error`. */
+  /** Has the stack frames of `error`. */
   readonly cause?: Cause.Cause<unknown>
   readonly isInCompensation: boolean
 }
@@ -148,8 +148,8 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
 })
 
 /**
- * Records in the journal that the undoing begins, so that no later run continues the function. A compensation may wait
- * or fail, and a later run may replay the function with mended code. If the function then went past its old failure, it
+ * Records in the journal that compensation begins, so that no later run continues the function. A compensation may wait
+ * or fail, and a later run may replay the function with fixed code. If the function then went past its old failure, it
  * could ship an order that was already refunded.
  */
 const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, finalExit: AnyExit) {
@@ -158,7 +158,8 @@ const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, finalExit: AnyE
   owned.releaseAll()
   const hasWork = finalizersOf(instance.scope).length > 0 || owned.namesIn("released", "stopping").length > 0
   if (!hasWork) return
-  // This code has not come to these steps. After a rollback, the old code must not run them between two compensations.
+  // The current code has not reached these unfinished steps. After a rollback, the old code must not run them between
+  // two compensations.
   for (const [name, { at }] of journal.all("begun"))
     if (isUnfinished(journal, name)) journal.put("begun", name, { at, value: "cutOff" }, "now")
   journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, finalExit) }, "now")
@@ -207,7 +208,7 @@ const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("r
 
 /**
  * Stops the children and items that the execution still owns at its end. If the execution is itself a child, it waits
- * until they have stopped, because its parent may begin to undo it as soon as it has ended.
+ * until they have stopped, because its parent may begin to compensate it as soon as it has ended.
  */
 const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
   const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
@@ -268,7 +269,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     ])
   )
 
-  // The process may be killed before its grace ends, so the steps are also stored when the grace begins.
+  // The process may be killed before its grace period ends, so the steps are also stored when that period begins.
   const onStop = () =>
     Effect.andThen(
       Effect.sync(() => run.changed()),
@@ -280,7 +281,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   const misplaced = run.hasLeftEarly ? undefined : yield* run.patches.misplaced.fault()
   if (misplaced !== undefined) return haltedFor(misplaced, false)
   if (pause !== undefined) return pause
-  // The undoing has begun in an earlier run, but the function has not ended in this replay: mended code may go further
+  // Compensation has begun in an earlier run, but the function has not ended in this replay: fixed code may go further
   // than the code that failed. So the function is stopped here.
   if (exit === undefined) yield* run.close
   const finalExit = yield* finalExitOf(run, exit ?? Exit.void)
@@ -294,7 +295,8 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       const cause = exit?._tag === "Failure" ? exit.cause : finalExit.cause
       return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
     }
-    // An earlier run has crashed or stalled, perhaps in a step without an entry. This one need not have come that far.
+    // An earlier run has crashed or stalled, perhaps in a step without an entry. This run may not have reached that
+    // step.
     if (run.job.attempts > 1) run.noteUnknownStep()
     yield* beginUndo(run, finalExit)
     if (!(yield* untilStopped(run))) return pauseOf(run, false)

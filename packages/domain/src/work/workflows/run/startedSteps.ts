@@ -1,7 +1,7 @@
 /**
- * Stores which plain steps are in flight when their worker stops. Such a step usually has no entry before its end. If
- * the shutdown interrupts it, `patched` would let the next release replace it: two payment providers might charge one
- * order. A child workflow that was interrupted in such a step would also accept another payload.
+ * Stores which plain (non-transactional) steps are in flight when their worker stops. Such a step usually has no entry
+ * before its end. If the shutdown interrupts it, `patched` would let the next release replace it: two payment providers
+ * might charge one order. A child workflow that was interrupted in such a step would also accept another payload.
  */
 import * as Effect from "effect/Effect"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"

@@ -28,7 +28,7 @@ export interface Change {
   readonly isFromInbox: boolean
 }
 
-/** Most events in one entry. */
+/** The maximum number of events in one entry. */
 const maxEvents = 50
 
 /** The kinds of entries that `maxJournalEntries` counts. Entries of the other kinds only add details to these. */
@@ -86,7 +86,7 @@ export class Journal {
     return [...Array.from({ length: chunks.size }, (_, i) => chunks.get(`${i}`)!.value).flat(), ...this.newEvents]
   }
 
-  /** When each label was last forgotten. The time is `Infinity` if this run has just forgotten it. */
+  /** For each label, when `forget` last deleted its outcome. The time is `Infinity` if this run has just done so. */
   get forgottenTimes(): ReadonlyMap<string, number> {
     const times = new Map<string, number>()
     for (const { at, value } of [...this.all("events").values(), { at: Infinity, value: this.newEvents }])
@@ -160,7 +160,7 @@ export class Journal {
     if (labels.length > 0) this.addEvent(["forgotten", labels], "beforeWork")
   }
 
-  /** Whether there are changes that are at least so urgent. */
+  /** Whether there are changes that are at least this urgent. */
   hasUnsaved(urgency: Urgency): boolean {
     if (urgency === "later") return this.unsavedChanges.size + this.newEvents.length > 0
     const { beforeWork, now } = this.urgencies

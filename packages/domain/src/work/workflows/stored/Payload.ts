@@ -12,7 +12,7 @@ export interface Payload {
   readonly differenceFrom: (stored: Schema.Json) => Effect.Effect<string | undefined>
 }
 
-/** Returns the fields of a payload under today's Schema, both decoded and encoded. */
+/** Returns the fields of a payload under the current Schema, both decoded and encoded. */
 const read = Effect.fnUntraced(function* (schema: Schema.Constraint, json: Schema.Json) {
   const { decode, encode } = jsonCodec(schema)
   const decoded: unknown = yield* decode(json)
@@ -41,8 +41,8 @@ const areAlike = (old: Forms, next: Forms): boolean =>
   hasFields(old) && hasFields(next) && Array.isArray(old.decoded) === Array.isArray(next.decoded)
 
 /**
- * A field is the same if either of its forms is. An encrypted field has other JSON each time, and only the JSON shows the
- * private fields of a class. A struct or an array may contain both.
+ * A field is the same if either of its forms is. An encrypted field has different JSON each time, and only the JSON
+ * shows the private fields of a class. A struct or an array may contain both.
  */
 const isSame = (old: Forms, next: Forms): boolean =>
   isSameValue(old.decoded, next.decoded, "asStored") ||

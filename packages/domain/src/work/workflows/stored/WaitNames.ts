@@ -29,7 +29,7 @@ const partsOf = (label: string): readonly [WaitKind, string] => {
 
 export const waitNameOf = (label: string): string => partsOf(label).join(" ")
 
-/** In a compensation, Weft adds to a name which work is undone. A user's own name may end in the same way. */
+/** In a compensation, Weft appends to a name which work is compensated. A user's own name may end in the same way. */
 const withPlainName = (name: string) => [name, name.replace(/ \(for (step|signal|owned|detached|finalizers) .*\)$/, "")]
 
 /** Returns the id that Effect gives to a child of this workflow, or to an item of this queue. */

@@ -1,11 +1,12 @@
 /**
- * Handles a taken patch that a resume may *bypass*. Say the patch is in the fallback of a failed step, and that step
- * now succeeds. New code then never calls the patch, and looks like old code, which must stop (`run/Patches.ts`). Pure.
+ * Handles a taken patch (`WeftWorkflow.patched` has returned `true`) that a resume may *bypass*. Say the patch is in
+ * the fallback of a failed step, and that step now succeeds. New code then never calls the patch, and looks like old
+ * code, which must stop (`run/Patches.ts`). Pure.
  *
- * So a resume marks such patches, and keeps the failures that have led to them. A worker passes a marked patch if its code
- * is known to have it, because some run has called it. If none has, the worker first makes a *dry run*: a replay with
- * the old failures, which starts and stores nothing. If that shows nothing either, the execution stalls, and an
- * operator may waive the patch.
+ * So a resume marks such patches, and keeps the failures that have led to them. A worker continues past a marked patch
+ * if its code is known to have it, because one of its runs has called it. If none has, the worker first makes a *dry
+ * run*: a replay with the old failures, which starts and stores nothing. If that shows nothing either, the execution
+ * stalls, and an operator may waive the patch.
  */
 import { choiceOf, type Entry, labelOf, prefixes, splitLabel, type TakenPatch } from "./entries.ts"
 import { Journal } from "./Journal.ts"
@@ -19,8 +20,8 @@ export const bypassedPatches = (journal: Journal): ReadonlyArray<Taken> =>
   takenPatches(journal).filter(([, { value }]) => value.bypass === "possible")
 
 /**
- * Call this before the journal forgets these failures. A child that starts again also repeats the work that was undone, so
- * it may bypass any patch.
+ * Call this before the journal forgets these failures. A child that starts again also repeats the work that was
+ * compensated, so it may bypass any patch.
  */
 export const markBypassed = (journal: Journal, failures: ReadonlyArray<string>): void => {
   // The code of a step may handle failures of which the journal knows nothing.

@@ -70,7 +70,8 @@ export type Halt = Repair & {
  *
  * `isUndone`: a compensation has undone the work as a whole, even if the work had not succeeded.
  * `isRemoved`: somebody has removed the child, so that it may start anew (`remove.ts`).
- * `keepsPayload`: if the payload of its next start has this difference, an operator has chosen the stored one.
+ * `keepsPayload`: if the payload of its next start has this difference, an operator has chosen to keep the stored
+ * payload.
  */
 export type Owned = {
   readonly state: "running" | "released" | "stopping" | "stopped"
@@ -123,18 +124,20 @@ export interface Values {
   readonly repair: Repair
   /**
    * Only in a child: marks work that a finalizer has asked for. The name is the label of that work. The value is the
-   * label of what the finalizer undoes.
+   * label of what the finalizer compensates.
    */
   readonly undoing: string
   readonly step: Outcome
   /**
    * Marks a step that may have taken effect, and has no outcome (`progress.ts`). It is `running`, is `waiting` inside its
-   * code during a suspension, or was `cutOff`. Or it has `failed`, and that failure was not stored, or was forgotten.
+   * code during a suspension, or was interrupted (`cutOff`). Or it has `failed`, and that failure was not stored, or
+   * was forgotten.
    */
   readonly begun: "running" | "waiting" | "cutOff" | "failed"
   /**
    * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
-   * of a signal, a race, an item in another store, a step that waits for data, or one in flight at a stop.
+   * of a signal, a race, an item in another store, a step that waits for data, or a step that was in flight when its
+   * worker stopped.
    */
   readonly awaited: null
   /** What `patched` has returned for the new step of this name. */
@@ -143,7 +146,7 @@ export interface Values {
   readonly superseded: Schema.Json
   /** When a durable sleep ends. */
   readonly clock: number
-  /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
+  /** The outcome of a `DurableDeferred`, of a race, or of an owned child or item. */
   readonly signal: Outcome
   readonly owned: Owned
   /** A child that this execution has started, but does not own, and so never stops. */
@@ -224,7 +227,7 @@ export type Stored = ReadonlyArray<readonly [Key, Entry]>
 /** Names an entry within its journal. */
 export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 
-/** Stands for the finalizers that belong to no step, in a list of work to undo. */
+/** Stands for the finalizers that belong to no step, in a list of work to compensate. */
 export const unnamedFinalizers: string = labelOf("finalizers", "")
 
 export const splitLabel = (label: string): readonly [Kind, name: string] => {
@@ -261,7 +264,7 @@ export const choiceOf = (label: string): string => {
 /** The name of the signal that has the outcome of a child. */
 export const childSignal = ([workflow, id]: Ref): string => `${prefixes.child}${workflow}/${id}`
 
-/** Whether a step or a signal only reads the time, or waits for it. So there is nothing to undo. */
+/** Whether a step or a signal only reads the time, or waits for it. So there is nothing to compensate. */
 export const isTimer = (name: string): boolean => name.startsWith(prefixes.clock) || name.startsWith(prefixes.retry)
 
 export const isFailure = ({ value }: Entry): boolean => typeof value === "object" && value !== null && "cause" in value

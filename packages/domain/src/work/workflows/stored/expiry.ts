@@ -14,7 +14,10 @@ import { forever } from "./outcomes.ts"
 /** How many executions are deleted at a time. */
 const pageSize = 100
 
-/** A process waits up to this many milliseconds after an expiry. So deletions share commits, and processes rarely meet. */
+/**
+ * A process waits up to this many milliseconds after an expiry. So deletions share commits, and processes rarely
+ * conflict.
+ */
 const maxLateMillis = 60_000
 
 const maxSleepMillis = 3_600_000
@@ -40,8 +43,8 @@ export const expireSome = Effect.fnUntraced(function* (executions: Executions, k
 
 /**
  * Makes the deletion a cleanup task of this process, until `scope` closes. If a later run of the task finds that no
- * execution has ended, it waits for one instead of running again. The first run does not, so that a short process
- * follows nothing.
+ * execution has ended, it waits for one instead of running again. The first run does not wait, so that a short-lived
+ * process need not subscribe to changes.
  */
 export const startExpiry = Effect.fnUntraced(function* (
   executions: Executions,
@@ -49,7 +52,8 @@ export const startExpiry = Effect.fnUntraced(function* (
   scope: Scope.Scope
 ) {
   const { engine } = yield* Store
-  // The scope closes before the store does, and a short process does its share only then.
+  // The scope closes before the store does, and a short-lived process runs its cleanup tasks only when the store
+  // closes.
   const isOver = () => scope.state._tag === "Closed" && !engine.isClosing
   const key = encode([null, "executions", engine.uniqueNumber()])
   const clock = yield* Clock.Clock

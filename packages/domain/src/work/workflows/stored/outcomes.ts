@@ -52,7 +52,10 @@ const encodeFrames = (reason: Cause.Reason<unknown>): StoredReason => {
   return frames.length === 0 ? {} : { frames: frames.map(({ name, stack }) => [name, stack() ?? null]) }
 }
 
-/** Puts the stored frames before those of the reader. A step has had those of its workflow, so these are left out. */
+/**
+ * Puts the stored stack frames before those of the fiber that reads the outcome. The frames of a step include those of
+ * its workflow, so these duplicates are left out.
+ */
 const restoreFrames = (
   reason: Cause.Reason<unknown>,
   { frames = [] }: StoredReason,
@@ -112,7 +115,7 @@ export const decodeExit = (
 /** The reasons of a `StoreError` that follow from what the step itself has asked for. */
 const ownFaults = ["InvalidInput", "NotUnique", "LimitExceeded"]
 
-/** Whether an error says nothing of the step, so that the step must run again. */
+/** Whether an error comes from the infrastructure instead of the step, so that the step must run again. */
 const isForeign = (error: unknown): boolean => {
   const causes: ReadonlyArray<object> = causesOf(error)
   if (causes.some((cause) => storedErrors.has(cause))) return false
@@ -121,11 +124,12 @@ const isForeign = (error: unknown): boolean => {
 }
 
 /**
- * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
- * read the data. It does not matter whether the error has become a defect, or the `cause` of another error.
+ * Whether a failure stalls the execution, because the workflow has not caused it: a store or a database is unavailable,
+ * or this version of the code can't read the data. It does not matter whether the error has become a defect, or the
+ * `cause` of another error.
  *
- * A refusal by the user's SQL database, such as a wrong login or a statement timeout, may last for ever. So it does not
- * stall an execution that is being interrupted (`mustEnd`), and counts as an ordinary failure there.
+ * A refusal by the user's SQL database, such as an authentication failure or a statement timeout, may last forever. So
+ * it does not stall an execution that is being interrupted (`mustEnd`), and counts as an ordinary failure there.
  */
 export const stalls = (cause: Cause.Cause<unknown>, mustEnd = false): boolean =>
   cause.reasons.some((reason) => {

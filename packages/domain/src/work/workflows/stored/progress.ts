@@ -1,16 +1,17 @@
 /**
  * Says from the journal whether a step may have taken effect. Each rule that depends on that asks here. Pure.
  *
- * A step *may have taken effect* if it has an outcome, even a failure, or an entry `begun`. That entry precedes a plain
- * step only if the execution has something to undo, because it costs a commit. Any other step gets it when it is cut off.
- * After a crash nobody knows whether such a step had started, so it counts as begun (`Wait.mayHaveRun`).
+ * A step *may have taken effect* if it has an outcome, even a failure, or an entry `begun`. That entry costs a commit,
+ * so it precedes a non-transactional step only if the execution has something to compensate. Any other step gets it
+ * when it is interrupted. After a crash nobody knows whether such a step had started, so it counts as begun
+ * (`Wait.mayHaveRun`).
  */
 import { type Entry, isFailure, labelOf, type Stored, type Values } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
 
 type Progress = Values["begun"] | "succeeded"
 
-/** The name in `begun` of a step that may have been cut off before any run could store its name. */
+/** The name in `begun` of a step that may have been interrupted before any run could store its name. */
 export const unknownStep = "(unknown)/1"
 
 const progressIn = (kind: string, entry: Entry | undefined): Progress | undefined => {

@@ -1,9 +1,9 @@
 /**
  * Deletes an execution that has ended, so that its key is free. Its children keep their keys.
  *
- * Only the execution's journal knows which children it has undone. So before the journal goes, that fact moves to
- * the journal of each child that it owns (`Parents.orphan`). A new execution with the same key takes these children over
- * (`Executions.startChild`).
+ * Only the execution's journal knows which children it has compensated. So before the journal is deleted, that fact
+ * moves to the journal of each child that it owns (`Parents.orphan`). A new execution with the same key takes these
+ * children over (`Executions.startChild`).
  */
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
@@ -16,7 +16,7 @@ import { type Executions, hasFailed, together } from "./Executions.ts"
 import { Journal } from "./Journal.ts"
 import { undoneWork } from "./reopen.ts"
 
-/** Most children that one transaction makes orphans. */
+/** The maximum number of children that one transaction marks as orphans. */
 const maxOrphans = 200
 
 const nameOf = ([workflow, id]: Ref) => `${id} of workflow ${JSON.stringify(workflow)}`
@@ -49,17 +49,21 @@ const checkAncestors = Effect.fnUntraced(function* (executions: Executions, ref:
 interface Child {
   readonly child: Ref
   readonly isUndone: boolean
-  /** The parent has forgotten the child's outcome, or has never got one. */
+  /** The parent has deleted the child's outcome, or has never received one. */
   readonly isStopped: boolean
 }
 
-/** Returns the children in the journal of an execution. A child is undone with the execution, or by its compensation. */
+/**
+ * Returns the children in the journal of an execution. A child is compensated either together with the whole execution,
+ * or by its own compensation.
+ */
 const childrenOf = Effect.fnUntraced(function* (
   executions: Executions,
   ref: Ref
 ): Effect.fn.Return<ReadonlyArray<Child>, StoreError, Store> {
   const journal = new Journal(yield* executions.journal.entries({ prefix: ref }))
-  // A removal was interrupted. It has made all orphans, and the rest of the journal may lack compensations.
+  // Without `start`, an earlier removal was interrupted. It has marked all orphans already, and the rest of the journal
+  // may lack compensations.
   if (!journal.has("start") || journal.all("owned").size === 0) return []
   const { orphan, owner } = journal.get("parents")?.value ?? {}
   const siblings = owner && !orphan ? yield* childrenOf(executions, owner) : []
@@ -76,7 +80,7 @@ const childrenOf = Effect.fnUntraced(function* (
 const makeOrphan = Effect.fnUntraced(function* (executions: Executions, owner: Ref, it: Child) {
   const [parents, { result }] = yield* Effect.all([executions.parents(it.child), executions.find(it.child)], together)
   if (!isSameRef(parents.owner, owner)) return
-  // An owner forgets the success of a child only after it has undone it.
+  // An owner deletes the successful outcome of a child only after it has compensated that child.
   const isUndone = it.isUndone || (it.isStopped && result !== undefined && !isFailure(result))
   yield* executions.setParents(it.child, parents.all, owner, { isUndone })
 })

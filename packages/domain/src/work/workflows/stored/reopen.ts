@@ -2,9 +2,10 @@
  * Prepares the journal of a child workflow that has ended, and that its parent starts again, as when an operator
  * resumes the parent. `handleJob.ts` calls this before the child's next run. Pure.
  *
- * The child *forgets* its failure, the steps that were undone, and the steps that undid them: their entries are
- * deleted, so they can run again. It keeps its signals and all other steps. These changes may take several commits,
- * with a crash in between. So they are made in an order that lets the next run call `reopen` again and do the rest.
+ * The child *forgets* its failure, the steps that were compensated ("undone" in the code), and the steps of these
+ * compensations: their entries are deleted, so they can run again. It keeps its signals and all other steps. These
+ * changes may take several commits, with a crash in between. So they are made in an order that lets the next run call
+ * `reopen` again and do the rest.
  */
 import { markBypassed } from "./bypassedPatches.ts"
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, splitLabel, prefixes, type Repair } from "./entries.ts"
@@ -12,7 +13,7 @@ import type { Journal } from "./Journal.ts"
 import { begunSteps } from "./progress.ts"
 import { listOf, notUndone } from "./timeline.ts"
 
-/** What a person must decide before an execution can continue. */
+/** What an operator must decide before an execution can continue. */
 export interface Question {
   readonly text: string
   readonly choices: Repair["choices"]

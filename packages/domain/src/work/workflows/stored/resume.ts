@@ -1,6 +1,6 @@
 /**
- * Resumes an execution for a person or a program. A resume concerns only the failure that its caller could have seen,
- * and says why if it repeats nothing.
+ * Resumes a failed or stalled workflow execution, for an operator or an application. A resume concerns only the failure
+ * that its caller could have seen, and says why if it repeats nothing.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -23,7 +23,7 @@ const shellWord = (text: string): string => (/^[\w./-]+$/.test(text) ? text : `'
 export const commandOf = ({ name }: Executions, verb: "resume" | "remove", [tag, id]: Ref, ...flags: Array<string>) =>
   ["weft", "workflow", verb, nameOf(name, tag), id, ...flags].map(shellWord).join(" ")
 
-/** The choice that repeats no step. It lets mended code continue. */
+/** The choice that repeats no step. It lets fixed code continue. */
 const none = "none"
 
 /** Whether a resume would fail in the same way again, unless it names a step. */
@@ -38,7 +38,10 @@ export const stepsOf = ({ choices }: Halt): ReadonlyArray<string> => [
 
 type Job = DJobs.Job<unknown>
 
-/** Tells one failure of an execution from its next. It is "" unless the execution's job has failed. */
+/**
+ * Returns an id that distinguishes one failure of an execution from the next. It is "" unless the execution's job has
+ * failed.
+ */
 export const failureIdOf = (job: Job | undefined): string =>
   job !== undefined && hasFailed(job) ? `${job.startedMillis}/${job.finishedMillis}` : ""
 
@@ -70,7 +73,10 @@ export interface Resumed {
   readonly idle?: string
 }
 
-/** Lets any code pass the bypassed patches whose `before` has one of these names. Returns whether there are any. */
+/**
+ * Waives the bypassed patches whose `before` has one of these names, so that code without them may continue. Returns
+ * whether there are any.
+ */
 const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref, steps: ReadonlyArray<string>) {
   // The name of a step that had failed only repeats the earlier resume, and says nothing about the workers' code.
   const failed = (yield* journal.keys({ prefix: [...ref, "superseded"] })).map(([, , , label]) => choiceOf(label))
@@ -82,7 +88,7 @@ const waivePatches = Effect.fnUntraced(function* ({ journal }: Executions, ref: 
   return named.length > 0
 })
 
-/** Lets the next start of each child whose payload a halt has refused keep the stored payload. */
+/** For each child that was refused because its payload differs, makes the next start keep the stored payload. */
 export const keepPayloads = Effect.fnUntraced(function* (
   executions: Executions,
   ref: Ref,

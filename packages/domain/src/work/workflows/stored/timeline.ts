@@ -15,7 +15,8 @@
  *
  * The names have these forms:
  * - A step: `NAME/ATTEMPT`.
- * - A sleep: `DurableClock/NAME`. In a compensation, ` (for LABEL)` may follow, which names the work that is undone.
+ * - A sleep: `DurableClock/NAME`. In a compensation, ` (for LABEL)` may follow, which names the work that is
+ *   compensated.
  * - The backoff of `Activity.retry`: a sleep whose NAME is `Activity.retry/STEP/ATTEMPT`.
  * - A race: `raceAll/NAME`.
  * - A child: `child/WORKFLOW/ID`.
@@ -36,7 +37,7 @@ import {
 import type { Journal } from "./Journal.ts"
 import { progressOf } from "./progress.ts"
 
-/** Something that an execution has done, has got, or waits for. Times are in milliseconds since 1970. */
+/** Something that an execution has done, has received, or waits for. Times are in milliseconds since 1970. */
 export interface Event {
   /** `race`: the winner of `DurableDeferred.raceAll`. `data`: a step that waits with `Tx.retry`. */
   readonly kind: "step" | "sleep" | "signal" | "child" | "race" | "data" | "interrupt"
@@ -93,7 +94,7 @@ export const awaited = (label: string): Pick<Event, "kind" | "name"> => {
 export const describe = (label: string): string => {
   const [kind, name] = splitLabel(label)
   const named = (what: string, text: string) => `${what} ${JSON.stringify(text)}`
-  // Messages list the work that must still be undone. A compensation is listed by the step that it undoes. A workflow
+  // Messages list the work that must still be compensated. A compensation is listed by the name of its step. A workflow
   // can also add finalizers that belong to no step. They have no names, so one phrase stands for all of them.
   if (kind === "finalizers") return "what a finalizer without a step undoes"
   if (kind === "step") return named("the step", splitLast(name)[0])
@@ -103,7 +104,7 @@ export const describe = (label: string): string => {
   return named(`the ${other.kind}`, other.name)
 }
 
-/** Most entries that a message names. */
+/** The maximum number of entries that a message lists. */
 const maxListed = 5
 
 export const listOf = (labels: ReadonlyArray<string>): string => {
@@ -122,8 +123,9 @@ export const notUndone = (journal: Journal): Array<string> =>
   [...journal.all("compensation")].flatMap(([label, { value }]) => {
     if (value !== "open") return value === "owed" ? label : []
     const [kind, name] = splitLabel(label)
-    // The entry is `open`, so it depends on the work whether there is something to undo. Work with an outcome counts
-    // unless it has failed. Work without one counts if it has begun, except for a child or an item that was stopped.
+    // The entry is `open`, so it depends on the work whether there is something to compensate. Work with an outcome
+    // counts unless it has failed. Work without one counts if it has begun, except for a child or an item that was
+    // stopped.
     if (kind === "step") return (progressOf(journal, name) ?? "failed") === "failed" ? [] : label
     const outcome = journal.get(kind, name)
     if (outcome !== undefined) return isFailure(outcome) ? [] : label

@@ -4,7 +4,7 @@
  *
  * For the rate limit, the starts are numbered, and the times of the last `max` starts are stored under their numbers.
  * The next job may start when the oldest of these times is a whole period ago. A process whose clock is behind the
- * newest of these times counts on from that time instead. So the limit holds if clocks differ or jump.
+ * newest of these times continues counting from that time instead. So the limit holds if clocks differ or jump.
  */
 import { maxSkewMillis } from "../../../../backend/time/clockWarnings.ts"
 import { type Key, prefixEnd } from "../../../../core/keys/Key.ts"
@@ -109,8 +109,9 @@ export class JobLimits {
   }
 
   /**
-   * Returns the store's time until which a worker may be closed, because the rate limit lets no job start. After the
-   * clock was set back, only an open store counts the time (`FutureTimes.ts`), so this is then always a moment away.
+   * Returns the store's time until which the rate limit lets no job start, so that no worker is needed. After the clock
+   * was set back, the time advances only while the store is open (`FutureTimes.ts`). The result is then always 1 ms
+   * from now.
    */
   nextStartMillis(tx: TxView): number {
     const { rate } = this.current(tx)
@@ -135,7 +136,7 @@ export class JobLimits {
 
   /**
    * Deletes the times of all but the last `max` starts. Called when a new rate limit is set. Each start deletes only
-   * one old time, so the extra times of an earlier, higher limit would otherwise stay for ever.
+   * one old time, so the extra times of an earlier, higher limit would otherwise stay forever.
    */
   forgetStarts(tx: TxView, max: number): void {
     tx.deleteRange(this.startTimes, this.startTimeKey(tx.counter(this.startCount) - max))

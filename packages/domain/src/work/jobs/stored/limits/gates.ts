@@ -42,7 +42,7 @@ export const Gate = Schema.Struct({
     })
   ),
   /**
-   * The gate's *lapse*: a time by which its hold and its recorded starts are over. An index by that time lets
+   * The gate's expiry time: a time by which its hold and its recorded starts are over. An index by that time lets
    * `removeLapsed` find the gate.
    */
   lapse: Schema.optional(Schema.Finite),
@@ -54,8 +54,8 @@ export type Gate = typeof Gate.Type
 type Starts = NonNullable<Gate["starts"]>["times"]
 
 /**
- * Most start times that a gate stores. Beyond that, two neighbouring times are merged into the later one. The limit
- * still holds then, and jobs are held back for about 3 % of the period longer at most.
+ * The maximum number of start times that a gate stores. Beyond that, two neighbouring times are merged into the later
+ * one. The limit still holds then, and jobs are held back for about 3 % of the period longer at most.
  */
 const maxTimes = 64
 

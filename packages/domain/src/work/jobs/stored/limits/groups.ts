@@ -28,7 +28,7 @@ import { startMillis } from "../newJob.ts"
 import { missesDeadline } from "../times/deadlines.ts"
 import * as Gates from "./gates.ts"
 
-/** Most jobs of the first read of a wait queue, when several permits may be free. */
+/** The maximum number of jobs in the first read of a wait queue, when several permits may be free. */
 const maxFirstRead = 16
 
 /** The fields of a job that has left its group. */
@@ -144,7 +144,7 @@ const admitAll = (
       if (permit === undefined) return
       admit(tx, cells, job, permit)
     }
-    // The wait queue is empty now. Its counter would stay for ever, at 0.
+    // The wait queue is empty now. Its counter would stay forever, at 0.
     if (page.length < limit) return tx.delete(cells.groups.lengthKey(key))
     if (free(Number.POSITIVE_INFINITY) === undefined) return
     const { id, metadata } = page.at(-1)!

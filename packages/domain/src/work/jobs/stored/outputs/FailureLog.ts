@@ -13,7 +13,7 @@ import { limitsOf } from "../../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { Output } from "./outputCodec.ts"
 
-/** Most failures that a job keeps: its first one, and the latest. */
+/** The maximum number of failures that a job keeps: its first one, and the latest. */
 const maxKeptFailures = 50
 
 /** Times are in milliseconds since 1970. */

@@ -18,7 +18,7 @@ import { invalidJobInput, jobLimitExceeded } from "../newJob.ts"
 import type { Output } from "./outputCodec.ts"
 import { outputOf, type Outputs } from "./Outputs.ts"
 
-/** Most characters of the JSON of a checkpoint. Each change of the job's state copies it. */
+/** The maximum length of a checkpoint's JSON, in characters. Each change of the job's state copies it. */
 const maxCheckpointCharacters = 16_000
 
 /** Returns how many of a job's processes have died since its last new checkpoint. */
@@ -49,7 +49,7 @@ export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, k
   }
   checkRoomToGrow(tx, key, entryOf({ ...job, metadata: { ...metadata, checkpoint } }), maxMetadataBytes)
   // A new checkpoint shows progress, and so resets the counts of crashes, interruptions and postponements. The same
-  // checkpoint does not. Otherwise a handler that saves it and then kills its process would run for ever.
+  // checkpoint does not. Otherwise a handler that saves it and then kills its process would run forever.
   const isNew = metadata.checkpoint === undefined || !isSameOutput(tx, outputs, id, metadata.checkpoint, checkpoint)
   const interruptions = isNew ? undefined : metadata.interruptions
   const postponements = isNew ? undefined : metadata.postponements

@@ -19,7 +19,7 @@ import type { SchemaContext } from "../../../../data/schema/synchronous.ts"
 /** Characters kept of an error's message. The job's metadata has this message, too, so it must be short. */
 const maxMessageCharacters = 500
 
-/** Most characters of the JSON of a typed error. A longer one is kept only as text. */
+/** The maximum length of a typed error's JSON, in characters. A longer one is kept only as text. */
 const maxErrorCharacters = 8_000
 
 /** What a worker knows of a failure. The other fields come from the job's metadata. */

@@ -32,7 +32,7 @@ const converterOf = <A>(schema: Schema.Codec<A, unknown>) => {
 
 const progress = converterOf(Schema.Json)
 
-/** Throws `StoreError` (`InvalidInput`) if the value is no JSON. */
+/** Throws `StoreError` (`InvalidInput`) if the value is not JSON. */
 export const encodeProgress = (value: Schema.Json): Schema.Json =>
   Result.getOrThrowWith(progress.toJson(value), (why) =>
     invalidInput(`The progress of a job must be JSON: ${why}. Nothing was done`)

@@ -33,12 +33,12 @@ import { Output } from "../outputs/outputCodec.ts"
 import { readInSteps } from "../pages.ts"
 
 /**
- * Most children of one job. One commit must be able to add them with their parent, with up to 5 writes for each, and to
- * delete all their cells. The default limits of every store allow that.
+ * The maximum number of children of one job. One commit must be able to add them with their parent, with up to 5 writes
+ * for each, and to delete all their cells. The default limits of every store allow that.
  */
 const maxChildren = 10_000
 
-/** Most parents of one job. The job's metadata names them all. */
+/** The maximum number of parents of one job. The job's metadata names them all. */
 export const maxParents = 64
 
 /** What a parent stores of a child. */
@@ -227,8 +227,8 @@ export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, childOutc
 }
 
 /**
- * A job's `told` lists the parents that have got its outcome. Returns that list with more parents. It keeps the latest
- * `maxParents`.
+ * A job's `told` lists the parents that have received its outcome. Returns that list with more parents. It keeps the
+ * latest `maxParents`.
  */
 export const toldAfter = ({ told }: JobMetadata, added: ReadonlyArray<ParentLink>): Links =>
   joinLinks(

@@ -44,7 +44,7 @@ export const outcomeOf = (metadata: JobMetadata): Outcome => {
   return finished === undefined ? { serial, state: "gone" } : { serial, state: "completed", result }
 }
 
-/** How many outcomes of one id are kept. A waiter is late if so many newer jobs have ended before it looks. */
+/** How many outcomes of one id are kept. A waiter is late if this many newer jobs have ended before it checks. */
 export const maxOutcomes = 32
 
 const keyOf = ({ outcomes }: JobKeys, id: string, serial: number): Key => outcomes + encodePart(id) + encodePart(serial)

@@ -17,7 +17,7 @@ import { JobStates } from "./JobStates.ts"
 /** A state of jobs that are done, and how long they are kept, in milliseconds. */
 export type Kept = readonly [TimedState, number]
 
-/** How often some process looks whether a queue still has a worker, in milliseconds. */
+/** How often some process checks whether a queue still has a worker, in milliseconds. */
 export const sweepIntervalMillis = 86_400_000
 
 export const retentionKey = (name: string): Key => perCollection.retention + encodePart(name)

@@ -54,7 +54,7 @@ const endExpiredLast = (tx: TxView, cells: States, schedule: StoredJob): boolean
 
 /**
  * A job may wait for the last attempt of the one before it (`giveLastAttempt`). If it ended first, the schedule's new job
- * could run beside that attempt. So this begins with the earlier job. Returns whether it has ended any.
+ * could run concurrently with that attempt. So this begins with the earlier job. Returns whether it has ended any.
  */
 const endExpired = (tx: TxView, cells: States, id: string): boolean => {
   const job = cells.peekJob(tx, id)
@@ -107,8 +107,8 @@ const addScheduled = (tx: TxView, cells: States, schedule: StoredJob, ready: num
   if (value === undefined) return
   const job = { id, metadata, value }
   const before = cells.getJob(tx, id)
-  // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
-  // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
+  // The id of a scheduled job contains its time. `retry` of the schedule may come in the same millisecond as an
+  // existing job. If that job runs, the new job follows it. If it still waits, it serves for both.
   if (before?.metadata.state === "active") cells.putNext(tx, before, job)
   else if (before === undefined || isDone(before.metadata)) cells.put(tx, before, job, after)
 }

@@ -1,7 +1,7 @@
 /**
  * Chooses the delayed jobs that one transaction makes ready, for `JobStates.makeDueJobsReady`. The delayed list is
  * sorted by time, so after an outage an urgent job may be behind 100,000 others that are due. An index by priority
- * (`JobKeys.urgentKey`) lets it pass them.
+ * (`JobKeys.urgentKey`) lets it overtake them.
  */
 import { type Key, prefixEnd } from "../../../../core/keys/Key.ts"
 import { encodePart } from "../../../../core/keys/KeyCodec.ts"
@@ -10,7 +10,7 @@ import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { JobCells } from "../JobCells.ts"
 import { entryOf, mayPass, type StoredJob } from "../JobKeys.ts"
 
-/** Looking at a priority costs a round trip, so a batch looks at so many priorities at most. */
+/** Each priority costs a round trip, so a batch checks at most this many priorities. */
 const maxPriorities = 16
 
 /** How many of the jobs that became due last are searched for those of the default priority, which have no index. */
@@ -33,7 +33,10 @@ const growthOf = ({ name }: JobCells, job: StoredJob): number => {
   return isHeld === true ? group!.concurrency * cellBytes : cellBytes
 }
 
-/** Returns the keys of up to `max` due jobs whose priority `passes`, the most urgent first. They are only hints. */
+/**
+ * Returns the keys of up to `max` due jobs whose priority `overtakes` accepts, the most urgent first. They are only
+ * hints.
+ */
 const urgentKeys = (tx: TxView, cells: JobCells, passes: (priority: number) => boolean, max: number): Array<Key> => {
   const { lists, urgent } = cells
   const end = encodePart(tx.nowMillis() + 1)

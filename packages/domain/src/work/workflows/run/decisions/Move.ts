@@ -1,4 +1,4 @@
-/** What a decision tells `drive.ts` to do. */
+/** The actions that `nextMove.ts` can choose for a workflow run. `drive.ts` carries them out. */
 import type { Entry } from "../../stored/entries.ts"
 import type { Coroutine } from "../Coroutine.ts"
 import type { Wait } from "../Wait.ts"
@@ -19,7 +19,7 @@ type Cancel =
   | { readonly _tag: "abort" | "release"; readonly wait: Wait }
   | { readonly _tag: "interruptCoroutine"; readonly coroutine: Coroutine }
 
-/** `skip` passes a step without running it. `stall` fails the job, because the code lacks a compensation. */
+/** `skip` continues past a step without running it. `stall` fails the job, because the code lacks a compensation. */
 type InterruptExecution =
   | { readonly _tag: "releaseAll" | "interruptFunction" | "stall" }
   | { readonly _tag: "skip"; readonly wait: Wait }

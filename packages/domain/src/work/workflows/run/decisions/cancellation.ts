@@ -26,8 +26,8 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | und
   const entry = run.journal.get(wait.kind, name)
   if (entry !== undefined) return deliver(wait, entry, isLogged)
   if (mustRunAgain(run, wait)) return undefined
-  // A child inside `withCompensation` may still succeed before it stops, and must be undone then. So the wait stays
-  // until the child has ended.
+  // A child inside `withCompensation` may still succeed before it stops, and must be compensated then. So the wait
+  // stays until the child has ended.
   const owned = work?._tag === "outside" && interruption === undefined ? run.owned.stateOf(name) : undefined
   if (owned === "running") return run.owned.isNeeded(name) ? drop : { _tag: "release", wait }
   return owned === "released" || owned === "stopping" ? undefined : drop
@@ -35,7 +35,7 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | und
 
 /**
  * Returns the next move for the first cancelled wait that has one, the innermost first. A step whose own race has just
- * ended would otherwise seem to wait only for the loser, and be cut off.
+ * ended would otherwise seem to wait only for the loser, and be interrupted.
  */
 export const cancelWaits = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
   for (const wait of waits.filter(isCancelled).sort((a, b) => b.path.length - a.path.length)) {

@@ -62,8 +62,8 @@ const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
 }
 
 /**
- * Whether the function or a step has got a signal from outside, or has ended a sleep, after the interrupt of its execution.
- * That interrupt was not too late, so the execution must not succeed.
+ * Whether the function or a step has received a signal from outside, or has ended a sleep, after the interrupt of its
+ * execution. That interrupt was not too late, so the execution must not succeed.
  */
 export const hasPassedInterrupt = ({ history, journal }: WorkflowRun): boolean => {
   const at = journal.get("interrupt")?.at

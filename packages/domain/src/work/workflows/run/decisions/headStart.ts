@@ -12,14 +12,15 @@ import { fiberWaitMillis } from "./blockedFibers.ts"
 import { canStart, isInFlight } from "./waitStatus.ts"
 
 /**
- * Returns a head start for a step that a crash may have cut off. The step may have been waiting for a signal before the
- * journal recorded that. So if an unused signal came before `at`, when `timer` ended, the step gets time to ask for it.
+ * Returns a head start for a step that a crash may have interrupted. The step may have been waiting for a signal before
+ * the journal recorded that. So if an unused signal came before `at`, when `timer` ended, the step gets time to ask for
+ * it.
  */
 const headStartAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
   const { history, journal, startMillis } = run
   if (at > startMillis || step.work?._tag !== "plain") return undefined
   const hasBegun = step.state._tag !== "idle"
-  // A replay passes the waits inside finished steps and races, so only their events tell of these.
+  // A replay skips the waits inside finished steps and races, so only the stored events show which signals they used.
   const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
   const isUsed = (label: string) => history.wasGiven(label) || given.has(`${label}#1`)
   const mayBeItsOwn = ([name, entry]: readonly [string, Entry]) =>

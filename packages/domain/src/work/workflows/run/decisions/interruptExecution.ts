@@ -9,11 +9,14 @@ import { waitForFibers } from "./blockedFibers.ts"
 import type { Move } from "./Move.ts"
 import { canStart, isUnstarted, unfinishedSteps } from "./waitStatus.ts"
 
-/** Most steps that one run skips to reach its compensations (`skipNewStep`). A loop could ask for ever more of them. */
+/**
+ * The maximum number of steps that one run skips to reach its compensations (`skipNewStep`). A loop could ask for ever
+ * more of them.
+ */
 const maxSkips = 100
 
 /**
- * An execution that is being undone starts no new step, such as one that a deploy has added. But the replay may have to
+ * An execution that is compensating starts no new step, such as one that a deploy has added. But the replay may have to
  * get past that step to register a missing compensation. If the step returns nothing, the returned move skips it.
  */
 export const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
@@ -24,7 +27,7 @@ export const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move 
     : undefined
 }
 
-/** Returns the next move of an execution that is interrupted (`stopping`) or being undone (`collecting`). */
+/** Returns the next move of an execution that is interrupted (`stopping`) or compensating (`collecting`). */
 export const interruptExecution = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const { _tag } = run.state
   if (_tag !== "stopping" && _tag !== "collecting") return undefined

@@ -53,8 +53,8 @@ export const replayNextEvent = (run: WorkflowRun): Move | undefined =>
 /**
  * Called when no fiber is ready for the next event of the history. Its fiber may be blocked in memory. Or it may wait
  * for a step without an event: a sequential step, or one that a deploy has added. The run first waits for that fiber,
- * or finishes that step, and holds back the later events meanwhile. If neither helps, it skips the events that today's
- * code does not ask for.
+ * or finishes that step, and holds back the later events meanwhile. If neither helps, it skips the events that the
+ * current code does not ask for.
  */
 export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run

@@ -10,8 +10,8 @@ import { type Move, waitUntil } from "./Move.ts"
 import { faultToReport, firstDue, isInFlight } from "./waitStatus.ts"
 
 /**
- * A run stays for sleeps of so many milliseconds in all, because a suspension would cost four commits and a replay.
- * Without a limit on the sum, a loop of short sleeps would keep other executions from running.
+ * A run stays for sleeps of up to this many milliseconds in total, because a suspension would cost four commits and a
+ * replay. Without a limit on the sum, a loop of short sleeps would keep other executions from running.
  */
 const maxSleepInRunMillis = 1_000
 
@@ -45,8 +45,8 @@ export const isPinned = (run: WorkflowRun): boolean => {
 }
 
 /**
- * Whether a run that was interrupted from its start is in a wait that an earlier run may have passed without a commit: one
- * in memory, or a short sleep that the journal did not have.
+ * For an execution that was interrupted before this run began: whether an earlier run may have got further without a
+ * commit. That is so if this run waits in memory, or has begun a short sleep that the journal did not have.
  */
 export const mayBeBehind = (run: WorkflowRun): boolean => {
   const { journal, startMillis } = run

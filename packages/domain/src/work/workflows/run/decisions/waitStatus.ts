@@ -1,5 +1,6 @@
 /**
- * The questions that the decisions ask about a wait: does it have an outcome, can its work start, and is that running?
+ * Predicates on a `Wait`, for the decisions of `nextMove.ts`: does it have an outcome, can its work start, is that work
+ * running?
  */
 import { type Entry, isTimer, labelOf } from "../../stored/entries.ts"
 import { isUnfinished, progressOf } from "../../stored/progress.ts"
@@ -19,7 +20,7 @@ export const firstDue = (run: WorkflowRun, waits: ReadonlyArray<Wait>, afterMill
   }, Infinity)
 
 /**
- * Whether new work may start for a wait. An execution that is interrupted or being undone starts no new step. But a
+ * Whether new work may start for a wait. An execution that is interrupted or compensating starts no new step. But a
  * running step may finish, so the steps nested in it may start.
  */
 export const allowsWork = ({ state: { _tag } }: WorkflowRun, wait: Wait): boolean =>
@@ -46,8 +47,8 @@ export const outcomeOf = (run: WorkflowRun, wait: Wait, millis = run.storage.kno
 }
 
 /**
- * Whether a plain step that may have taken effect must run again before anything is undone. That is so if a crash has cut
- * it off. A step that a suspension has cut off may be given up, unless it has a compensation.
+ * Whether a plain step that may have taken effect must run again before any compensation. That is so if a crash has
+ * interrupted it. A step that a suspension has interrupted may be abandoned, unless it has a compensation.
  */
 export const mustRunAgain = ({ journal }: WorkflowRun, { compensations, interruption, kind, name }: Wait): boolean =>
   kind === "step" &&
@@ -57,8 +58,8 @@ export const mustRunAgain = ({ journal }: WorkflowRun, { compensations, interrup
 
 /**
  * Whether a child or an item can't be started now, because an earlier start of it has not stopped yet. Detaching a
- * child that runs is allowed. A step that an interrupt waits for does not restart what that has stopped, because the
- * interrupt would stop it again, for as long as the step lasts.
+ * child that runs is allowed. While an interrupt waits for a step, that step does not restart a child or an item that
+ * the interrupt has stopped. The interrupt would stop it again and again, for as long as the step lasts.
  */
 const isStillActive = ({ owned, state: { _tag } }: WorkflowRun, { kind, name }: Wait): boolean => {
   const state = owned.stateOf(name)
@@ -99,14 +100,15 @@ const sleepsInside = (run: WorkflowRun, step: Wait): boolean =>
 
 /**
  * Whether a step with a compensation sleeps, so that an interruption waits for it although it is not in flight. A signal,
- * data or a child may never come. So a step that waits only for these is cut off, and is reported if it must be undone.
+ * data or a child may never come. So a step that waits only for these is interrupted, and is reported if it must be
+ * compensated.
  */
 export const mustWakeUp = (run: WorkflowRun, wait: Wait): boolean =>
   wait.compensations.length > 0 && mustRunAgain(run, wait) && sleepsInside(run, wait)
 
 /**
- * Returns why the execution must halt, if it must. An interrupted one does not halt while a step must wake up, because
- * nothing would then run it until a second interrupt.
+ * Returns why the execution must halt, if it must. An interrupted execution does not halt while it waits for a sleeping
+ * step (`mustWakeUp`), because nothing would then run that step until a second interrupt.
  */
 export const faultToReport = (run: WorkflowRun): string | undefined => {
   const waits = [...run.waits.values()]
